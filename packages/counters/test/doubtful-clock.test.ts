@@ -4,6 +4,7 @@ import type { Command } from "../src/command.ts";
 import { readRecordId, recordHeaderBytes, withoutCommands } from "../src/record-header.ts";
 import { firstFeatureLevel } from "../src/feature-level.ts";
 import { bytes, type Plain } from "./bench.ts";
+import { hold, release, settle } from "./support/hold-commands.ts";
 import { awaitLock, lock } from "./support/lock-commands.ts";
 import { ShardBench } from "./transactions/shard-bench.ts";
 
@@ -105,6 +106,55 @@ describe("a lock whose lease is a second", () => {
     bench.clockMs -= 2 * dayMs;
     pass(600);
     isFreeAfter(1_000);
+  });
+});
+
+describe("a hold of the last piece for a second", () => {
+  beforeEach(() => {
+    bench.run({ type: "add", database: 0, key, delta: 1 });
+    bench.run({ type: "bound", database: 0, key, minimum: 0, maximum: "keep", force: false });
+    expect(bench.run(hold("cart", 1_000, { k: -1 }))).toEqual(["-1"]);
+  });
+
+  const isBackAfter = (ms: number): void => {
+    // Once log time has caught up, records have no clock.
+    const wait = (byMs: number): void => (bench.clockMs === 0 ? void bench.tick(byMs) : pass(byMs));
+    wait(ms - 1);
+    expect(bench.run(hold("other", 1, { k: -1 }))).toBe("OUT_OF_BOUNDS");
+    wait(1);
+    expect(bench.run(hold("other", 1, { k: -1 }))).toEqual(["-1"]);
+  };
+
+  test("comes back after it, while the clock is still in doubt", () => isBackAfter(1_000));
+
+  test("does not come back earlier because the clock is believed meanwhile", () => {
+    pass(400);
+    believe();
+    isBackAfter(599);
+  });
+
+  test("comes back after another second at the latest if the clock was wrong", () => {
+    bench.clockMs = 0;
+    bench.tick(1_000);
+    isBackAfter(1_000);
+  });
+
+  test("lasts as long as it is extended", () => {
+    pass(400);
+    const endsAtMs = bench.clockMs + 5_000;
+    expect(bench.run({ type: "extend", database: 0, key: bytes("cart"), lifetimeMs: 5_000 })).toBe(`${endsAtMs}`);
+    isBackAfter(5_000);
+  });
+
+  test.each([
+    ["settled", (): unknown => bench.run(settle("cart"))],
+    ["released", (): unknown => bench.run(release("cart"))],
+    ["over", (): unknown => pass(1_000)],
+  ])("that is %s is still known when the clock is believed, so that a retry holds nothing", (_, end) => {
+    end();
+    bench.run({ type: "add", database: 0, key, delta: 1 });
+    believe();
+    expect(bench.run(hold("cart", 1_000, { k: -1 }))).toBe("HOLD_ENDED");
   });
 });
 

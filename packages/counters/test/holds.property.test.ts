@@ -15,21 +15,29 @@ function kindOf(operation: Operation, reply: string): string {
   return `${operation.type} ${reply.startsWith("e:") ? reply : reply.startsWith("[b:") ? reply.slice(1, 7) : "done"}`;
 }
 
-/** Replies, reads and restored snapshots are the model's. Returns the kinds of replies. */
-function compareWithModel(drawn: fc.Arbitrary<Operation>, count: number): ReadonlySet<string> {
+/**
+ * Replies, reads and restored snapshots are the model's. Returns the kinds of replies. `aheadMs`: how far the clock of each record is ahead of
+ * log time.
+ */
+function compareWithModel(
+  drawn: fc.Arbitrary<Operation>,
+  count: number,
+  aheadMs: fc.Arbitrary<readonly number[]> = fc.constant([]),
+): ReadonlySet<string> {
   const seen = new Set<string>();
   fc.assert(
-    fc.property(schedule(drawn), fc.array(fc.nat(12), { maxLength: 8 }), (steps, leaps) => {
+    fc.property(schedule(drawn), fc.array(fc.nat(12), { maxLength: 8 }), aheadMs, (steps, leaps, ahead) => {
       const model = new Model(refusalRetentionMs);
       const feed = new Feed();
       let leapedMs = 0;
       for (const [at, { stampMs, commands }] of stamped(steps).entries()) {
         // Now and then an ended hold is forgotten.
         if (leaps[at] === 0) leapedMs += hourMs;
-        const built = buildRecord(commands, { number: ++feed.number, stampMs: stampMs + leapedMs });
+        const times = { stampMs: stampMs + leapedMs, clockMs: ahead[at] ? stampMs + leapedMs + ahead[at] : 0 };
+        const built = buildRecord(commands, { number: ++feed.number, ...times });
         const outcomes = feed.applyBuilt(built.record);
         const inOrder = built.order.map((each) => each.command as Operation);
-        const expected = model.applyRecord({ lsn: feed.position, stampMs: stampMs + leapedMs }, inOrder);
+        const expected = model.applyRecord({ lsn: feed.position, ...times }, inOrder);
         for (const [index, outcome] of outcomes.entries()) {
           const operation = inOrder[index] as Operation;
           compare(operation, expected[index] as never, outcome);
@@ -61,6 +69,11 @@ test("also under rules that change, and if everything is deleted meanwhile", () 
 
 test("also if the amounts held of a counter have more than 64 bits together", () => {
   expect(compareWithModel(hugeHoldOperation, 150)).toContain("info done");
+});
+
+test("also if clocks are ahead of log time, and are set back", () => {
+  const aheadMs = fc.array(fc.constantFrom(0, 20, hourMs, hourMs), { minLength: 30, maxLength: 30 });
+  expect(compareWithModel(holdOperation, 150, aheadMs)).toContain("settle b:LATE");
 });
 
 /** A new machine from the snapshot: sums and marks must come back. */

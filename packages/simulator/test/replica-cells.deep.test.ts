@@ -2,11 +2,8 @@
 import { expect, test } from "vitest";
 import { CellSimulation, type CellSwarm, Trace } from "../src/mod.ts";
 
-/**
- * Without seed 21: there, the clock of a node that has just started is two days ahead for a moment. A hold that is opened then lasts two days longer
- * (decision 0025), and the run waits for its end.
- */
-const seeds = [1, 4, 6, 8, 23, 28, 30];
+/** In seed 21, a hold is opened while the clock of a node that has just started is two days ahead. */
+const seeds = [1, 4, 6, 8, 21, 23, 28, 30];
 const timeoutMs = 400_000;
 
 test(

@@ -12,12 +12,13 @@ import { ChangeTracker, type TrackedEntries } from "../change-tracker.ts";
 import { databaseCount } from "../codec-fields.ts";
 import type { CounterStore } from "../counter-store.ts";
 import type { EntryChunks } from "../entry-chunks.ts";
-import { ExpiryHeap } from "../expiry-heap.ts";
+import type { ExpiryHeap } from "../expiry-heap.ts";
 import type { ContentHash, HashSum } from "../hash.ts";
 import { type KeyName, type Position, samePosition } from "../keys.ts";
 import type { EndContext, EndingTable } from "../state-table.ts";
 import type { CounterMutation } from "../mutation.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
+import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 import {
   type HeldAmount,
   type HoldContent,
@@ -25,7 +26,7 @@ import {
   holdOpen,
   type HoldState,
   readHoldContent,
-  readHoldState,
+  holdStateOf,
   writeHoldContent,
 } from "./hold.ts";
 
@@ -42,10 +43,12 @@ const fieldState: number = ownerField + 4;
 const stateMask = 0xff;
 const partFlag = 0x100;
 const entryWords = 6;
+/** In the first byte of a stored entry, beside its state. */
+const twoTimesFlag = 0x80;
 
 export interface NewHold extends HoldContent {
   readonly openedAtMs: number;
-  readonly endsAtMs: number;
+  readonly end: HoldEnd;
   /** The request, to recognize a repetition. */
   readonly fingerprint: Pick<ContentHash, "low" | "high">;
 }
@@ -68,6 +71,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #contents = new ByteColumn();
   readonly #writer: ByteWriter;
   readonly #reader = new ByteReader();
+  readonly #ends: HoldEnds;
   readonly expiry: ExpiryHeap;
   readonly tracker: ChangeTracker;
   /** Parts whose time has come. Their shard has to ask the anchor. */
@@ -89,7 +93,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#mutation = mutation;
     this.#words = this.#table.entries;
     this.#writer = writer;
-    this.expiry = new ExpiryHeap(this.#table);
+    this.#ends = new HoldEnds(this.#table);
+    this.expiry = this.#ends.expiry;
     this.tracker = new ChangeTracker(this, sum);
   }
 
@@ -159,7 +164,12 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** When the hold ends, or has ended. */
   endsAtMs(id: number): number {
-    return this.expiry.timeOf(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
+    return this.#ends.clockMs(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
+  }
+
+  /** The log time before which an open hold does not end. */
+  dueAtMs(id: number): number {
+    return this.isOpen(id) ? this.expiry.timeOf(id) : this.endsAtMs(id);
   }
 
   isOf(id: number, { low, high }: NewHold["fingerprint"]): boolean {
@@ -199,7 +209,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#writer.reset();
     writeHoldContent(this.#writer, hold);
     this.#setContent(id, this.#writer.copy());
-    this.expiry.set(id, hold.endsAtMs);
+    this.#ends.set(id, hold.end);
     this.take(id, hold.amounts);
   }
 
@@ -282,9 +292,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     }
   }
 
-  extend(id: number, endsAtMs: number): void {
+  /** The open hold does not end before `end`. */
+  extend(id: number, end: HoldEnd): void {
     this.tracker.beforeChange(id);
-    this.#setEnd(id, endsAtMs);
+    this.#setEnd(id, this.#ends.extended(id, end));
+    const endsAtMs = this.endsAtMs(id);
     for (const amount of this.content(id).amounts) {
       const counter = this.counterOf(id, amount);
       if (counter >= 0) this.#counters.noteHeldUntil(counter, endsAtMs);
@@ -297,27 +309,28 @@ export class HoldStore implements EndingTable, TrackedEntries {
   postpone(byMs: number): void {
     for (let id = 0; id < this.idLimit; id++) {
       if (!this.isPresent(id)) continue;
-      const timeMs = this.expiry.timeOf(id) + byMs;
-      if (this.isOpen(id)) this.extend(id, timeMs);
+      const { logTimeMs, clockMs, lifetimeMs } = this.#ends.of(id);
+      const end = { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs };
+      if (this.isOpen(id)) this.extend(id, end);
       else {
         this.tracker.beforeChange(id);
-        this.expiry.set(id, timeMs);
+        this.#ends.set(id, end);
       }
     }
   }
 
-  /** Ends an open or expired hold, whose amounts were given back. It is remembered from `atMs` on. */
+  /** Ends an open or expired hold, whose amounts were given back. It is remembered from `atMs` on, a time of the clock. */
   close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
     this.tracker.beforeChange(id);
     if (this.isOpen(id)) this.#open--;
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
     this.#words.setWord(id, fieldState, state);
-    this.#setEnd(id, atMs + this.#retentionMs);
+    this.#setEnd(id, endAt(atMs + this.#retentionMs));
   }
 
-  #setEnd(id: number, timeMs: number): void {
+  #setEnd(id: number, end: HoldEnd): void {
     this.#overdueParts.delete(id);
-    this.expiry.set(id, timeMs);
+    this.#ends.set(id, end);
   }
 
   /**
@@ -326,12 +339,17 @@ export class HoldStore implements EndingTable, TrackedEntries {
    */
   end(id: number, context: EndContext): void {
     if (!this.isOpen(id)) return this.#remove(id);
+    if (this.#ends.hasTwoTimes(id)) {
+      this.tracker.beforeChange(id);
+      this.#setEnd(id, this.#ends.revised(id, context));
+      if (this.expiry.timeOf(id) > context.logTimeMs) return;
+    }
     if (this.isPart(id)) this.#overdueParts.add(id);
     if (this.isPart(id) || context.isNameClaimed(this.database(id), this.name(id))) {
       context.stayed++;
       return this.expiry.setAside(id);
     }
-    const endedAtMs = this.endsAtMs(id);
+    const endedAtMs = this.endsAtMs(id) + (context.clockMs - context.logTimeMs);
     if (this.#mutation !== "expired-hold-keeps-amounts") this.giveBack(id, this.content(id).amounts);
     this.close(id, holdExpired, endedAtMs);
   }
@@ -355,7 +373,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (this.isOpen(id)) this.#open--;
     this.#words.setWord(id, fieldState, 0);
     this.#overdueParts.delete(id);
-    this.expiry.remove(id);
+    this.#ends.remove(id);
     this.#size--;
     this.#storedBytes -= this.#table.keyLength(id);
     this.tracker.afterRemoval(id);
@@ -388,7 +406,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     hash.start(prefix);
     hash.words(chunk, offset + shapeField, offset + fieldState + 1);
     this.#table.hashOutlyingKey(id, hash);
-    hash.double(this.expiry.timeOf(id));
+    this.#ends.hash(id, hash);
     if (this.hasContent(id)) this.#contents.hash(id, hash);
   }
 
@@ -416,11 +434,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #startValue(id: number): ByteWriter {
     const writer = this.#writer;
     writer.reset();
-    writer.u8(this.state(id));
+    writer.u8(this.state(id) | (this.#ends.hasTwoTimes(id) ? twoTimesFlag : 0));
     writer.u32(this.#words.word(id, fieldLow));
     writer.u32(this.#words.word(id, fieldHigh));
     writer.varint(this.openedAtMs(id));
-    writer.varint(this.expiry.timeOf(id));
+    this.#ends.write(id, writer);
     return writer;
   }
 
@@ -435,12 +453,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Reads what {@link HoldStore.storeValue} has written. Does not take the amounts. */
   #read(database: number, name: Uint8Array, reader: ByteReader): number {
-    const state = readHoldState(reader);
+    const first = reader.u8();
+    const state = holdStateOf(first & ~twoTimesFlag);
     const fingerprint = { low: reader.u32() | 0, high: reader.u32() | 0 };
     const openedAtMs = reader.varint();
-    const timeMs = reader.varint();
+    const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
     const id = this.#insert(database, name, state, { openedAtMs, fingerprint });
-    this.expiry.set(id, timeMs);
+    this.#ends.set(id, end);
     if (!this.hasContent(id)) return id;
     const start = reader.position;
     const { spread } = readHoldContent(reader);

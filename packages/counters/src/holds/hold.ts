@@ -91,8 +91,8 @@ export const holdExpired = 4;
 
 export type HoldState = typeof holdOpen | typeof holdSettled | typeof holdReleased | typeof holdExpired;
 
-export function readHoldState(reader: ByteReader): HoldState {
-  const state = reader.u8();
+/** Throws DecodeError. */
+export function holdStateOf(state: number): HoldState {
   if (state < holdOpen || state > holdExpired) throw new DecodeError(`unknown state ${state} of a hold`);
   return state as HoldState;
 }

@@ -10,6 +10,7 @@ import type { KeyName } from "../keys.ts";
 import type { State } from "../state.ts";
 import { compareBytes } from "../store-key.ts";
 import type { Hold } from "./commands.ts";
+import { endIn } from "./hold-ends.ts";
 import { type Amount, type HeldAmount, holdOpen, partMark, type SharedRequest } from "./hold.ts";
 import { endedHold, findHold, goneCounter, mismatchedHold } from "./known-hold.ts";
 import { refusalOfAmount } from "./refusal.ts";
@@ -23,8 +24,8 @@ const amountBytes = 20;
 export function openHold(state: State, operation: Hold): OutcomeValue {
   const { database, key: name, owner } = operation;
   const { holds, counters, limits } = state;
-  const endsAtMs = state.clockMs + operation.lifetimeMs;
-  if (!isValid(state, operation) || !Number.isSafeInteger(endsAtMs)) return failure("INVALID_ARGUMENT");
+  const end = endIn(operation.lifetimeMs, state);
+  if (!isValid(state, operation) || !Number.isSafeInteger(end.clockMs)) return failure("INVALID_ARGUMENT");
   const fingerprint = operation.spread?.request ?? holdFingerprint(operation);
   const known = findHold(state, database, name);
   if (known >= 0) return answerAgain(state, known, fingerprint);
@@ -48,7 +49,7 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
   const held = amounts.map((amount) => marked(state, database, amount));
   const { spread } = operation;
-  holds.add(database, name, { owner, amounts: held, spread, openedAtMs: state.logTimeMs, endsAtMs, fingerprint });
+  holds.add(database, name, { owner, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint });
   return outcome;
 }
 

@@ -47,7 +47,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   }
   if (state.mutation === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
   for (const booking of bookings) book(state, database, booking);
-  holds.close(id, holdSettled, state.logTimeMs);
+  holds.close(id, holdSettled, state.clockMs);
   return outcome;
 }
 

@@ -19,7 +19,7 @@ import { nil, one, zero } from "../outcomes.ts";
 import type { LinePlace, Resumed } from "../resumed.ts";
 import type { EndContext, EndingTable } from "../state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
-import { adjusted, deadlineAfter, deadlineIn, isReached, laterOf, type Now } from "./deadline.ts";
+import { adjusted, deadlineAfter, deadlineIn, isReached, laterOf, type Now } from "../deadline.ts";
 import { hasPlace, type Holder, type Lock, nextChangeMs, readPlaces, type Waiter, writeLock } from "./lock.ts";
 
 /** First byte of its keys in the store. */

@@ -3,7 +3,7 @@ import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/
 import { readFlag, readOptionalBytes, writeFlag, writeOptionalBytes } from "../codec-fields.ts";
 import type { KeyName } from "../keys.ts";
 import type { LinePlace } from "../resumed.ts";
-import { type Deadline, readDeadline, writeDeadline } from "./deadline.ts";
+import { type Deadline, readDeadline, writeDeadline } from "../deadline.ts";
 
 /** What holders and waiters have in common. */
 interface Request {

@@ -1,4 +1,5 @@
 /** Q.EXTEND: integer, when the hold ends now (Unix time in ms) | error. Never shortens it, so a retry is harmless. */
+import { endIn } from "../holds/hold-ends.ts";
 import { holdOpen } from "../holds/hold.ts";
 import { endedHold, findHold, forbiddenHold, unknownHold } from "../holds/known-hold.ts";
 import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
@@ -33,15 +34,14 @@ export const extend: WriteKind<Extend> = {
   apply(state, operation) {
     const { database, key, lifetimeMs } = operation;
     const { holds, limits } = state;
-    const wantedMs = state.clockMs + lifetimeMs;
-    const isValid = lifetimeMs > 0 && lifetimeMs <= limits.holdLifetimeMaxMs && Number.isSafeInteger(wantedMs);
+    const wanted = endIn(lifetimeMs, state);
+    const isValid = lifetimeMs > 0 && lifetimeMs <= limits.holdLifetimeMaxMs && Number.isSafeInteger(wanted.clockMs);
     if (!isValid) return failure("INVALID_ARGUMENT");
     const id = findHold(state, database, key);
     if (id < 0) return unknownHold(key);
     if (holds.state(id) !== holdOpen) return endedHold(state, id);
     if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
-    const endsAtMs = holds.endsAtMs(id);
-    if (wantedMs > endsAtMs) holds.extend(id, wantedMs);
-    return integer(Math.max(wantedMs, endsAtMs));
+    holds.extend(id, wanted);
+    return integer(holds.endsAtMs(id));
   },
 };

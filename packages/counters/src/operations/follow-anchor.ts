@@ -3,6 +3,7 @@
  * part has ended meanwhile.
  */
 import { readFlag, writeFlag } from "../codec-fields.ts";
+import { endAt } from "../holds/hold-ends.ts";
 import { holdExpired, holdOpen } from "../holds/hold.ts";
 import type { KeyName } from "../keys.ts";
 import { failure, ok } from "../outcomes.ts";
@@ -37,10 +38,10 @@ export const followAnchor: WriteKind<FollowAnchor> = {
     const id = holds.find(database, key);
     if (id < 0 || holds.state(id) !== holdOpen) return ok;
     if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
-    if (endsAtMs !== null) holds.extend(id, Math.max(endsAtMs, holds.endsAtMs(id)));
+    if (endsAtMs !== null) holds.extend(id, endAt(endsAtMs));
     else {
       holds.giveBack(id, holds.content(id).amounts);
-      holds.close(id, holdExpired, state.logTimeMs);
+      holds.close(id, holdExpired, state.clockMs);
     }
     return ok;
   },

@@ -1,6 +1,6 @@
 /**
- * What other shards ask the anchor of a hold: nil if it is forgotten, or array [1 if it is open, else 0; its end; its
- * counters; their places in the request, if it has parts; array of its parts, each [name, counters, places]].
+ * What other shards ask the anchor of a hold: nil if it is forgotten, or array [1 if it is open, else 0; the log time
+ * before which it does not end; its counters; their places in the request, if it has parts; array of its parts, each [name, counters, places]].
  */
 import { holdOpen } from "../holds/hold.ts";
 import type { KeyName } from "../keys.ts";
@@ -36,7 +36,7 @@ export const holdHead: ReadKind<HoldHead> = {
     const { places, parts } = spread?.type === "anchor" ? spread : { places: [], parts: [] };
     return array([
       holds.state(id) === holdOpen ? one : zero,
-      integer(holds.endsAtMs(id)),
+      integer(holds.dueAtMs(id)),
       keysOutcome(amounts.map((amount) => amount.key)),
       array(places.map(integer)),
       array(

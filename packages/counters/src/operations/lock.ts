@@ -5,7 +5,7 @@
 import { keySlot } from "@quipu/routing";
 import { readOptionalBytes, writeOptionalBytes } from "../codec-fields.ts";
 import type { KeyName } from "../keys.ts";
-import { deadlineIn } from "../locks/deadline.ts";
+import { deadlineIn } from "../deadline.ts";
 import { hasPlace } from "../locks/lock.ts";
 import { presentLock } from "../locks/present-lock.ts";
 import { array, failure, integer, nil } from "../outcomes.ts";

@@ -5,7 +5,7 @@
 import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../codec-fields.ts";
 import { globMatches } from "../glob.ts";
 import type { Database } from "../keys.ts";
-import { isReached } from "../locks/deadline.ts";
+import { isReached } from "../deadline.ts";
 import type { Holder, Lock, Waiter } from "../locks/lock.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, bytes, failure, integer, nil, outcomeBytes, textOutcome } from "../outcomes.ts";

@@ -45,7 +45,7 @@ export const release: WriteKind<Release> = {
     if (partsOf(spread) !== parts) return spreadHold(key);
     // A counter that has gone meanwhile gets nothing back.
     const count = isOpen ? holds.giveBack(id, amounts) : 0;
-    holds.close(id, holdReleased, state.logTimeMs);
+    holds.close(id, holdReleased, state.clockMs);
     return integer(count);
   },
 };

@@ -16,7 +16,10 @@ export interface ModelHold {
   readonly request: string;
   readonly owner: string | undefined;
   readonly openedAtMs: number;
+  /** By the clock. */
   readonly endsAtMs: number;
+  /** Only while log time is behind the clock: the hold is looked at again at `fromMs` in log time, and was given `lifetimeMs` at most. */
+  readonly early: { readonly fromMs: number; readonly lifetimeMs: number } | undefined;
   readonly state: "open" | "settled" | "released" | "expired";
   readonly amounts: readonly Amount[];
   readonly spread: Extract<Operation, { readonly type: "hold" }>["spread"];

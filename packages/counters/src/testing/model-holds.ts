@@ -15,11 +15,38 @@ const nameBytesMax = 255;
 
 /** Holds whose time has come expire, and ended ones are forgotten after an hour. */
 export function endHolds(state: ModelState): void {
-  for (const [name, hold] of state.holds) {
-    const endsByItself = hold.state === "open" && hold.spread?.type !== "part";
-    if (endsByItself && hold.endsAtMs <= state.logTimeMs) state.holds.set(name, { ...hold, state: "expired" });
-    if (state.holds.get(name)?.state !== "open" && hold.endsAtMs + hourMs <= state.logTimeMs) state.holds.delete(name);
+  const { logTimeMs, clockMs } = state;
+  for (const [name, before] of state.holds) {
+    let hold = lookedAt(before, state);
+    if (hold.state === "open" && hold.spread?.type !== "part" && hold.endsAtMs <= logTimeMs)
+      hold = { ...hold, state: "expired", endsAtMs: hold.endsAtMs + clockMs - logTimeMs };
+    if (hold.state !== "open" && hold.endsAtMs + hourMs <= logTimeMs) state.holds.delete(name);
+    else state.holds.set(name, hold);
   }
+}
+
+/** Log time has gone on for long enough, and the clock says how much is left; it may have been set back. */
+function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHold {
+  if (hold.early === undefined || hold.early.fromMs > logTimeMs) return hold;
+  const { lifetimeMs } = hold.early;
+  const leftMs = Math.min(hold.endsAtMs - clockMs, lifetimeMs);
+  if (leftMs <= 0) return { ...hold, endsAtMs: Math.min(hold.endsAtMs, logTimeMs), early: undefined };
+  return { ...hold, ...endOf(clockMs + leftMs, logTimeMs + leftMs, lifetimeMs) };
+}
+
+function endOf(endsAtMs: number, fromMs: number, lifetimeMs: number): Pick<ModelHold, "endsAtMs" | "early"> {
+  return { endsAtMs, early: fromMs < endsAtMs ? { fromMs, lifetimeMs } : undefined };
+}
+
+const dueAtMs = ({ early, endsAtMs }: ModelHold): number => early?.fromMs ?? endsAtMs;
+
+function extended(hold: ModelHold, endsAtMs: number, fromMs: number, lifetimeMs: number): ModelHold {
+  const givenMs = Math.max(hold.early?.lifetimeMs ?? 0, lifetimeMs);
+  return { ...hold, ...endOf(Math.max(hold.endsAtMs, endsAtMs), Math.max(dueAtMs(hold), fromMs), givenMs) };
+}
+
+function closed(hold: ModelHold, how: ModelHold["state"], { clockMs }: ModelState): ModelHold {
+  return { ...hold, state: how, endsAtMs: clockMs, early: undefined };
 }
 
 /** The same refusals as those of INCRBY. */
@@ -78,7 +105,7 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     request,
     owner: owner === null ? undefined : textOf(owner),
     openedAtMs: state.logTimeMs,
-    endsAtMs: state.clockMs + lifetimeMs,
+    ...endOf(state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs),
     state: "open",
     amounts: held,
     spread,
@@ -131,7 +158,7 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
     if (delta !== 0n) changes.push(() => state.put(database, counterKey, next, counter?.expiresAtMs));
   }
   for (const change of changes) change();
-  state.holds.set(name, { ...known, state: "settled", endsAtMs: state.logTimeMs });
+  state.holds.set(name, closed(known, "settled", state));
   const placed = values.flatMap((value, at) => (at < places.length ? [integer(places[at] as number), value] : [value]));
   const word = values.includes(nil) ? "GONE" : known.state === "open" ? "SETTLED" : "LATE";
   return array(text(word), ...placed);
@@ -168,7 +195,7 @@ export function release(state: ModelState, operation: Variant<"release">): Expec
   if (known.state !== "open" && known.state !== "expired") return error("HOLD_ENDED");
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (partCount(known) !== parts) return error("CONFLICT");
-  state.holds.set(name, { ...known, state: "released", endsAtMs: state.logTimeMs });
+  state.holds.set(name, closed(known, "released", state));
   if (known.state === "expired") return integer(0);
   return integer(known.amounts.filter((amount) => !isGone(state, database, amount)).length);
 }
@@ -180,9 +207,9 @@ export function extend(state: ModelState, operation: Variant<"extend">): Expecte
   const known = openHold(state, name);
   if ("type" in known) return known;
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
-  const endsAtMs = Math.max(known.endsAtMs, state.clockMs + lifetimeMs);
-  state.holds.set(name, { ...known, endsAtMs });
-  return integer(endsAtMs);
+  const longer = extended(known, state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs);
+  state.holds.set(name, longer);
+  return integer(longer.endsAtMs);
 }
 
 export function followAnchor(state: ModelState, { database, key, endsAtMs }: Variant<"followAnchor">): Expected {
@@ -190,8 +217,8 @@ export function followAnchor(state: ModelState, { database, key, endsAtMs }: Var
   const known = openHold(state, name);
   if ("type" in known) return ok;
   if (known.spread?.type !== "part") return error("INVALID_ARGUMENT");
-  if (endsAtMs === null) state.holds.set(name, { ...known, state: "expired", endsAtMs: state.logTimeMs });
-  else state.holds.set(name, { ...known, endsAtMs: Math.max(known.endsAtMs, endsAtMs) });
+  if (endsAtMs === null) state.holds.set(name, closed(known, "expired", state));
+  else state.holds.set(name, extended(known, endsAtMs, endsAtMs, 0));
   return ok;
 }
 
@@ -204,7 +231,7 @@ export function headOf(state: ModelState, { database, key }: Variant<"holdHead">
   const { places, parts } = isKept && spread?.type === "anchor" ? spread : { places: [], parts: [] };
   return array(
     integer(known.state === "open" ? 1 : 0),
-    integer(known.endsAtMs),
+    integer(dueAtMs(known)),
     array(...(isKept ? known.amounts : []).map((amount) => text(amount.key))),
     array(...places.map(integer)),
     array(

@@ -108,6 +108,8 @@ export function buildRecord(
   options: {
     readonly number: number;
     readonly stampMs: number;
+    /** What the clock of the writer shows, if log time is behind it. */
+    readonly clockMs?: number;
     readonly fold?: boolean;
     readonly incarnation?: number;
     readonly epoch?: number;
@@ -126,7 +128,7 @@ export function buildRecord(
   const order = places.flat().map((from) => ({ command: commands[from] as Command, from }));
   const { incarnation = 1, number, epoch = 1 } = options;
   const id = { node: 7, incarnation, number, epoch };
-  return { record: builder.finish(id, options.stampMs, featureLevelMax), order };
+  return { record: builder.finish(id, options.stampMs, featureLevelMax, options.clockMs), order };
 }
 
 /** What became of a record's commands, one outcome per operation of a run: in the order of the record. */

@@ -1,5 +1,5 @@
 /**
- * The end of a lease or a wait. After a start, log time may be behind the clock for a minute, until it is put right (decision 0025). An end
+ * The end of a lease, a wait or a hold. After a start, log time may be behind the clock for a minute, until it is put right (decision 0025). An end
  * by the clock alone would come only then, and one in log time alone would come too early when log time is put right. So it comes when both
  * have gone on for long enough: within that minute as well as later, and never early.
  */
