@@ -111,6 +111,22 @@ describe("a node that leaves", () => {
     },
   );
 
+  test("gives up the only log, also if another node leads the cell, as after a switch of the engine", async () => {
+    const cell = new ShrinkingCell(3, { shards: 1 });
+    await cell.startAll();
+    await cell.run(3_000);
+    const { leader } = cell;
+    const leaving = [1, 2, 3].find((number) => number !== leader) as number;
+    const leadsLog = (): boolean => cell.host(leaving).up.logGroup?.leadership.role === "leader";
+    cell.host(leader).up.logGroup?.transferLeadership(cell.host(leaving).up.member);
+    await cell.until(leadsLog);
+    expect(cell.leader).toBe(leader);
+    expect(await cell.ask("drain", leaving)).toBe("true");
+    await cell.run(5_000);
+    expect(leadsLog()).toBe(false);
+    expect(cell.leader).not.toBe(leaving);
+  });
+
   test("gives its votes away before it counts as empty", async () => {
     const cell = new ShrinkingCell(4, { shards: 1 }, 3);
     for (const number of [1, 2, 3]) void cell.start(number);

@@ -67,9 +67,39 @@ test("the node that leads the cell is emptied and removed like any other", { tim
   const staying = leaving === one ? two : one;
   // Asked through the very node that is to leave.
   await operate(leaving, "drain", leaving.name);
-  await removeAndKill(leaving, leaving);
+  const { code, stderr } = await runCli(["cell", "remove", leaving.name, "--endpoint", leaving.server.httpUrl]);
+  expect(stderr).not.toMatch(/leads|led the cell/);
+  // The cell ends its links to a removed node, perhaps before the answer has reached it. Then another node has to be asked.
+  if (code !== 0) await operate(staying, "remove", leaving.name);
+  await leaving.server.stop("SIGKILL");
   expect(await addToAll(staying)).toEqual(keys.map(() => 2));
   expect((await cell.status([staying]))?.cell?.nodes.map(({ name }) => name)).not.toContain(leaving.name);
+});
+
+test("a drain goes on when the cell gets another leader meanwhile", { timeout: 240_000 }, async () => {
+  const extraArguments = ["--shards", "6"];
+  const cell = await LocalCell.start({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs, extraArguments });
+  running.push(cell);
+  const first = cell.nodes[0] as LocalNode;
+  const leaderName = async (): Promise<unknown> => (await cell.status([first]))?.cell?.leader;
+  await expect.poll(leaderName, { timeout: startTimeoutMs }).toEqual(expect.any(String));
+  const name = await leaderName();
+  const leader = cell.nodes.find((node) => node.name === name) as LocalNode;
+  const [leaving, successor] = cell.nodes.filter((node) => node !== leader) as [LocalNode, LocalNode];
+  const ask = async (request: object): Promise<string> => {
+    const headers = { "content-type": "application/json" };
+    const url = `${leader.server.httpUrl}/v1/cluster/requests`;
+    return await (await fetch(url, { method: "POST", headers, body: JSON.stringify(request) })).text();
+  };
+  // Changes nothing, as soon as the new cell knows its nodes.
+  await operate(leader, "drain", leaving.name, "--cancel");
+  // Each node gets shards to lead, and gives away one in a second. So the drain has something to wait for.
+  const led = async (): Promise<number | undefined> =>
+    (await cell.status([leader]))?.cell?.shards.filter((shard) => shard.leader === leaving.name).length;
+  await expect.poll(led, { timeout: startTimeoutMs }).toBeGreaterThanOrEqual(2);
+  const drained = ask({ type: "drain", name: leaving.name, isCancelled: false });
+  await ask({ type: "transferLeadership", to: successor.name });
+  expect(await drained).toContain(`${leaving.name} has no shard of its own any more`);
 });
 
 test("the first node of a grown cell can be removed", { timeout: 240_000 }, async () => {

@@ -162,6 +162,7 @@ export class CellNode {
     this.#keeper = new ChainKeeper({
       logs: this.#logs,
       isPlaced: (shard) => this.placements?.of(shard) !== undefined,
+      isDraining: this.#isDraining,
       clock,
       random,
       metadataGroup: cellLog === undefined ? undefined : (): ConsensusGroup | undefined => this.metadataGroup,
@@ -212,6 +213,8 @@ export class CellNode {
     await started;
   }
 
+  readonly #isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;
+
   /** What the nodes of a cell arrange among themselves: their clocks, and who leads which log. */
   #followCell({ hub, opening }: CellLog): void {
     const { clock, random } = this.#options;
@@ -222,7 +225,7 @@ export class CellNode {
     // Without a network, no other clock is heard.
     if (network !== undefined) this.#clocks = new WallClocks({ hub, clock, cell, onTold });
     const placementOf = (shard: number): Placement | undefined => this.placements?.of(shard);
-    const isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;
+    const isDraining = this.#isDraining;
     this.#spread = new LeaderSpread({ logs: this.#logs, clock, random, hub, cell, placementOf, isDraining });
   }
 

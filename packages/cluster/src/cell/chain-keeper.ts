@@ -6,7 +6,7 @@
  * one node, to a segment with the present members of the cell. If there is only one log, its leader also becomes the leader of the
  * metadata group, so that requests of operators find both in one place.
  */
-import { type Configuration, isJoint, isVoter } from "@quipu/consensus";
+import { type Configuration, isJoint, isVoter, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { Recurring } from "../recurring.ts";
@@ -18,6 +18,8 @@ export interface ChainKeeperOptions {
   readonly logs: ReadonlyMap<number, LogView>;
   /** Its members follow a placement, and {@link PlacementKeeper} renews its segments. */
   readonly isPlaced: (shard: number) => boolean;
+  /** The node is to be switched off, so it does not get the lead of the cell. */
+  readonly isDraining: (node: number) => boolean;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
   /** Undefined: the nodes are in front of a service, and are no cell. */
@@ -74,6 +76,7 @@ class KeptChain {
   readonly #view: LogView;
   readonly #metadataGroup: ChainKeeperOptions["metadataGroup"];
   readonly #isPlaced: ChainKeeperOptions["isPlaced"];
+  readonly #isDraining: ChainKeeperOptions["isDraining"];
   readonly #engineOfSeveral: string;
   readonly #isOnly: () => boolean;
   /** What is wanted instead of the present members, as text, and since how many looks. */
@@ -84,12 +87,13 @@ class KeptChain {
   constructor(
     shard: number,
     view: LogView,
-    { metadataGroup, isPlaced, engineOfSeveral }: ChainKeeperOptions,
+    { metadataGroup, isPlaced, isDraining, engineOfSeveral }: ChainKeeperOptions,
     isOnly: () => boolean,
   ) {
     this.#shard = shard;
     this.#view = view;
     this.#isPlaced = isPlaced;
+    this.#isDraining = isDraining;
     this.#metadataGroup = metadataGroup;
     this.#engineOfSeveral = engineOfSeveral;
     this.#isOnly = isOnly;
@@ -123,7 +127,7 @@ class KeptChain {
     const leader = only ?? group?.inspect().leader;
     const view = metadata?.inspect();
     if (leader === undefined || view?.role !== "leader" || view.leader === leader) return;
-    if (isVoter(view.configuration, leader)) metadata?.transferLeadership(leader);
+    if (isVoter(view.configuration, leader) && !this.#isDraining(nodeOf(leader))) metadata?.transferLeadership(leader);
   }
 
   async #renewSegment(): Promise<void> {

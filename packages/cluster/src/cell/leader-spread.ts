@@ -93,9 +93,10 @@ export class LeaderSpread {
   }
 
   #look(): Promise<void> {
-    // Any node may lead a single log for as long as it can.
-    if (this.#options.logs.size === 1) return Promise.resolve();
-    const led = [...this.#options.logs].flatMap(([shard, { group }]) => {
+    const { logs, hub, isDraining } = this.#options;
+    // Any node may lead a single log for as long as it can, unless it is to be switched off.
+    if (logs.size === 1 && !isDraining(nodeOf(hub.member))) return Promise.resolve();
+    const led = [...logs].flatMap(([shard, { group }]) => {
       return group?.leadership.role === "leader" ? [{ shard, group, view: group.inspect() }] : [];
     });
     this.#examine();

@@ -4,7 +4,7 @@
  */
 import { type CellNode, Departures, MemberChanges, nodesToldMax, ShardMoves } from "@quipu/cluster";
 import { type Configuration, isVoter, type MemberId, nodeNumberMax, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError, unreachable } from "@quipu/core";
+import { type Clock, type ErrorCode, QuipuError, unreachable } from "@quipu/core";
 import { unknownNodeText } from "../node-status.ts";
 import type { PeerAddress } from "../peers/peer-transport.ts";
 import { switchEngine, switchShards } from "../engines/switch-engine.ts";
@@ -26,6 +26,12 @@ const followMsMax = 20_000;
 const startMsMax = 10_000;
 /** A request waits at most this long for another one to end. */
 const turnMsMax = 5_000;
+/** An election takes less, if there is a majority. */
+const electionMsMax = 2_000;
+
+/** Requests that wait for the cell, and go on where they were if another leader gets them. */
+const lengthy: ReadonlySet<LeaderRequest["type"]> = new Set(["drain", "remove", "promote", "replace", "moveShard"]);
+const ofLostLead: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
 
 function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);
@@ -86,7 +92,30 @@ export class CellOperations {
   }
 
   /** Rejects with OVERLOADED (definite) where this node does not lead. */
-  run(request: LeaderRequest): Promise<CellAnswer> {
+  async run(request: LeaderRequest): Promise<CellAnswer> {
+    try {
+      return await this.#carryOut(request);
+    } catch (error) {
+      // The cell changes its leader by itself, for example after a switch of the engine. The operator need not ask again for that.
+      const mayGoOn = lengthy.has(request.type) && error instanceof QuipuError && ofLostLead.has(error.code);
+      if (!mayGoOn || !(await this.#hasSuccessor())) throw error;
+      return await this.#askLeader(request);
+    }
+  }
+
+  /** Whether another node leads the cell now, or after an election. */
+  async #hasSuccessor(): Promise<boolean> {
+    const startMs = this.#clock.monotonicMs();
+    do {
+      // Also before the first look: two nodes may take each other for the leader for a moment.
+      await this.#pause();
+      const { role, leader } = this.#node.metadataGroup?.leadership ?? {};
+      if (leader !== undefined) return role !== "leader";
+    } while (this.#clock.monotonicMs() - startMs < electionMsMax);
+    return false;
+  }
+
+  #carryOut(request: LeaderRequest): Promise<CellAnswer> {
     switch (request.type) {
       case "admit":
         return this.#admit(request);
@@ -318,8 +347,9 @@ export class CellOperations {
     const roster = rosterOf(this.#node.machine);
     const found = nodeNamed(roster, name);
     if (found !== undefined) return found;
-    const names = roster?.nodes.map((each) => each.name).join(", ");
-    throw refuse(`${unknownNodeText(name)}; there are: ${names ?? "none known yet"}`);
+    if (roster === undefined)
+      throw new QuipuError("OVERLOADED", "the cell is new, and has not listed its nodes; retry");
+    throw refuse(`${unknownNodeText(name)}; there are: ${roster.nodes.map((each) => each.name).join(", ")}`);
   }
 }
 
