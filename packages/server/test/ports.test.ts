@@ -185,6 +185,20 @@ test("a view of the store does not change, and ends when the store is reopened",
   await store.close();
 });
 
+test("a view comes in short pages, because clients wait for each", async () => {
+  const store = await LevelStore.open(path.join(root, "paged"));
+  const batch = store.batch();
+  for (let key = 0; key < 1_000; key++) batch.put(Uint8Array.of(1, key >> 8, key & 0xff), Uint8Array.of(1));
+  await batch.write({ sync: false });
+  const view = store.view();
+  const lengths: number[] = [];
+  for await (const page of view.entries(Uint8Array.of(1), Uint8Array.of(2))) lengths.push(page.length);
+  expect(lengths.reduce((sum, length) => sum + length)).toBe(1_000);
+  expect(Math.max(...lengths)).toBeLessThanOrEqual(128);
+  await view.close();
+  await store.close();
+});
+
 test("a store that is open cannot be opened again", async () => {
   const directory = path.join(root, "locked");
   const store = await LevelStore.open(directory);

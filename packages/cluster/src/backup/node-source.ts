@@ -14,7 +14,7 @@ import { readSome } from "./log-reader.ts";
 const lookMs = 10;
 /** Longer than an election. */
 const patienceMs = 10_000;
-/** After each page of the state, while clients send commands: a page takes a millisecond or two of the event loop. */
+/** After each page of the state, while clients send commands: a page takes up to a millisecond of the event loop, within this pause. */
 const pauseMs = 5;
 /** Bytes of records in memory, for a reader who is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;

@@ -18,8 +18,10 @@ type Level = ClassicLevel<Uint8Array, Uint8Array>;
 type Snapshot = ReturnType<Level["snapshot"]>;
 type Page = readonly (readonly [Uint8Array, Uint8Array])[];
 
-/** Entries per page of {@link KeyValueStore.entries}; converting them takes about a millisecond of CPU time. */
+/** Entries per page of {@link KeyValueStore.entries}. Each entry becomes two buffers, which takes 2 to 6 µs of the event loop. */
 const pageLength = 1000;
+/** A view is read for a backup or for another node while clients are served, and they wait for each page. */
+const viewPageLength = 128;
 /** Bytes per page, because a value may have a megabyte. */
 const pageBytesMax = 1024 * 1024;
 /** A checkpoint of a busy node fills several megabytes. Up to two such buffers may be in memory. */
@@ -98,13 +100,14 @@ export class LevelStore implements KeyValueStore {
 
   async *#entries(from: Uint8Array, to: Uint8Array, snapshot: Snapshot | undefined): AsyncIterable<Page> {
     const iterator = this.#level.iterator({ gte: from, lt: to, highWaterMarkBytes: pageBytesMax, snapshot });
+    const length = snapshot === undefined ? pageLength : viewPageLength;
     try {
-      let next = iterator.nextv(pageLength);
+      let next = iterator.nextv(length);
       for (;;) {
         const page = await next;
         if (page.length === 0) return;
         // Read the next page while the caller processes this one.
-        next = iterator.nextv(pageLength);
+        next = iterator.nextv(length);
         next.catch(() => undefined); // The await above reports the error, if the caller continues.
         yield page;
       }
