@@ -7,7 +7,7 @@ import { eachKeyIn, type KeyName } from "@quipu/counters";
 
 const sampleIntervalMs = 50;
 /** Of a record; the first ones say as much as the others. */
-const commandsMax = 64;
+const operationsMax = 64;
 /** What was seen counts half after this time. */
 const halfLifeMs = 30_000;
 /** Above that, the quieter half is forgotten. */
@@ -50,7 +50,7 @@ export class KeySampler {
       this.#originMs = nowMs;
       weight = 1;
     }
-    eachKeyIn(record, commandsMax, (key, times, database, isCounter) => {
+    eachKeyIn(record, operationsMax, (key, times, database, isCounter) => {
       if (!isCounter) return;
       this.#total += weight * times;
       const name = `${database}:${latin1(key)}`;

@@ -8,7 +8,7 @@ import { keySlot } from "@quipu/routing";
 
 const sampleIntervalMs = 20;
 /** Of a record; the first ones say as much as the others. */
-const commandsMax = 64;
+const operationsMax = 64;
 /** What was seen counts half after this time. */
 const halfLifeMs = 30_000;
 /** Of a shard. Above that, the quieter half is forgotten. */
@@ -57,7 +57,7 @@ export class SlotSampler {
       weight = 1;
     }
     const sampled = this.#shards.get(shard) ?? { slots: new Map<number, number>(), total: 0, samples: 0 };
-    eachKeyIn(record, commandsMax, (key, times) => {
+    eachKeyIn(record, operationsMax, (key, times) => {
       const slot = keySlot(key);
       sampled.slots.set(slot, (sampled.slots.get(slot) ?? 0) + weight * times);
       sampled.total += weight * times;

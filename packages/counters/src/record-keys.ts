@@ -11,12 +11,12 @@ import type { Database } from "./keys.ts";
 import { opcodeRun, readRun } from "./run-layout.ts";
 
 /**
- * Calls `take` with each key, and how many equal additions there are for it, in the first `commandsMax` commands of a record. `key` is
+ * Calls `take` with each key, and how many equal additions there are for it, in the first `operationsMax` operations of a record. `key` is
  * valid only during the call; `isCounter` is false for names of holds and locks. Stops at what cannot be read.
  */
 export function eachKeyIn(
   record: Uint8Array,
-  commandsMax: number,
+  operationsMax: number,
   take: (key: Uint8Array, times: number, database: Database, isCounter: boolean) => void,
 ): void {
   const reader = new ByteReader();
@@ -24,8 +24,10 @@ export function eachKeyIn(
   const header = new RecordHeader();
   if (!header.read(reader, featureLevelMax)) return;
   try {
-    for (let left = Math.min(header.commandCount, commandsMax); left > 0; left--) {
+    // One command of an SDK has up to a thousand operations.
+    for (let commands = header.commandCount, left = operationsMax; commands > 0 && left > 0; commands--) {
       if (reader.source[reader.position] === opcodeRun) {
+        left -= 1;
         reader.u8();
         const { database, count, start, end } = readRun(reader);
         if (database !== systemDatabase) {
@@ -33,7 +35,9 @@ export function eachKeyIn(
         }
         continue;
       }
-      for (const operation of operationsOf(readCommand(reader))) {
+      const operations = operationsOf(readCommand(reader)).slice(0, left);
+      left -= Math.max(1, operations.length);
+      for (const operation of operations) {
         const otherName = otherNames.has(operation.type) && "key" in operation ? operation.key : undefined;
         eachKey(operation, (database, key) => {
           // A field comes after its hash.
