@@ -11,21 +11,28 @@ export type CommandArguments = readonly Uint8Array[];
 
 const decoder = new TextDecoder();
 
+/** No name of a command or option is longer. */
+const nameBytesMax = 32;
+
 export function textAt(args: CommandArguments, index: number): string {
-  return decoder.decode(args[index]);
+  return shortAsciiOf(args[index]) ?? decoder.decode(args[index]);
 }
 
-/** No name of a command is longer; longer words are not worth decoding. */
-const nameBytesMax = 32;
+/** For short words this takes a fraction of the time of a TextDecoder. */
+function shortAsciiOf(word: Uint8Array | undefined): string | undefined {
+  if (word === undefined || word.length > nameBytesMax) return undefined;
+  let text = "";
+  for (let at = 0; at < word.length; at++) {
+    const byte = word[at] as number;
+    if (byte > 0x7f) return undefined;
+    text += String.fromCharCode(byte);
+  }
+  return text;
+}
 
 /** The name of a command or subcommand, in lower case; undefined if it cannot be one. */
 export function nameAt(args: CommandArguments, index: number): string | undefined {
-  const word = args[index];
-  if (word === undefined || word.length > nameBytesMax) return undefined;
-  // For such short words this takes a fraction of the time of a TextDecoder.
-  let name = "";
-  for (let at = 0; at < word.length; at++) name += String.fromCharCode(word[at] as number);
-  return name.toLowerCase();
+  return shortAsciiOf(args[index])?.toLowerCase();
 }
 
 /** The name of an option, in upper case. */

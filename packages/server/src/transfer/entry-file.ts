@@ -125,8 +125,10 @@ export async function readPart(directory: string, part: number): Promise<Map<str
     const expiresAtMs = bytes.readDoubleLE(at + 8);
     const flags = bytes[at + 16] as number;
     const name = readName(bytes.subarray(at + headerBytes, valueAt), flags);
+    // Not by spreading the name: V8 would make a slow object of each entry, and an import would take twice as long.
     entries.set(nameText(name), {
-      ...name,
+      key: name.key,
+      field: name.field,
       value: bytes.subarray(valueAt, end),
       expiresAtMs: Number.isNaN(expiresAtMs) ? null : expiresAtMs,
       isLeftAlone: (flags & leftAloneFlag) !== 0,

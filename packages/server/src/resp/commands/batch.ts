@@ -74,7 +74,14 @@ function wordAt(words: Words, index: number): Uint8Array {
 }
 
 function viewsOf(words: Words): CommandArguments {
-  return Array.from({ length: words.argumentCount }, (_, index) => wordAt(words, index));
+  // Reading `buffer` takes longer than making a view, and a batch has thousands of words.
+  const { buffer, byteOffset } = words.bytes;
+  const views: Uint8Array[] = [];
+  for (let index = 0; index < words.argumentCount; index++) {
+    const start = words.argumentStart(index);
+    views.push(new Uint8Array(buffer, byteOffset + start, words.argumentEnd(index) - start));
+  }
+  return views;
 }
 
 function numberAt(words: Words, index: number): Int64 {
