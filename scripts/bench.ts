@@ -3,6 +3,7 @@
  * in interleaved pairs with the same tool, ours synced before every answer (a cell: by a majority).
  */
 import { parseArgs } from "node:util";
+import { benchmarkBackup } from "./bench/groups/backup.ts";
 import { benchmarkCellCpu } from "./bench/groups/cell-cpu.ts";
 import { benchmarkCellDoors } from "./bench/groups/cell-doors.ts";
 import { benchmarkCellFailover } from "./bench/groups/cell-failover.ts";
@@ -17,12 +18,14 @@ import { benchmarkGrowth } from "./bench/groups/growth.ts";
 import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
 import { benchmarkHistory } from "./bench/groups/history.ts";
 import { benchmarkHolds } from "./bench/groups/holds.ts";
+import { benchmarkImport } from "./bench/groups/import.ts";
 import { benchmarkScripts } from "./bench/groups/lua-scripts.ts";
 import { benchmarkLocks } from "./bench/groups/locks.ts";
 import { benchmarkCores } from "./bench/groups/raft.ts";
 import { benchmarkJoin } from "./bench/groups/join.ts";
 import { benchmarkOpenHolds } from "./bench/groups/open-holds.ts";
 import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.ts";
+import { benchmarkReplicaLag } from "./bench/groups/replica-lag.ts";
 import { benchmarkGroups } from "./bench/groups/many-groups.ts";
 import { benchmarkScale } from "./bench/groups/scale.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
@@ -74,6 +77,9 @@ const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<vo
   raft: benchmarkCores,
   groups: benchmarkGroups,
   "open-holds": benchmarkOpenHolds,
+  backup: benchmarkBackup,
+  "replica-lag": benchmarkReplicaLag,
+  import: benchmarkImport,
   history: benchmarkHistory,
   "commands-table": benchmarkCommandsTable,
 };
@@ -99,6 +105,8 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
                               settle, beside Lua in redis and statements in PostgreSQL), commands-table (how soon
                               counters follow transactions in PostgreSQL)
              locks            lock and unlock, beside etcd's lock service and ZooKeeper's recipe
+             copies           backup (create, verify and restore 10 million counters), replica-lag (of a cell that
+                              follows another one), import (a million counters from redis)
              no server        raft, groups (1,000 idle consensus groups on three nodes; twelve busy ones beside one),
                               open-holds (memory of a million holds, additions beside them), history (of one counter,
                               among 100 million additions to others)

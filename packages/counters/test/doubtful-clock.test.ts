@@ -118,7 +118,7 @@ describe("a hold of the last piece for a second", () => {
 
   const isBackAfter = (ms: number): void => {
     // Once log time has caught up, records have no clock.
-    const wait = (byMs: number): void => (bench.clockMs === 0 ? void bench.tick(byMs) : pass(byMs));
+    const wait = (byMs: number): void => (bench.clockMs === 0 ? bench.tick(byMs) : pass(byMs));
     wait(ms - 1);
     expect(bench.run(hold("other", 1, { k: -1 }))).toBe("OUT_OF_BOUNDS");
     wait(1);

@@ -59,7 +59,7 @@ export {
   runExternalSimulation,
 } from "./external/simulation.ts";
 export { freeShareOf } from "./scale/background.ts";
-export { type BackgroundCosts, backgroundCosts, memoryCosts, type ScaleCosts, scaleCosts } from "./scale/costs.ts";
+export { type BackgroundCosts, backgroundCosts, type ScaleCosts, scaleCosts } from "./scale/costs.ts";
 export { type EveningOutOptions, type EveningOutResult, evenOutAfterLoss } from "./scale/evening-out.ts";
 export { type ModelCellOptions, type ModelCellResult, runModelCell } from "./scale/model-cell.ts";
 export { placeEvenly } from "./scale/placement.ts";

@@ -8,12 +8,14 @@ import { placeEvenly } from "../src/scale/placement.ts";
 /** Powers of two: the bits of each sum say which parts are in it. */
 const costs: ScaleCosts = {
   commandUs: 1,
+  copyUs: 0,
   recordUs: 2,
   aloneUs: 1024,
   replicaUs: 4,
   followerUs: 8,
   hostUs: 16,
   packetUs: 64,
+  turnUs: 32,
   syncUs: 128,
   diskUs: 256,
   networkUs: 4096,
@@ -35,6 +37,11 @@ describe("one caller waits for each part of the way once", () => {
     const answerUs = 32;
     expect(runModelCell({ ...one, nodes: 3 }).p50Ms * 1000).toBe(4 * 4096 + leaderUs + followerUs + answerUs);
   });
+
+  test("and until that follower has copied its command", () => {
+    const msOf = (copyUs: number): number => runModelCell({ ...one, nodes: 3, costs: { ...costs, copyUs } }).p50Ms;
+    expect(msOf(1_000) - msOf(0)).toBeCloseTo(1);
+  });
 });
 
 test("commands that come while a record is under way share the next one", () => {
@@ -42,6 +49,13 @@ test("commands that come while a record is under way share the next one", () => 
   const many = runModelCell({ nodes: 3, shards: 1, costs, callers: 300 });
   expect(many.perSecond).toBeGreaterThan(50 * few.perSecond);
   expect(many.nodeUs).toBeLessThan(few.nodeUs / 20);
+});
+
+test("a busy node waits for the group commit, and one with few records under way does not", () => {
+  const cpuOf = (callers: number, turnUs: number): number =>
+    runModelCell({ nodes: 3, shards: 12, costs: { ...costs, turnUs }, callers }).nodeUs;
+  expect(cpuOf(9, 500)).toBe(cpuOf(9, 0));
+  expect(cpuOf(90, 500)).toBeGreaterThan(cpuOf(90, 0));
 });
 
 test("processes get no more time than their machine has, and use it when there is work", () => {

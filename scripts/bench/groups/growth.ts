@@ -9,11 +9,11 @@ import { LocalCell } from "quipudb/testing";
 import { spread } from "../pairs.ts";
 import { quipuAddress, startCell } from "../peers/quipu-cell.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";
+import { type Latencies, SteadyLoad } from "../steady-load.ts";
 
 const countersMoved = 1_000_000;
 /** Counters that are written at the same time while a cell is filled. */
 const batch = 10_000;
-const callers = 16;
 /** Of the load without a move. */
 const calmMs = 5_000;
 const shardsToShare = 16;
@@ -107,47 +107,6 @@ async function isEven(cell: LocalCell): Promise<boolean> {
   const counts = cell.nodes.map(({ name }) => placed.filter(({ replicas }) => replicas.includes(name)).length);
   const average = counts.reduce((sum, count) => sum + count, 0) / counts.length;
   return counts.every((count) => Math.abs(count - average) <= evenShare * average);
-}
-
-interface Latencies {
-  readonly perSecond: number;
-  readonly p99Ms: number;
-}
-
-/** Callers that add to one counter, or to several in turn, without a pause. */
-class SteadyLoad {
-  #ms: number[] = [];
-  #sinceMs = performance.now();
-  #isStopping = false;
-  readonly #callers: Promise<unknown>;
-
-  constructor(client: Client, key: string, keys = 1) {
-    let next = 0;
-    const call = async (): Promise<void> => {
-      while (!this.#isStopping) {
-        const startMs = performance.now();
-        await client.counter(keys === 1 ? key : `${key} ${next++ % keys}`).add(1);
-        this.#ms.push(performance.now() - startMs);
-      }
-    };
-    this.#callers = Promise.all(Array.from({ length: callers }, call));
-    // stop() reports a failed caller.
-    this.#callers.catch(() => {});
-  }
-
-  /** Since the last call. */
-  take(): Latencies {
-    const sorted = this.#ms.toSorted((left, right) => left - right);
-    const seconds = (performance.now() - this.#sinceMs) / 1000;
-    this.#ms = [];
-    this.#sinceMs = performance.now();
-    return { perSecond: sorted.length / seconds, p99Ms: sorted[Math.floor(sorted.length * 0.99)] ?? Number.NaN };
-  }
-
-  async stop(): Promise<void> {
-    this.#isStopping = true;
-    await this.#callers;
-  }
 }
 
 /** Adds one to each counter. */

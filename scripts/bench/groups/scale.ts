@@ -1,107 +1,118 @@
 /**
- * Group `scale`: cells of one, three and five nodes beside what the model of docs/scale.md predicts for them. All of a cell shares one or two
- * cores, so more nodes are slower here; the question is whether the model knows by how much.
+ * Group `scale`: cells of one, three and five processes beside what the model of docs/scale.md predicts for them. All of a cell shares the two
+ * cores of this machine, so more nodes are slower here; the question is whether the model knows by how much.
  *
- * First on one core, by a clock that shows processor time, so that other programs do not count. Then as real processes on the two cores of this
- * machine, which has to be free for that.
+ * The model gets its costs in the same run, from one, three and four nodes with other numbers of callers. It has never seen five nodes.
  */
 import { tmpdir } from "node:os";
-import { memoryCosts, runModelCell, scaleCosts } from "@quipu/simulator";
+import { runModelCell } from "@quipu/simulator";
 import { type Spread, spread } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { type QuipuCell, startCell } from "../peers/quipu-cell.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
-import { runOnOneCore } from "../scale/one-core-runs.ts";
+import { calibrate, type Calibration, replicasPerShard, type Samples } from "../scale/calibration.ts";
 import { measureWindow, type Window } from "../scale/window.ts";
 
-const nodeCounts = [1, 3, 5] as const;
 const shards = 12;
-const callerCounts = [64, 160, 512] as const;
+const replicas = 3;
 const keys = 10_000;
-const secondsPerRun = 3;
 const cores = 2;
+const compared: readonly number[] = [1, 3, 5];
+/** Callers of the loads that are predicted; the same number for each node. */
+const predicted = [60, 180, 480] as const;
+/** By number of nodes: callers of the loads that give the costs. With 0, the cell is idle. */
+const calibrating = new Map<number, readonly number[]>([
+  [1, [1, 15, 120, 300, 0]],
+  [3, [90, 300, 720, 0]],
+  [4, [92, 300]],
+  [5, []],
+]);
+const secondsPerRun = 1.5;
+/** V8 needs that long to compile what matters, and all nodes do it on the same cores. Before, a cell does a third of what it can. */
+const warmUpSecondsPerNode = 25;
 /** With more, the machine was not free for the test. */
 const othersShareMax = 0.05;
 
+/** By number of callers, one for each round. */
+type Windows = Map<number, Window[]>;
+
 export async function benchmarkScale(options: BenchOptions): Promise<void> {
-  await onOneCore(options);
-  await onTwoCores(options);
+  const measured = await measureCells(options);
+  const samplesOf = (nodes: number): Samples => {
+    const of = (callers: number): readonly Window[] => measured.get(nodes)?.get(callers) ?? [];
+    return { idle: of(0), loaded: (calibrating.get(nodes) ?? []).filter((callers) => callers > 0).flatMap(of) };
+  };
+  const calibration = calibrate(samplesOf, { cores, shards });
+  const costs = Object.entries(calibration.costs).map(([name, us]) => `${name} ${Number(us).toFixed(0)}`);
+  print(`\n### ${compared.join(", ")} nodes on ${cores} cores, ${shards} shards, data in ${tmpdir()}\n`);
+  print(`Costs: ${costs.join(", ")}\n`);
+  print("| callers | nodes | per s | model | of one node | model | records for an addition | model | used by others |");
+  print(`|${"--:|".repeat(9)}`);
+  for (const callers of predicted) report(callers, measured, calibration);
 }
 
-async function onOneCore({ pairs }: BenchOptions): Promise<void> {
-  const runs = await runOnOneCore(nodeCounts, callerCounts, pairs);
-  print(`\n### Throughput on one core, of that of one node; ${shards} shards\n`);
-  print("| callers | nodes | measured | predicted | µs for an addition | records for an addition | predicted |");
-  print("|--:|--:|--:|--:|--:|--:|--:|");
-  for (const callers of callerCounts) {
-    const model = nodeCounts.map((nodes) =>
-      runModelCell({ nodes, shards, costs: memoryCosts, callers, sharedCores: 1 }),
-    );
-    const alone = spread((runs[0] ?? []).map((round) => round[callers]?.additionUs ?? Number.NaN)).median;
-    for (const [at, nodes] of nodeCounts.entries()) {
-      const results = (runs[at] ?? []).flatMap((round) => round[callers] ?? []);
-      const ratio = spread(results.map(({ additionUs }) => alone / additionUs));
-      const predicted = (model[at]?.perSecond ?? 0) / (model[0]?.perSecond ?? 0);
-      const figures = [
-        withRange(ratio, 2),
-        `${predicted.toFixed(2)} (${difference(predicted, ratio)})`,
-        withRange(spread(results.map(({ additionUs }) => additionUs)), 0),
-        withRange(spread(results.map(({ recordsPerAddition }) => recordsPerAddition / Math.min(nodes, 3))), 2),
-        (model[at]?.records ?? 0).toFixed(2),
-      ];
-      print(`| ${callers} | ${nodes} | ${figures.join(" | ")} |`);
-    }
-  }
-}
-
-async function onTwoCores({ pairs, scale }: BenchOptions): Promise<void> {
-  print(`\n### ${nodeCounts.join(", ")} nodes on ${cores} cores, ${shards} shards, data in ${tmpdir()}\n`);
-  print(
-    "| callers | nodes | per s | of one node | predicted | CPU of all nodes, µs each | predicted | used by others |",
-  );
-  print("|--:|--:|--:|--:|--:|--:|--:|--:|");
-  const windows = callerCounts.map(() => nodeCounts.map((): Window[] => []));
-  // In turns, so that all have the same conditions. One cell at a time: idle nodes need a few percent of a core each.
-  for (let round = 0; round < pairs; round++) {
-    for (const [at, nodes] of nodeCounts.entries()) {
+/** By number of nodes. The cells take turns, so that all have the same conditions; the others are suspended meanwhile. */
+async function measureCells({ pairs, scale }: BenchOptions): Promise<ReadonlyMap<number, Windows>> {
+  const cells = new Map<number, QuipuCell>();
+  const measured = new Map<number, Windows>([...calibrating.keys()].map((nodes) => [nodes, new Map()]));
+  try {
+    for (const nodes of calibrating.keys()) {
       const cell = await startCell(nodes, undefined, shards);
-      try {
-        if (nodes > 1) await cell.settle(3);
-        const measure = (callers: number): Promise<Window> =>
-          measureWindow(cell, { callers, doors: nodes, keys }, secondsPerRun * scale);
-        // A warm-up: V8 compiles what matters.
-        await measure(callerCounts[0]);
-        for (const [which, callers] of callerCounts.entries()) windows[which]?.[at]?.push(await measure(callers));
-      } finally {
-        await cell.stop();
+      cells.set(nodes, cell);
+      if (nodes > 1) await cell.settle(replicas);
+      for (const callers of [predicted[2], predicted[0]]) {
+        await measureWindow(cell, { callers, keys }, (warmUpSecondsPerNode * nodes * scale) / 2);
       }
+      cell.suspend();
     }
+    for (let round = 0; round < pairs; round++) {
+      for (const [nodes, cell] of cells) await measureRound(cell, measured.get(nodes) as Windows, scale);
+    }
+  } finally {
+    for (const cell of cells.values()) await cell.stop();
   }
-  for (const [which, callers] of callerCounts.entries()) report(callers, windows[which] ?? []);
+  return measured;
 }
 
-function report(callers: number, windows: readonly (readonly Window[])[]): void {
-  const rates = windows.map((each) => each.map(({ commands }) => commands));
-  const model = nodeCounts.map((nodes) => {
-    return runModelCell({ nodes, shards, costs: scaleCosts, callers, sharedCores: cores });
-  });
-  for (const [at, nodes] of nodeCounts.entries()) {
-    const runs = windows[at] ?? [];
-    const ratio = spread((rates[at] ?? []).map((rate, round) => rate / (rates[0]?.[round] ?? Number.NaN)));
-    const predicted = (model[at]?.perSecond ?? 0) / (model[0]?.perSecond ?? 0);
-    const others = spread(runs.map(({ othersShare }) => othersShare));
+async function measureRound(cell: QuipuCell, windows: Windows, scale: number): Promise<void> {
+  const nodes = cell.ports.length;
+  await cell.resume();
+  // Nodes that were suspended catch up on their timers.
+  await measureWindow(cell, { callers: predicted[0], keys }, 1);
+  for (const callers of [...(compared.includes(nodes) ? predicted : []), ...(calibrating.get(nodes) ?? [])]) {
+    const window = await measureWindow(cell, { callers, keys }, secondsPerRun * scale);
+    windows.set(callers, [...(windows.get(callers) ?? []), window]);
+  }
+  cell.suspend();
+}
+
+function report(callers: number, measured: ReadonlyMap<number, Windows>, calibration: Calibration): void {
+  const modelOf = (nodes: number): ReturnType<typeof runModelCell> => {
+    const machine = { costs: calibration.costs, sharedCores: cores, freeShare: calibration.freeShareOf(nodes) };
+    return runModelCell({ nodes, shards, callers, ...machine, warmUpMs: 300, measuredMs: 2_000 });
+  };
+  const alone = measured.get(1)?.get(callers) ?? [];
+  const modelAlone = modelOf(1);
+  for (const nodes of compared) {
+    const runs = measured.get(nodes)?.get(callers) ?? [];
+    const model = modelOf(nodes);
+    const ratio = spread(runs.map(({ commands }, round) => commands / (alone[round]?.commands ?? Number.NaN)));
+    const modelRatio = model.perSecond / modelAlone.perSecond;
+    const copies = replicasPerShard(nodes, shards);
+    const others = spread(runs.map(({ othersShare }) => othersShare)).median;
     const figures = [
-      thousands(spread(rates[at] ?? [])),
+      thousands(spread(runs.map(({ commands }) => commands))),
+      `${(model.perSecond / 1000).toFixed(1)}k`,
       withRange(ratio, 2),
-      `${predicted.toFixed(2)} (${difference(predicted, ratio)})`,
-      withRange(spread(runs.map(({ commands, nodeCpuSeconds }) => (1e6 * nodeCpuSeconds) / commands)), 0),
-      (model[at]?.nodeUs ?? 0).toFixed(0),
-      `${Math.round(100 * others.median)} %${others.median > othersShareMax ? ": not a fair test" : ""}`,
+      `${modelRatio.toFixed(2)} (${difference(modelRatio, ratio)})`,
+      spread(runs.map(({ recordsApplied, commands }) => recordsApplied / copies / commands)).median.toFixed(2),
+      model.records.toFixed(2),
+      `${Math.round(100 * others)} %${others > othersShareMax ? ": not a fair test" : ""}`,
     ];
     print(`| ${callers} | ${nodes} | ${figures.join(" | ")} |`);
   }
 }
 
-function difference(predicted: number, { median }: Spread): string {
-  const percent = Math.round(100 * (predicted / median - 1));
+function difference(model: number, { median }: Spread): string {
+  const percent = Math.round(100 * (model / median - 1));
   return `${percent >= 0 ? "+" : "−"}${Math.abs(percent)} %`;
 }

@@ -107,6 +107,17 @@ export class QuipuCell implements Peer {
     await this.#server(name).stop("SIGKILL");
   }
 
+  /** Stops all processes, so that they take no processor time from another cell. */
+  suspend(): void {
+    for (const server of this.#running()) server.signal("SIGSTOP");
+  }
+
+  /** Resolves when all nodes serve again. */
+  async resume(): Promise<void> {
+    for (const server of this.#running()) server.signal("SIGCONT");
+    await this.untilWhole();
+  }
+
   /** The leader that all running nodes name; undefined while they do not agree. */
   async leader(): Promise<string | undefined> {
     const [leader, ...others] = await Promise.all(this.#running().map(leaderSeenBy));

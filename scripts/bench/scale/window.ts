@@ -1,6 +1,6 @@
 /**
- * What the processes of a cell do while redis-benchmark adds to counters through some of its nodes: commands from /metrics, and
- * processor time from /proc. The processor time does not depend on how busy the machine is otherwise; the throughput does.
+ * What the processes of a cell do while redis-benchmark adds to counters through its nodes: commands, records and syncs from /metrics,
+ * packets and processor time from /proc. The processor time does not depend on how busy the machine is otherwise; the throughput does.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -8,18 +8,29 @@ import { readdir, readFile } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
 import type { QuipuCell } from "../peers/quipu-cell.ts";
 
-/** Of all nodes, per second. */
-export interface Window {
+/** What is counted, of all nodes together. */
+interface Counts {
   readonly commands: number;
+  /** Once for each replica. */
+  readonly recordsApplied: number;
+  readonly syncs: number;
+  /** By the clock. */
+  readonly syncSeconds: number;
+  /** System calls that write: replies, packets for other nodes, frames of the log. */
+  readonly writes: number;
   readonly nodeCpuSeconds: number;
+  readonly clientCpuSeconds: number;
+}
+
+/** Per second. */
+export interface Window extends Counts {
   /** Processor time that other programs used, as a share of the machine. */
   readonly othersShare: number;
 }
 
 export interface ScaleLoad {
+  /** In all; as many for each node. 0: the cell is idle. */
   readonly callers: number;
-  /** Nodes that get them. */
-  readonly doors: number;
   readonly keys: number;
 }
 
@@ -28,7 +39,8 @@ const warmUpMs = 400;
 const endlessRequests = 1e9;
 
 export async function measureWindow(cell: QuipuCell, load: ScaleLoad, seconds: number): Promise<Window> {
-  const clients = cell.ports.slice(0, load.doors).map((port) => startClient(port, load));
+  const each = { ...load, callers: Math.round(load.callers / cell.ports.length) };
+  const clients = each.callers === 0 ? [] : cell.ports.map((port) => startClient(port, each));
   try {
     await pause(warmUpMs);
     const before = await look(cell, clients);
@@ -41,9 +53,8 @@ export async function measureWindow(cell: QuipuCell, load: ScaleLoad, seconds: n
   }
 }
 
-function startClient(port: number, { callers, doors, keys }: ScaleLoad): ChildProcess {
-  const count = String(Math.max(1, Math.round(callers / doors)));
-  const command = ["-p", String(port), "-c", count, "-n", String(endlessRequests), "-r", String(keys), "-q"];
+function startClient(port: number, { callers, keys }: ScaleLoad): ChildProcess {
+  const command = ["-p", String(port), "-c", String(callers), "-n", String(endlessRequests), "-r", String(keys), "-q"];
   return spawn("redis-benchmark", [...command, "INCR", "scale:__rand_int__"], { stdio: "ignore" });
 }
 
@@ -54,43 +65,50 @@ async function end(client: ChildProcess): Promise<void> {
   await exit;
 }
 
-interface Look {
+interface Look extends Counts {
   readonly atMs: number;
-  readonly commands: number;
-  readonly nodeCpuSeconds: number;
-  readonly clientCpuSeconds: number;
   readonly machine: { readonly busy: number; readonly all: number };
 }
 
 async function look(cell: QuipuCell, clients: readonly ChildProcess[]): Promise<Look> {
-  const commands = await Promise.all(cell.httpUrls.map(commandsOf));
-  const [nodes, generators] = await Promise.all(
-    [cell.pids(), clients.map(({ pid }) => pid ?? 0)].map((pids) => Promise.all(pids.map(cpuSeconds))),
-  );
+  const pages = await Promise.all(cell.httpUrls.map(async (url) => (await fetch(`${url}/metrics`)).text()));
+  const metric = (name: string): number => {
+    const samples = pages.join("\n").matchAll(new RegExp(`^${name}(?:\\{[^}]*\\})? (\\S+)$`, "gm"));
+    return sum([...samples].map(([, value]) => Number(value)));
+  };
   return {
     atMs: performance.now(),
-    commands: sum(commands),
-    nodeCpuSeconds: sum(nodes ?? []),
-    clientCpuSeconds: sum(generators ?? []),
+    commands: metric("quipu_resp_commands_total"),
+    recordsApplied: metric("quipu_records_applied_total"),
+    syncs: metric("quipu_disk_wal_fsync_duration_seconds_count"),
+    syncSeconds: metric("quipu_disk_wal_fsync_duration_seconds_sum"),
+    writes: sum(await Promise.all(cell.pids().map(writeCalls))),
+    nodeCpuSeconds: sum(await Promise.all(cell.pids().map(cpuSeconds))),
+    clientCpuSeconds: sum(await Promise.all(clients.map(({ pid }) => cpuSeconds(pid ?? 0)))),
     machine: await machineTime(),
   };
 }
 
-async function commandsOf(url: string): Promise<number> {
-  const metrics = await (await fetch(`${url}/metrics`)).text();
-  return Number(/^quipu_resp_commands_total(?:\{[^}]*\})? (\S+)$/m.exec(metrics)?.[1]);
-}
-
 function difference(before: Look, after: Look): Window {
   const seconds = (after.atMs - before.atMs) / 1000;
-  const nodeCpuSeconds = after.nodeCpuSeconds - before.nodeCpuSeconds;
-  const own = nodeCpuSeconds + after.clientCpuSeconds - before.clientCpuSeconds;
-  const others = after.machine.busy - before.machine.busy - own;
+  const rate = (field: keyof Counts): number => (after[field] - before[field]) / seconds;
+  const ownSeconds = (rate("nodeCpuSeconds") + rate("clientCpuSeconds")) * seconds;
+  const others = after.machine.busy - before.machine.busy - ownSeconds;
   return {
-    commands: (after.commands - before.commands) / seconds,
-    nodeCpuSeconds: nodeCpuSeconds / seconds,
+    commands: rate("commands"),
+    recordsApplied: rate("recordsApplied"),
+    syncs: rate("syncs"),
+    syncSeconds: rate("syncSeconds"),
+    writes: rate("writes"),
+    nodeCpuSeconds: rate("nodeCpuSeconds"),
+    clientCpuSeconds: rate("clientCpuSeconds"),
     othersShare: Math.max(0, others / (after.machine.all - before.machine.all)),
   };
+}
+
+/** Of its main thread (proc(5), `syscw`). */
+async function writeCalls(pid: number): Promise<number> {
+  return Number(/^syscw: (\d+)$/m.exec(await readFile(`/proc/${pid}/task/${pid}/io`, "latin1"))?.[1]);
 }
 
 /** Of all threads, in nanoseconds where /proc/PID/stat has hundredths of a second. */

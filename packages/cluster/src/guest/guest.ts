@@ -15,7 +15,6 @@ import { Answerer } from "../answerer.ts";
 import type { Batch } from "../batch.ts";
 import { BatchQueue } from "../batch-queue.ts";
 import type { Caller, DoorRequest, OneShardDoor, ShardSummary } from "../caller.ts";
-import type { GroupCommit } from "../group-commit.ts";
 import { Intake } from "../intake.ts";
 import type { ReplicaLimits } from "../limits.ts";
 import type { StampClock } from "../log-clock.ts";
@@ -55,7 +54,6 @@ export interface GuestOptions {
   readonly logClock: () => StampClock | undefined;
   readonly limits?: Partial<ReplicaLimits> | undefined;
   readonly guestLimits?: Partial<GuestLimits> | undefined;
-  readonly groupCommit?: GroupCommit | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
   readonly mutation?: GuestMutation | undefined;
@@ -99,7 +97,7 @@ export class Guest implements OneShardDoor {
 
   constructor(options: GuestOptions) {
     this.#options = options;
-    const { shard, link, clock, random, hosts, groupCommit, writeTimes } = options;
+    const { shard, link, clock, random, hosts, writeTimes } = options;
     const limits: ReplicaLimits = { ...guestReplicaLimits, ...options.limits };
     invariant(
       limits.recordsInFlightMax <= guestRecordsMax,
@@ -129,7 +127,6 @@ export class Guest implements OneShardDoor {
       batches: this.#batches,
       answerer: this.#answerer,
       knownLevel: { knows: (command) => featureLevelOf(command) <= host.featureLevel },
-      groupCommit,
       gate: options.gate,
       logsReads: true,
       write: (batch) =>

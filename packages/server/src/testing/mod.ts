@@ -19,3 +19,4 @@ export { CryptoRandom } from "../ports/crypto-random.ts";
 export { NodeClock } from "../ports/node-clock.ts";
 export { NodeDisk } from "../ports/node-disk.ts";
 export { silentLog } from "../log.ts";
+export { quipuCommand } from "../quipu-command.ts";

@@ -5,6 +5,8 @@
 export interface ScaleCosts {
   /** A command at the node that its client uses: read, count, answer. */
   readonly commandUs: number;
+  /** The same command at each other node with a replica: receive, write, apply. */
+  readonly copyUs: number;
   /** A record at the node that builds it: build, hand over, find its callers again. */
   readonly recordUs: number;
   /** The same record at a node that is alone: write it to the log, apply it. */
@@ -17,6 +19,8 @@ export interface ScaleCosts {
   readonly hostUs: number;
   /** A packet between two nodes, half of it at each. Messages that leave in one turn share it. */
   readonly packetUs: number;
+  /** A turn of the event loop in which records wait for the group commit. */
+  readonly turnUs: number;
   /** A sync of the write-ahead log, processor time. */
   readonly syncUs: number;
   /** The event loop waits so long for the disk, and leaves the core to others. */
@@ -39,19 +43,18 @@ export interface BackgroundCosts {
 /** Those of records are probably too high: docs/scale.md, "How the costs were measured". */
 export const scaleCosts: ScaleCosts = {
   commandUs: 17,
+  copyUs: 2,
   recordUs: 20,
   aloneUs: 20,
   replicaUs: 55,
   followerUs: 28,
   hostUs: 20,
   packetUs: 6,
+  turnUs: 5,
   syncUs: 75,
   diskUs: 120,
   networkUs: 100,
   clientUs: 17,
 };
-
-/** Nodes whose files are in memory: without the disk, a busy machine measures what it computes. */
-export const memoryCosts: ScaleCosts = { ...scaleCosts, syncUs: 8, diskUs: 0 };
 
 export const backgroundCosts: BackgroundCosts = { groupUs: 100, reportUs: 40, reportShardUs: 0.3 };

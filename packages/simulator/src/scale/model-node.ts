@@ -1,6 +1,6 @@
 /**
  * The way of a write through the nodes of a cell, as packages/cluster and packages/log carry it out: commands gather while a record of their
- * node and shard is under way; the leader sends a record before it syncs; a majority has it on disk before anyone is answered.
+ * node and shard is under way, and a busy node submits records together; the leader sends a record before it syncs; a majority has it on disk before anyone is answered.
  */
 import type { ScaleCosts } from "./costs.ts";
 import { type Machine, ModelProcess, type Turn } from "./machine.ts";
@@ -44,6 +44,8 @@ export interface CellSurroundings {
 const underWayMax = { alone: 2, replica: 1, guest: 2 };
 /** `votersMax` of packages/log: other replicas learn what is committed, and do not count. */
 const votersMax = 5;
+/** As in packages/cluster (group-commit.ts): with so many records under way, the next ones wait for one another for so many turns. */
+const groupCommit = { siblingsMin: 4, delayTurns: 6 };
 
 export class ModelNode extends ModelProcess {
   readonly #node: number;
@@ -56,6 +58,11 @@ export class ModelNode extends ModelProcess {
   readonly #waiting: Map<number, WaitingShard> = new Map();
   /** Shards whose next record may be due. */
   readonly #due: Set<number> = new Set();
+  /** Shards that wait for the group commit, and the turns until then. */
+  readonly #gathered: Set<number> = new Set();
+  #turnsLeft = 0;
+  /** Records without an outcome, of all shards that have a replica here: guests take no part in the group commit. */
+  #underWay = 0;
   /** Processor time of the present turn. */
   #spentUs = 0;
   /** Leaves with the present turn. */
@@ -76,7 +83,7 @@ export class ModelNode extends ModelProcess {
   }
 
   protected override get hasWork(): boolean {
-    return this.#commands.length + this.#packets.length + this.#due.size > 0;
+    return this.#commands.length + this.#packets.length + this.#due.size + this.#gathered.size > 0;
   }
 
   protected override turn(): Turn {
@@ -90,8 +97,9 @@ export class ModelNode extends ModelProcess {
     for (const [shard, caller] of commands) {
       this.#spentUs += costs.commandUs;
       this.#waitingFor(shard).callers.push(caller);
-      this.#due.add(shard);
+      this.#schedule(shard);
     }
+    if (this.#gathered.size > 0) this.#gather();
     for (const shard of this.#due) this.#submit(shard);
     this.#due.clear();
     const send = this.#flush();
@@ -102,6 +110,23 @@ export class ModelNode extends ModelProcess {
     if (written.length === 0) return { cpuUs, send, sync: undefined };
     const sync = { cpuUs: costs.syncUs / freeShare, diskUs: costs.diskUs, send: () => this.#synced(written) };
     return { cpuUs, send, sync };
+  }
+
+  #schedule(shard: number): void {
+    if (this.#due.has(shard) || this.#gathered.has(shard)) return;
+    const isGuest = !this.#around.replicasOf(shard).includes(this.#node);
+    if (isGuest || this.#underWay < groupCommit.siblingsMin) return void this.#due.add(shard);
+    if (this.#gathered.size === 0) this.#turnsLeft = groupCommit.delayTurns;
+    this.#gathered.add(shard);
+  }
+
+  /** A turn of the wait for the group commit. */
+  #gather(): void {
+    this.#spentUs += this.#around.costs.turnUs;
+    this.#turnsLeft -= 1;
+    if (this.#turnsLeft > 0) return;
+    for (const shard of this.#gathered) this.#due.add(shard);
+    this.#gathered.clear();
   }
 
   #synced(written: readonly ModelRecord[]): void {
@@ -136,6 +161,7 @@ export class ModelNode extends ModelProcess {
     const record = { shard, replicas, origin: this.#node, callers: waiting.callers, stored: 0 };
     waiting.callers = [];
     waiting.underWay += 1;
+    if (kind !== "guest") this.#underWay += 1;
     this.records += 1;
     this.#spentUs += this.#around.costs.recordUs;
     const leader = replicas[0] as number;
@@ -151,8 +177,9 @@ export class ModelNode extends ModelProcess {
   }
 
   #write(record: ModelRecord): void {
-    const { aloneUs, replicaUs } = this.#around.costs;
+    const { aloneUs, replicaUs, copyUs } = this.#around.costs;
     this.#spentUs += record.replicas.length === 1 ? aloneUs : replicaUs;
+    if (record.origin !== this.#node) this.#spentUs += copyUs * record.callers.length;
     this.#written.push(record);
   }
 
@@ -165,9 +192,11 @@ export class ModelNode extends ModelProcess {
     else this.#post(record.origin, "committed", record);
   }
 
-  #finish({ shard, callers }: ModelRecord): void {
+  #finish({ shard, callers, replicas }: ModelRecord): void {
     this.#waitingFor(shard).underWay -= 1;
-    this.#due.add(shard);
+    if (replicas.includes(this.#node)) this.#underWay -= 1;
+    if (replicas.length === 1) this.#due.add(shard);
+    else this.#schedule(shard);
     this.#answered.push(...callers);
   }
 

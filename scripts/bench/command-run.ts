@@ -1,0 +1,46 @@
+/** Runs the `quipu` command, and measures what it needs. */
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { quipuCommand } from "quipudb/testing";
+import { spread } from "./pairs.ts";
+import { cpuSecondsOf, highestMegabytes } from "./process-usage.ts";
+import { withRange } from "./report.ts";
+
+export interface CommandRun {
+  readonly seconds: number;
+  readonly cpuSeconds: number;
+  /** Its highest resident memory. */
+  readonly megabytes: number;
+}
+
+/** The memory of a process can be read only while it runs. */
+const lookMs = 100;
+
+/** Rejects unless it ends with the exit code 0. */
+export async function runCommand(words: readonly string[]): Promise<CommandRun> {
+  const startedMs = performance.now();
+  const running = promisify(execFile)(quipuCommand, words);
+  const pid = running.child.pid ?? 0;
+  const last = { cpuSeconds: 0, megabytes: 0 };
+  const look = async (): Promise<void> => {
+    const [cpuSeconds, megabytes] = await Promise.all([cpuSecondsOf([pid]), highestMegabytes(pid)]);
+    if (megabytes > 0) Object.assign(last, { cpuSeconds, megabytes });
+  };
+  // The last look may come after its end.
+  const timer = setInterval(() => void look().catch(() => {}), lookMs);
+  try {
+    await running;
+  } finally {
+    clearInterval(timer);
+  }
+  return { seconds: (performance.now() - startedMs) / 1000, ...last };
+}
+
+/** The heads of the columns of {@link columnsOf}. */
+export const commandColumns = "seconds | processor time, s | memory, MB";
+
+export function columnsOf(runs: readonly CommandRun[]): string {
+  const column = (field: keyof CommandRun, digits: number): string =>
+    withRange(spread(runs.map((run) => run[field])), digits);
+  return `${column("seconds", 1)} | ${column("cpuSeconds", 1)} | ${column("megabytes", 0)}`;
+}

@@ -1,0 +1,45 @@
+/** A load that goes on while something happens to the servers, and says what its callers noticed. */
+import type { Client } from "quipudb-client";
+
+const callers = 16;
+
+export interface Latencies {
+  readonly perSecond: number;
+  readonly p99Ms: number;
+}
+
+/** Callers that add to one counter, or to several in turn, without a pause. */
+export class SteadyLoad {
+  #ms: number[] = [];
+  #sinceMs = performance.now();
+  #isStopping = false;
+  readonly #callers: Promise<unknown>;
+
+  constructor(client: Client, key: string, keys = 1) {
+    let next = 0;
+    const call = async (): Promise<void> => {
+      while (!this.#isStopping) {
+        const startMs = performance.now();
+        await client.counter(keys === 1 ? key : `${key} ${next++ % keys}`).add(1);
+        this.#ms.push(performance.now() - startMs);
+      }
+    };
+    this.#callers = Promise.all(Array.from({ length: callers }, call));
+    // stop() reports a failed caller.
+    this.#callers.catch(() => {});
+  }
+
+  /** Since the last call. */
+  take(): Latencies {
+    const sorted = this.#ms.toSorted((left, right) => left - right);
+    const seconds = (performance.now() - this.#sinceMs) / 1000;
+    this.#ms = [];
+    this.#sinceMs = performance.now();
+    return { perSecond: sorted.length / seconds, p99Ms: sorted[Math.floor(sorted.length * 0.99)] ?? Number.NaN };
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    await this.#callers;
+  }
+}
