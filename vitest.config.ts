@@ -14,6 +14,8 @@ export default defineConfig({
     testTimeout: 120_000,
     hookTimeout: 120_000,
     pool: "forks",
+    // As in the quipu command: simulations make much garbage, and are a tenth faster with a large young generation.
+    execArgv: ["--max-semi-space-size=64"],
     // The files of a worker share its modules. Otherwise each would load the 500 modules of the product again, which
     // takes four times as long as its tests. So a test leaves no global state behind.
     isolate: false,

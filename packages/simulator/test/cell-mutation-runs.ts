@@ -19,8 +19,8 @@ const runsAll = env["TEST_ALL"] === "1";
 
 /** Every second case, from `file` (0 or 1) on. */
 export function cellMutationTests(file: number): void {
-  const cases = cellMutationCases.filter(({ name }, i) => i % files === file && (runsAll || !slow.includes(name)));
-  test.each(cases)(
+  const chosen = cellMutationCases.filter(({ name }) => runsAll || !slow.includes(name));
+  test.each(chosen.filter((_, i) => i % files === file))(
     "$name is caught",
     async (mutation) => {
       const { caughtBy, message } = await runCellMutation(mutation, seedsMax);
@@ -29,13 +29,13 @@ export function cellMutationTests(file: number): void {
     runsAll ? slowTimeoutMs : timeoutMs,
   );
 
-  test(
-    "without a mutation the same settings hold",
-    async () => {
-      for (const { name, swarm } of cases) {
-        const { caughtBy, message } = await runCellMutation({ name, swarm, mutations: {} }, 1, 1);
-        expect(caughtBy, `${name}: ${message}`).toBeUndefined();
-      }
+  // Many mutations have the same settings, and so the same run without them.
+  const distinct = new Map(chosen.map((each) => [JSON.stringify(each.swarm), each]));
+  test.each([...distinct.values()].filter((_, i) => i % files === file))(
+    "the settings of $name hold without a mutation",
+    async ({ name, swarm }) => {
+      const { caughtBy, message } = await runCellMutation({ name, swarm, mutations: {} }, 1, 1);
+      expect(caughtBy, message).toBeUndefined();
     },
     timeoutMs,
   );
