@@ -4,7 +4,7 @@ export interface PlannerSettings {
   readonly lostMs: number;
   /** A node has to be alive for so long before it is given anything. */
   readonly wellMs: number;
-  /** For the sake of balance alone, the same shard is not moved again before this time. */
+  /** For the sake of balance alone, the same shard is not moved again before this time, except to a node that has come since. */
   readonly restMs: number;
   /** The same for its leader, which costs its clients an election. */
   readonly leaderRestMs: number;

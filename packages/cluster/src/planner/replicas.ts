@@ -187,8 +187,10 @@ function bestMove(draft: Draft, giver: DraftNode, takers: readonly DraftNode[], 
     const present = draft.crowding(shard.nodes);
     // They are in the order of their work, so the first that can is the best, but for differences in size.
     const taker = takers.find(
-      ({ node }) =>
+      ({ node, sinceMs }) =>
         !shard.nodes.includes(node) &&
+        // A shard rests after a move, but not for a node that has come since: nodes often join one after another.
+        shard.movedAgoMs >= Math.min(draft.settings.restMs, sinceMs + 1) &&
         draft.crowding([...rest, node]) <= present &&
         canTake(draft, draft.node(node), shard),
     );
@@ -203,7 +205,7 @@ function bestMove(draft: Draft, giver: DraftNode, takers: readonly DraftNode[], 
 
 function mayMove(draft: Draft, shard: DraftShard): boolean {
   if (shard.shard === systemShard || shard.isTaken || shard.placement === undefined) return false;
-  return shard.movedAgoMs >= draft.settings.restMs && isSettled(draft, shard);
+  return isSettled(draft, shard);
 }
 
 function place(

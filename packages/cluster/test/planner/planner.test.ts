@@ -53,6 +53,18 @@ describe("growth", () => {
     expect(cell.copied).toBe(counts[3]);
   });
 
+  test("a fifth node soon after the fourth gets its part at once, also of shards that have just moved", () => {
+    const cell = new ToyCell(3, 9);
+    for (let joins = 0; joins < 2; joins++) {
+      const joined = cell.join();
+      for (joined.sinceMs = 0; joined.sinceMs < 30_000; joined.sinceMs += 1_000) cell.advance(1_000);
+    }
+    const counts = cell.nodes.map(
+      ({ node }) => cell.shards.slice(1).filter(({ replicas }) => replicas.has(node)).length,
+    );
+    expect(Math.max(...counts) - Math.min(...counts)).toBe(1);
+  });
+
   test("one busy shard on five nodes is split until the nodes can be even", () => {
     const cell = new ToyCell(5, 1);
     cell.fill(100 * mebibyte, 50_000);
