@@ -32,10 +32,10 @@ const series = [
 function run(nodes: number, shards: number, asksLeader: boolean): ModelCellResult | undefined {
   const freeShare = freeShareOf(placeEvenly(nodes, shards, 3), nodes, scaleCosts, backgroundCosts);
   if (freeShare <= 0) return undefined;
-  // More nodes make more events in the same time, and a mean over more nodes.
-  const measuredMs = Math.max(40, 600 / nodes);
+  // Several times as long as the slowest replies take: callers begin together, and come in waves at first.
+  const times = { warmUpMs: 200, measuredMs: 300 };
   const callers = callersPerNode * nodes;
-  return runModelCell({ nodes, shards, costs: scaleCosts, callers, asksLeader, freeShare, warmUpMs: 60, measuredMs });
+  return runModelCell({ nodes, shards, costs: scaleCosts, callers, asksLeader, freeShare, ...times });
 }
 
 function print(text: string): void {

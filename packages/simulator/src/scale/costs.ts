@@ -40,21 +40,21 @@ export interface BackgroundCosts {
   readonly reportShardUs: number;
 }
 
-/** Those of records are probably too high: docs/scale.md, "How the costs were measured". */
+/** As `npm run bench -- --only scale` printed them on the machine of docs/scale.md. */
 export const scaleCosts: ScaleCosts = {
-  commandUs: 17,
-  copyUs: 2,
-  recordUs: 20,
-  aloneUs: 20,
-  replicaUs: 55,
-  followerUs: 28,
-  hostUs: 20,
-  packetUs: 6,
+  commandUs: 32,
+  copyUs: 11,
+  recordUs: 13,
+  aloneUs: 13,
+  replicaUs: 53,
+  followerUs: 27,
+  hostUs: 27,
+  packetUs: 32,
   turnUs: 5,
-  syncUs: 75,
-  diskUs: 120,
+  syncUs: 145,
+  diskUs: 67,
   networkUs: 100,
-  clientUs: 17,
+  clientUs: 28,
 };
 
 export const backgroundCosts: BackgroundCosts = { groupUs: 100, reportUs: 40, reportShardUs: 0.3 };
