@@ -1,10 +1,20 @@
 /**
- * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in two projects: `quick` is
- * what `npm test` runs, `deep` is `*.deep.test.ts`: cells of real processes, real services, many seeds, mutations.
+ * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in three projects: `quick` is
+ * what `npm test` runs, `deep` is `*.deep.test.ts`: cells of real processes, real services, many seeds, mutations. `long` is the
+ * deep tests that only `npm run test:all` runs.
  */
 import { defineConfig } from "vitest/config";
 
 const deep = "packages/*/test/**/*.deep.test.ts";
+
+/** With them, CI would take more than 45 minutes on two slow cores. Each takes minutes, and shorter tests cover the same code. */
+const long = [
+  "packages/log-postgresql/test/conformance.deep.test.ts",
+  "packages/server/test/{cell-damaged-files,cell-links,directory-lost,fronts-switch}.deep.test.ts",
+  "packages/simulator/test/{alone-fresh,cell-fresh-1,moving-shards}.deep.test.ts",
+];
+
+const patient = { testTimeout: 240_000, hookTimeout: 240_000 };
 
 export default defineConfig({
   resolve: { conditions: ["@quipu/source"] },
@@ -13,6 +23,7 @@ export default defineConfig({
     // Many times what each needs: tests wait for what happens, and a machine may be busy with other work.
     testTimeout: 120_000,
     hookTimeout: 120_000,
+    setupFiles: ["scripts/test-setup.ts"],
     pool: "forks",
     // As in the quipu command: simulations make much garbage, and are a tenth faster with a large young generation.
     execArgv: ["--max-semi-space-size=64"],
@@ -23,7 +34,8 @@ export default defineConfig({
     maxWorkers: "100%",
     projects: [
       { extends: true, test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep] } },
-      { extends: true, test: { name: "deep", include: [deep], testTimeout: 240_000, hookTimeout: 240_000 } },
+      { extends: true, test: { name: "deep", include: [deep], exclude: long, ...patient } },
+      { extends: true, test: { name: "long", include: long, ...patient } },
     ],
   },
 });

@@ -3,7 +3,7 @@
  *
  * - `npm test` runs the fast tests.
  * - `npm run test:deep` runs cells of real processes, real services, deliberate bugs, and new seeds for a fixed time.
- * - `npm run test:all` runs both, with all new seeds.
+ * - `npm run test:all` runs both, with all new seeds, and the long tests of vitest.config.ts.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`.
  * The build comes first, because end-to-end tests start the real server from dist.
@@ -62,7 +62,7 @@ function readTotals(reportFile: string): Totals | undefined {
   }
 }
 
-/** Selects one project of vitest.config.ts, or both if files are named or all tests are requested. */
+/** Selects one project of vitest.config.ts, or all if files are named or all tests are requested. */
 function chosen([depth, ...args]: readonly string[]): readonly string[] {
   if (depth === "--quick" && args.length === 0) return ["--project=quick"];
   return depth === "--deep" ? ["--project=deep", ...args] : args;

@@ -46,6 +46,7 @@ import {
 } from "./mutation-swarms.ts";
 import { losingSwarm } from "./service-loss.ts";
 import { CellSimulation } from "./simulation.ts";
+import { catchingSeeds } from "./catching-seeds.ts";
 
 export interface CellMutationCase {
   readonly name: string;
@@ -432,27 +433,11 @@ export const cellMutationCases: readonly CellMutationCase[] = [
   })),
 ];
 
-/** Seeds that caught them when they were added, where those before did not: tried first, so that the tests stay short. */
-const stored: Readonly<Record<string, number>> = {
-  "snapshot-chunk-unchecked": 84,
-  "position-not-atomic-with-state": 183,
-  "restore-forgets-late-finishes": 22,
-  "replica-complete-too-early": 19,
-  "comes-back-without-memory": 9,
-  "read-before-own-term-commit": 19,
-  "multi-paxos: reported-lower-ballot-wins": 3,
-  "multi-paxos: chosen-in-another-ballot": 3,
-  "service: unknown-taken-for-failure": 3,
-  "service: moved-batch-resent-without-check": 8,
-  "service: tail-from-cache": 5,
-  "service: seal-ignored-in-append-condition": 2,
-};
-
 /** `seedsMax` seeds from `firstSeed` on. */
 export async function runCellMutation(
   test: CellMutationCase,
   seedsMax: number,
-  firstSeed: number = stored[test.name] ?? 1,
+  firstSeed: number = catchingSeeds[test.name] ?? 1,
 ): Promise<MutationResult> {
   for (let seeds = 1; seeds <= seedsMax; seeds++) {
     const { name, mutations, swarm } = test;
