@@ -7,4 +7,7 @@ function areSameBytes(left: unknown, right: unknown): boolean | undefined {
   return left.constructor === right.constructor ? Buffer.compare(left, right) === 0 : undefined;
 }
 
-expect.addEqualityTesters([areSameBytes]);
+// The files of a worker share its testers, and this module is loaded anew for each.
+const added = Symbol.for("quipu.areSameBytes");
+if (!(added in globalThis)) expect.addEqualityTesters([areSameBytes]);
+Object.assign(globalThis, { [added]: true });
