@@ -32,14 +32,18 @@ async function benchmarkMove({ pairs, scale }: BenchOptions): Promise<void> {
   const cell = await startCell(4, undefined, 2);
   try {
     await cell.moveShard(1, ["n1", "n2", "n3"]);
+    // The planner would give the busy slot a shard of its own, and move that.
+    await cell.settle(3);
     const client = await connect(quipuAddress(cell.ports), { requestTimeoutMs: 60_000 });
-    // All have the same slot, so that the planner cannot divide them.
+    // All have the same slot, which is in shard 1.
     await fill(client, counters, (number) => `{a}${number}`);
     const seconds: number[] = [];
     const loads = [new SteadyLoad(client, "{a}moved"), new SteadyLoad(client, "{b}stays")] as const;
     const calm = loads.map((): Latencies[] => []);
     const moving = loads.map((): Latencies[] => []);
     const note = (to: readonly Latencies[][]): void => loads.forEach((load, at) => to[at]?.push(load.take()));
+    // Until the checkpoints of all these new counters are over.
+    await pause(3 * calmMs);
     for (let round = 0; round < pairs; round++) {
       loads.forEach((load) => load.take());
       await pause(calmMs);
