@@ -7,7 +7,7 @@
  */
 import { type ByteReader, type ByteWriter, type Int64, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { ByteTable, shapeField } from "./byte-table.ts";
+import { ByteTable } from "./byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "./change-tracker.ts";
 import {
   fieldVersionIndex,
@@ -45,6 +45,7 @@ import type { EntryChunks } from "./entry-chunks.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 import { ExpiryMeans } from "./keyspace.ts";
 import type { ContentHash, HashSum } from "./hash.ts";
+import { hashCounter } from "./hash-counter.ts";
 import { HeldCounters, HeldTotals } from "./held-counters.ts";
 import { HeldNames } from "./held-names.ts";
 import { firstFieldDatabase } from "./hashes/field-name.ts";
@@ -428,28 +429,7 @@ export class CounterStore implements EndingTable, TrackedEntries {
   }
 
   hashEntry(id: number, hash: ContentHash): void {
-    const chunk = this.#words.chunk(id);
-    const offset = this.#words.offset(id);
-    hash.start(prefix);
-    const flags = (chunk[offset + fieldFlags] as number) & ~hasReserved;
-    hash.words(chunk, offset + shapeField, offset + fieldFlags);
-    hash.word(flags);
-    hash.words(chunk, offset + fieldValue, offset + this.#table.inlineField + this.#table.inlineKeyWords(id));
-    const plain = (flags & (kindMask | hasBounds | hasExpiry | hasHeldMark)) === kindNumber;
-    if (plain && this.#table.keyLength(id) <= inlineKeyWords * 4) return;
-    this.#table.hashOutlyingKey(id, hash);
-    if ((flags & kindMask) === kindBig) hash.bigint(this.#bigs.get(id) as bigint);
-    else if ((flags & kindMask) === kindBytes) hash.bytes(this.#texts.get(id) ?? hashValue);
-    hash.double(this.expiresAt(id));
-    for (const end of [minimumEnd, maximumEnd] as const) {
-      const bound = this.ownBound(id, end);
-      if (typeof bound === "bigint") hash.bigint(bound);
-      else if (bound !== null) hash.double(bound);
-    }
-    const mark = this.heldMark(id);
-    if (mark === null) return;
-    hash.double(mark.lsn);
-    hash.double(mark.index);
+    hashCounter(this, this.#table, id, hash);
   }
 
   storeKey(id: number): Uint8Array {
