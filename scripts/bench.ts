@@ -29,7 +29,7 @@ import { benchmarkReplicaLag } from "./bench/groups/replica-lag.ts";
 import { benchmarkGroups } from "./bench/groups/many-groups.ts";
 import { benchmarkScale } from "./bench/groups/scale.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
-import { benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
+import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
 import { benchmarkSizes } from "./bench/groups/sizes.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
@@ -63,6 +63,7 @@ const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<vo
   "cell-failover": benchmarkCellFailover,
   forwarding: benchmarkForwarding,
   "shard-steps": benchmarkShardSteps,
+  "large-split": benchmarkLargeSplit,
   growth: benchmarkGrowth,
   join: benchmarkJoin,
   scale: benchmarkScale,

@@ -328,6 +328,8 @@ export class Checkpointer {
     while (this.#isHeld()) {
       if (this.#isRetired) throw retired();
       await new Promise<void>((resolve) => void this.#clock.setTimer(heldPauseMs, resolve));
+      // A split leaves entries to sweep.
+      if (!this.#machine.isDividing) await this.#hashChanges();
     }
     const batch = this.#mutation === "position-not-atomic-with-state" ? this.#tornBatch() : this.#store.batch();
     const frozen = this.#machine.freezeChanges();

@@ -22,6 +22,7 @@ import { LogClock, type StampClock } from "./log-clock.ts";
 import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood } from "./log-errors.ts";
 import { ReadQueue } from "./read-queue.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
+import { SplitPreparer } from "./split-preparer.ts";
 import { refusedTickDelayMs, Ticker } from "./ticker.ts";
 import { divideState, refuseAll } from "./taken-back.ts";
 import type { RecordTimes } from "./write-times.ts";
@@ -30,6 +31,7 @@ export class Replica implements ReplicaDoor {
   readonly machine: CounterMachine;
   /** Outcomes for nodes without a replica. */
   readonly remembered: RememberedRecords;
+  readonly splitPreparer: SplitPreparer;
   readonly #log: VirtualLog;
   readonly #clock: Clock;
   readonly #newLogClock: () => LogClock;
@@ -77,6 +79,7 @@ export class Replica implements ReplicaDoor {
     this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing);
     this.#onFatal = options.onFatal;
     this.#onSplit = options.onSplit;
+    this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
     this.#onGap = options.onGap;
     this.#onApplied = options.onApplied;
     this.#onRecord = options.onRecord;

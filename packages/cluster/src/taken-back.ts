@@ -65,7 +65,7 @@ export function refuseAll(takenBack: readonly TakenBack[]): void {
 }
 
 /** Entries moved in one turn of the event loop: about two milliseconds. */
-const entriesPerTurn = 1_000;
+export const entriesPerTurn = 1_000;
 
 /** Divides the state in slices, so that the other shards of the node go on. */
 export async function divideState(

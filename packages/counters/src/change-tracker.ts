@@ -8,12 +8,15 @@
  */
 import { invariant } from "@quipu/core";
 import { IdList, Uint8Column } from "./columns.ts";
+import type { CopiedEntries } from "./division/copied-entries.ts";
 import { ContentHash, type HashSum } from "./hash.ts";
 
 /** What a tracker needs of a table. */
 export interface TrackedEntries {
-  /** False for tombstones and free ids. */
+  /** False for tombstones, free ids and departed entries. */
   isPresent(id: number): boolean;
+  /** Entries that have left in a split. They are still in the hash sum, and perhaps in the store, until they are swept. */
+  readonly departed?: CopiedEntries | undefined;
   /** Adds the whole content of a present entry to the hash. */
   hashEntry(id: number, hash: ContentHash): void;
   /** Key in the store; for present entries and tombstones. */
@@ -47,6 +50,8 @@ const unhashedMax = 131_072;
 /** First size of the ring of these entries. */
 const firstUnhashedMax = 64;
 const noIds = new Uint32Array(0);
+/** Sweeping a departed entry takes as long as hashing so many. */
+const sweepCost = 8;
 /** No entry has such flags. */
 const neverSettled = -1;
 
@@ -60,6 +65,7 @@ export class ChangeTracker {
   #unhashedFirst = 0;
   #unhashedCount = 0;
   #isLoading = false;
+  #areLoadedDirty = false;
   /**
    * Loaded entries that are not hashed yet: the ids from here to the end that have the flag `unhashed`. They are not in
    * the ring.
@@ -76,7 +82,7 @@ export class ChangeTracker {
   /** Frozen entries that changed before they were written, with their old values. Undefined: deleted. */
   #saved: { readonly key: Uint8Array; readonly value: Uint8Array | undefined }[] = [];
   readonly #deleted = new IdList();
-  #listener: ((id: number) => void) | undefined;
+  #listeners: readonly ((id: number) => void)[] = [];
 
   constructor(entries: TrackedEntries, sum: HashSum) {
     this.#entries = entries;
@@ -94,23 +100,32 @@ export class ChangeTracker {
   }
 
   /**
-   * Calls `listener` before each change, not only before the first one since a checkpoint. Undefined: no more. Without a listener it costs
-   * nothing, because no entry counts as settled while there is one.
+   * Calls `listener` before each change, not only before the first one since a checkpoint. Returns how to stop that. Without a listener it
+   * costs nothing, because no entry counts as settled while there is one.
    */
-  listen(listener: ((id: number) => void) | undefined): void {
-    this.#listener = listener;
+  listen(listener: (id: number) => void): () => void {
+    this.#listeners = [...this.#listeners, listener];
     this.#updateSettled();
+    return () => {
+      this.#listeners = this.#listeners.filter((other) => other !== listener);
+      this.#updateSettled();
+    };
+  }
+
+  #hasContent(id: number): boolean {
+    return this.#entries.isPresent(id) || this.#entries.departed?.has(id) === true;
   }
 
   #updateSettled(): void {
-    this.#settled = this.#listener === undefined ? unhashed | this.#dirtyBit : neverSettled;
+    this.#settled = this.#listeners.length === 0 ? unhashed | this.#dirtyBit : neverSettled;
   }
 
   #firstChange(id: number): void {
     this.#flags.ensure(id);
-    this.#listener?.(id);
+    if (this.#listeners.length > 0) for (const listener of this.#listeners) listener(id);
     if (this.#isLoading) {
-      this.#flags.set(id, unhashed | stored);
+      if (this.#areLoadedDirty && (this.#flags.get(id) & this.#dirtyBit) === 0) this.#dirty.push(id);
+      this.#flags.set(id, unhashed | (this.#areLoadedDirty ? this.#dirtyBit : stored));
       if (id >= this.#backlogEnd) this.#backlogEnd = id + 1;
       return;
     }
@@ -121,7 +136,7 @@ export class ChangeTracker {
       flags = this.#flags.get(id) & ~frozenBit;
     }
     if ((flags & unhashed) === 0) {
-      if (this.#entries.isPresent(id)) {
+      if (this.#hasContent(id)) {
         this.#hashEntry(id);
         this.#sum.subtract(this.#hash);
       }
@@ -151,10 +166,15 @@ export class ChangeTracker {
     this.#isLoading = true;
   }
 
+  /** Before a load of entries that are in no store: each is dirty as it comes. Otherwise the end of the load goes over all of them. */
+  expectUnstored(): void {
+    this.#areLoadedDirty = true;
+  }
+
   /** `inStore`: the entries come from this machine's own store. Otherwise all of them are dirty. */
   endLoad(inStore: boolean): void {
     this.#isLoading = false;
-    if (inStore) return;
+    if (inStore || this.#areLoadedDirty) return;
     for (let id = 0; id < this.#backlogEnd; id++) {
       if ((this.#flags.get(id) & unhashed) === 0) continue;
       this.#flags.set(id, unhashed | this.#dirtyBit);
@@ -162,14 +182,14 @@ export class ChangeTracker {
     }
   }
 
-  /** True while loaded entries wait to be hashed, so that the sum would take long. */
+  /** True while loaded entries wait to be hashed, or departed ones to be swept, so that the sum would take long. */
   get hasBacklog(): boolean {
-    return this.#backlogNext < this.#backlogEnd;
+    return this.#backlogNext < this.#backlogEnd || this.#entries.departed !== undefined;
   }
 
-  /** Hashes up to `count` loaded entries. Returns how many of `count` are left. */
+  /** Does as much of the backlog as hashing `count` entries takes. Returns how many of `count` are left. */
   hashBacklog(count: number): number {
-    let left = count;
+    let left = (this.#entries.departed?.sweep(count / sweepCost) ?? count / sweepCost) * sweepCost;
     // An entry that has changed since is hashed as it is now.
     for (; left > 0 && this.#backlogNext < this.#backlogEnd; left--) this.#hashIfUnhashed(this.#backlogNext++);
     return left;
@@ -224,7 +244,7 @@ export class ChangeTracker {
     const flags = this.#flags.get(id);
     if ((flags & unhashed) === 0) return;
     this.#flags.set(id, flags & ~unhashed);
-    if (!this.#entries.isPresent(id)) return;
+    if (!this.#hasContent(id)) return;
     this.#hashEntry(id);
     this.#sum.add(this.#hash);
   }
@@ -232,6 +252,7 @@ export class ChangeTracker {
   /** Freezes all dirty entries. Returns their number. */
   freeze(): number {
     invariant(!this.#isFrozen, "frozen twice");
+    this.#entries.departed?.sweep(Number.POSITIVE_INFINITY);
     this.#isFrozen = true;
     const frozen = this.#dirty;
     this.#dirty = this.#frozen;
@@ -253,7 +274,7 @@ export class ChangeTracker {
       const flags = this.#flags.get(id);
       if ((flags & frozenBit) === 0) continue; // It was saved when it changed.
       this.#flags.set(id, flags & ~frozenBit);
-      if (this.#entries.isPresent(id)) {
+      if (this.#hasContent(id)) {
         this.#flags.set(id, (flags & ~frozenBit) | stored);
         sink.put(this.#entries.storeKey(id), this.#entries.storeValue(id));
       } else if ((flags & stored) !== 0) {
@@ -295,14 +316,14 @@ export class ChangeTracker {
   /** The store has deleted the entry. Deletes the tombstone, unless the key has come back or changed. */
   #bury(id: number): void {
     const flags = this.#flags.get(id);
-    if (this.#entries.isPresent(id) || (flags & dirtyEither) !== 0) return;
+    if (this.#hasContent(id) || (flags & dirtyEither) !== 0) return;
     this.#flags.set(id, flags & ~stored);
     this.#entries.forget(id);
   }
 
   /** Saves a frozen entry before it changes. */
   #save(id: number, flags: number): void {
-    if (this.#entries.isPresent(id)) {
+    if (this.#hasContent(id)) {
       this.#saved.push({ key: this.#entries.storeKey(id), value: this.#entries.storeValue(id) });
       this.#flags.set(id, flags | stored);
     } else if ((flags & stored) !== 0) {

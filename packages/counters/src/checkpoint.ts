@@ -150,12 +150,12 @@ export function finishLoad(state: State, inStore: boolean): void {
   for (const tracker of trackersOf(state)) tracker.endLoad(inStore);
 }
 
-/** True while loaded entries wait to be hashed. */
+/** True while loaded entries wait to be hashed, or departed ones to be swept. */
 export function hasHashBacklog(state: State): boolean {
   return trackersOf(state).some((tracker) => tracker.hasBacklog);
 }
 
-/** Hashes up to `count` loaded entries. */
+/** Does as much of that as hashing `count` entries takes. */
 export function hashBacklog(state: State, count: number): void {
   let left = count;
   for (const tracker of trackersOf(state)) left = tracker.hashBacklog(left);

@@ -40,6 +40,7 @@ import {
   minimumEnd,
   writeContent,
 } from "./counter-entry.ts";
+import { type CopiedEntries, endDeparted, type LargeTable } from "./division/copied-entries.ts";
 import { endCounter } from "./end-counter.ts";
 import type { EntryChunks } from "./entry-chunks.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
@@ -67,7 +68,7 @@ import { makeStoreKey, storeKeyHeadBytes } from "./store-key.ts";
 /** First byte of its keys in the store. */
 const prefix = 0x63; // c
 
-export class CounterStore implements EndingTable, TrackedEntries {
+export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly prefix: number = prefix;
   readonly entries: this = this;
   readonly #table: ByteTable;
@@ -93,6 +94,8 @@ export class CounterStore implements EndingTable, TrackedEntries {
   readonly fields: HashFields;
   /** Called before a live key gets a new value or version, or is removed alone. */
   onChange: ((id: number) => void) | undefined = undefined;
+  departed: CopiedEntries | undefined = undefined;
+  // These sizes include departed entries.
   #size = 0;
   #storedBytes = 0;
 
@@ -109,15 +112,21 @@ export class CounterStore implements EndingTable, TrackedEntries {
 
   /** Live keys. */
   get size(): number {
-    return this.#size;
+    return this.#size - (this.departed?.count ?? 0);
   }
 
   /** Size of live keys and byte strings, without tombstones: replicas delete those at different times. */
   get storedBytes(): number {
-    return this.#storedBytes;
+    return this.#storedBytes - (this.departed?.sizes[0] ?? 0);
   }
   databaseSize(database: number): number {
-    return this.#databaseSizes[database] ?? 0;
+    return (this.#databaseSizes[database] ?? 0) - (this.departed?.sizes[1 + database] ?? 0);
+  }
+
+  /** Stored bytes, then the keys of each database. */
+  addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void {
+    sizes[0] = (sizes[0] as number) + sign * (this.keyLength(id) + this.textBytes(id));
+    sizes[1 + this.database(id)] = (sizes[1 + this.database(id)] as number) + sign;
   }
 
   /** One past the highest id of a live key. */
@@ -132,6 +141,9 @@ export class CounterStore implements EndingTable, TrackedEntries {
 
   /** The id of the key, which may be a tombstone, or -1. `hash`: from the lookahead, if known. */
   lookup(database: number, bytes: Uint8Array, start: number, end: number, hash?: number): number {
+    const id = this.#table.find(database, bytes, start, end, hash);
+    if (this.departed === undefined || id < 0 || !this.departed.has(id)) return id;
+    this.departed.remove(id);
     return this.#table.find(database, bytes, start, end, hash);
   }
 
@@ -142,7 +154,7 @@ export class CounterStore implements EndingTable, TrackedEntries {
   }
 
   isPresent(id: number): boolean {
-    return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent;
+    return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent && this.departed?.has(id) !== true;
   }
 
   /**
@@ -158,7 +170,7 @@ export class CounterStore implements EndingTable, TrackedEntries {
     if (database < firstFieldDatabase) (this.#slotLists[database] ?? this.#openSlots(database)).add(slot, id);
     this.#size++;
     this.#storedBytes += end - start;
-    this.#databaseSizes[database] = this.databaseSize(database) + 1;
+    this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + 1;
     if (database >= firstFieldDatabase) this.fields.join(id);
     return id;
   }
@@ -203,11 +215,11 @@ export class CounterStore implements EndingTable, TrackedEntries {
     if (expiresAtMs >= 0) this.expiryMeans.moved(this.database(id), expiresAtMs, -1);
     this.expiry.remove(id);
     const database = this.database(id);
-    this.#slotLists[database]?.remove(this.slot(id), id);
+    if (this.departed?.has(id) !== true) this.#slotLists[database]?.remove(this.slot(id), id);
     this.#words.setWord(id, fieldFlags, this.#words.word(id, fieldFlags) & ((slotMask << 8) | hasReserved));
     this.#size--;
     this.#storedBytes -= this.#table.keyLength(id);
-    this.#databaseSizes[database] = this.databaseSize(database) - 1;
+    this.#databaseSizes[database] = (this.#databaseSizes[database] as number) - 1;
     this.tracker.afterRemoval(id);
   }
 
@@ -468,7 +480,7 @@ export class CounterStore implements EndingTable, TrackedEntries {
   }
 
   end(id: number, context: EndContext): void {
-    endCounter(this, id, context);
+    if (!endDeparted(this, id, context)) endCounter(this, id, context);
   }
 
   /** A tombstone with reservations stays until {@link CounterStore.reserve} removes the last one. */

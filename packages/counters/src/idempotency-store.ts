@@ -10,12 +10,13 @@ import { ByteTable, ownerField, shapeField } from "./byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "./change-tracker.ts";
 import { errorCodesByNumber, errorNumbers, readOutcome, writeOutcome } from "./codec-outcome.ts";
 import { readFlag, writeFlag } from "./codec-fields.ts";
+import { type CopiedEntries, endDeparted, type LargeTable } from "./division/copied-entries.ts";
 import type { EntryChunks } from "./entry-chunks.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
 import type { ContentHash, HashSum } from "./hash.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { failure, integer, nil, ok } from "./outcomes.ts";
-import type { EndingTable } from "./state-table.ts";
+import type { EndContext, EndingTable } from "./state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "./store-key.ts";
 
 /** First byte of its keys in the store. */
@@ -39,7 +40,7 @@ const tagDescribed = 5;
 /** The number of the error code is added. */
 const tagError = 256;
 
-export class IdempotencyStore implements EndingTable, TrackedEntries {
+export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly prefix: number = prefix;
   readonly entries: this = this;
   readonly #table: ByteTable;
@@ -49,6 +50,8 @@ export class IdempotencyStore implements EndingTable, TrackedEntries {
   readonly #reader = new ByteReader();
   readonly expiry: ExpiryHeap;
   readonly tracker: ChangeTracker;
+  departed: CopiedEntries | undefined = undefined;
+  // These sizes include departed entries.
   #size = 0;
   #outcomeBytes = 0;
   #idBytes = 0;
@@ -63,17 +66,23 @@ export class IdempotencyStore implements EndingTable, TrackedEntries {
 
   /** Live entries. */
   get size(): number {
-    return this.#size;
+    return this.#size - (this.departed?.count ?? 0);
   }
 
   /** Size of the encoded outcomes. */
   get outcomeBytes(): number {
-    return this.#outcomeBytes;
+    return this.#outcomeBytes - (this.departed?.sizes[1] ?? 0);
   }
 
   /** Bytes of the ids of live entries. */
   get idBytes(): number {
-    return this.#idBytes;
+    return this.#idBytes - (this.departed?.sizes[0] ?? 0);
+  }
+
+  /** Bytes of ids, and of outcomes. */
+  addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void {
+    sizes[0] = (sizes[0] as number) + sign * this.#table.keyLength(id);
+    if (this.#isEncoded(id)) sizes[1] = (sizes[1] as number) + sign * this.#encoded.lengthOf(id);
   }
 
   get idLimit(): number {
@@ -82,6 +91,9 @@ export class IdempotencyStore implements EndingTable, TrackedEntries {
 
   /** The entry of the id `bytes[start, end)` in slot `slot`, which may be a tombstone, or -1. */
   lookup(slot: number, bytes: Uint8Array, start: number, end: number): number {
+    const id = this.#table.find(slot, bytes, start, end);
+    if (this.departed === undefined || id < 0 || !this.departed.has(id)) return id;
+    this.departed.remove(id);
     return this.#table.find(slot, bytes, start, end);
   }
 
@@ -90,7 +102,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries {
   }
 
   isPresent(id: number): boolean {
-    return this.#words.word(id, fieldTag) !== tagAbsent;
+    return this.#words.word(id, fieldTag) !== tagAbsent && this.departed?.has(id) !== true;
   }
 
   matches(id: number, fingerprint: ContentHash): boolean {
@@ -185,7 +197,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries {
     return tag === tagEncoded || tag === tagDescribed;
   }
 
-  remove(id: number): void {
+  drop(id: number): void {
     this.tracker.beforeChange(id);
     if (this.#isEncoded(id)) {
       this.#outcomeBytes -= this.#encoded.lengthOf(id);
@@ -249,8 +261,8 @@ export class IdempotencyStore implements EndingTable, TrackedEntries {
     }
   }
 
-  end(id: number): void {
-    this.remove(id);
+  end(id: number, context: EndContext): void {
+    if (!endDeparted(this, id, context)) this.drop(id);
   }
 
   forget(id: number): void {

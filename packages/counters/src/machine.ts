@@ -6,6 +6,7 @@
  * until remainingCommands is 0, endRecord. Replay uses apply.
  */
 import { ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
 import { applyEncodedOnce } from "./apply-once.ts";
 import { applyEncodedRun } from "./apply-run.ts";
 import { applySession } from "./apply-session.ts";
@@ -25,7 +26,7 @@ import {
 } from "./checkpoint.ts";
 import { readCommand } from "./codec.ts";
 import { type Command, operationsOf, type SessionCommand } from "./command.ts";
-import { Division } from "./division/division.ts";
+import { Division, SplitPreparation } from "./division/division.ts";
 import { endDue, endLeftovers } from "./end-due.ts";
 import { firstFieldDatabase } from "./hashes/field-name.ts";
 import { featureLevelMax as versionsFeatureLevelMax } from "./feature-level.ts";
@@ -99,6 +100,7 @@ export class CounterMachine extends MachineView {
   #outcome: OutcomeValue = nil;
   /** The answer to a step. It becomes an outcome only when asked for, because most replicas do not need it. */
   #answer: StepAnswer | undefined;
+  #preparation: SplitPreparation<CounterMachine> | undefined;
   #division: Division<CounterMachine> | undefined;
   readonly #scriptRunner: StateScriptRunner;
   /** Undefined while no key is watched. */
@@ -347,14 +349,32 @@ export class CounterMachine extends MachineView {
   }
 
   /**
+   * Before a split that will take these slots away: copies about `count` entries to the new shard, so that the split is a short pause. It
+   * changes nothing that a command sees. True: there are more. Later records make new work; the division does what is left.
+   */
+  prepareSplit(leaving: SlotSet, count: number): boolean {
+    invariant(!this.#inRecord && this.state.split === undefined, "a split is prepared inside a record, or a split");
+    return this.#preparationOf(leaving).next(count);
+  }
+
+  #preparationOf(leaving: SlotSet): SplitPreparation<CounterMachine> {
+    if (this.#preparation?.leaving.equals(leaving) === true) return this.#preparation;
+    this.#preparation?.close();
+    const child = new CounterMachine(this.#options);
+    this.#preparation = new SplitPreparation(this.state, leaving, child, child.state);
+    return this.#preparation;
+  }
+
+  /**
    * After a record that has split the shard: divides the state, and makes that of the new shard. No record can be applied
    * before it is complete.
    */
   get division(): Division<CounterMachine> | undefined {
     const { split } = this.state;
     if (this.#division?.split !== split) this.#division = undefined;
-    if (split !== undefined && !this.#inRecord) {
-      this.#division ??= new Division(this.state, split, new CounterMachine(this.#options));
+    if (split !== undefined && !this.#inRecord && this.#division === undefined) {
+      this.#division = new Division(this.state, split, this.#preparationOf(split.leaving));
+      this.#preparation = undefined;
     }
     return this.#division;
   }
@@ -439,12 +459,12 @@ export class CounterMachine extends MachineView {
     this.state.noteOverdue();
   }
 
-  /** True for some time after a load: a state hash would then take time in proportion to the loaded entries. */
+  /** True for some time after a load or a split: a state hash or a freeze would then take time in proportion to the entries. */
   get hasHashBacklog(): boolean {
     return hasHashBacklog(this.state);
   }
 
-  /** Hashes up to `count` loaded entries (about 0.1 µs each). Call it from time to time while there is a backlog. */
+  /** Does as much of that as hashing `count` entries takes (about 0.1 µs each). Call it from time to time while there is a backlog. */
   hashBacklog(count: number): void {
     hashBacklog(this.state, count);
   }

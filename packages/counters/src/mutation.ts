@@ -71,6 +71,8 @@ export type SplitMutation =
   | "older-epoch-applied"
   /** The new shard does not know which requests were done. */
   | "split-forgets-requests"
+  /** An entry that changes after it was copied ahead is not copied again. */
+  | "split-misses-changes"
   /** Reservations of transactions stay in the old shard. */
   | "split-keeps-reservations";
 

@@ -7,7 +7,7 @@
  * with a range of positions, one list at a time (linear hashing on the reversed bits, as {@link ByteTable} does), so that neither a
  * step of a walk nor an insertion ever looks at more than a few hundred keys.
  */
-import { slotCount } from "@quipu/routing";
+import { slotCount, type SlotSet } from "@quipu/routing";
 import type { ByteTable } from "./byte-table.ts";
 import type { EntryChunks } from "./entry-chunks.ts";
 
@@ -126,6 +126,15 @@ export class SlotLists {
     if (previous === 0) divided.heads[divided.listOf(this.positionOf(id))] = next;
     divided.size--;
     if (divided.size === 0) this.#divided.delete(slot);
+  }
+
+  /** Empties these slots at once. Their keys must not be removed from the lists afterwards. */
+  clear(slots: SlotSet): void {
+    for (const [first, last] of slots.ranges) {
+      this.#heads.fill(0, first, last + 1);
+      this.#sizes.fill(0, first, last + 1);
+    }
+    for (const slot of this.#divided.keys()) if (slots.has(slot)) this.#divided.delete(slot);
   }
 
   positionOf(id: number): number {

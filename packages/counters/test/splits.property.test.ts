@@ -87,12 +87,19 @@ interface Cut {
   readonly at: number;
   readonly slice: number;
   readonly leaving: SlotSet;
+  /** Entries that are copied ahead before each record. */
+  readonly ahead: number;
 }
 
-const cut: fc.Arbitrary<Cut> = fc.record({ at: fc.nat(7), slice: fc.constantFrom(1, 3, 1_000), leaving: leavingSlots });
+const cut: fc.Arbitrary<Cut> = fc.record({
+  at: fc.nat(7),
+  slice: fc.constantFrom(1, 3, 1_000),
+  leaving: leavingSlots,
+  ahead: fc.constantFrom(0, 1, 1_000),
+});
 
 /** Both halves do what the model does that was split at the same place. */
-function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving }: Cut): void {
+function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving, ahead }: Cut): void {
   const feed = new Feed();
   const model = new Model(refusalRetentionMs);
   let child: { readonly feed: Feed; readonly model: Model } | undefined;
@@ -105,6 +112,7 @@ function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving }: 
       compareReads(child.model, other.machine);
     }
     if (child === undefined) {
+      feed.machine.prepareSplit(leaving, ahead);
       follow(feed, model, commands, stampMs);
       continue;
     }
@@ -197,10 +205,13 @@ test("each entry is in exactly one half, as it was", () => {
       .filter(({ key }) => movedPrefixes.has(String.fromCharCode(key[0] as number)))
       .map(shown);
   fc.assert(
-    fc.property(schedule(), cut, (steps, { slice, leaving }) => {
+    fc.property(schedule(), cut, (steps, { slice, leaving, ahead }) => {
       const feed = new Feed();
       let lastMs = 0;
-      for (const { stampMs, commands } of stamped(steps)) feed.apply(commands, (lastMs = Math.max(lastMs, stampMs)));
+      for (const { stampMs, commands } of stamped(steps)) {
+        feed.machine.prepareSplit(leaving, ahead);
+        feed.apply(commands, (lastMs = Math.max(lastMs, stampMs)));
+      }
       feed.apply([], lastMs);
       const before = moved(feed.machine);
       const child = split(feed, leaving, lastMs, slice);
@@ -259,6 +270,88 @@ test("checkpoints before, during and after a split, and a replay over it, come t
     }),
     runs(60),
   );
+});
+
+/** Replicas copy ahead, and sweep, each at its own pace. */
+test.each([
+  ["all commands", fc.oneof(tameCommand, tameOnce), 40],
+  ["holds", holdOperation, 15],
+])("no command can tell how far a replica has copied or swept: %s", (_, command, count) => {
+  // Small limits show a size that is wrong, and entries that take the turn of others to expire.
+  const limits = fc.record({
+    keysMax: fc.constantFrom(3, 1_000),
+    storedBytesMax: fc.constantFrom(12, 1_000_000),
+    idempotencyEntriesMax: fc.constantFrom(2, 1_000),
+    expiriesPerRecordMax: fc.constantFrom(1, 1_000),
+  });
+  fc.assert(
+    fc.property(schedule(command), cut, limits, (steps, { at: splitAt, slice, leaving, ahead }, options) => {
+      const [lazy, prompt] = [new Feed(new CounterMachine(options)), new Feed(new CounterMachine(options))];
+      for (const [at, { stampMs, commands }] of stamped(steps).entries()) {
+        if (at === splitAt % steps.length) {
+          const [own, other] = [lazy, prompt].map((feed) => split(feed, leaving, stampMs, slice).machine);
+          expect(own?.stateHash()).toBe(other?.stateHash());
+          prompt.machine.hashBacklog(Number.POSITIVE_INFINITY);
+        } else if (lazy.machine.epoch === 1) lazy.machine.prepareSplit(leaving, ahead);
+        expect(view(lazy.machine)).toEqual(view(prompt.machine));
+        // Also those for keys that have left, which no router sends.
+        expect(lazy.apply(commands, stampMs)).toEqual(prompt.apply(commands, stampMs));
+      }
+      expect(lazy.machine.stateHash()).toBe(prompt.machine.stateHash());
+      expect(lazy.machine.statistics).toEqual(prompt.machine.statistics);
+    }),
+    runs(count),
+  );
+});
+
+test("keys that have left do not take the turn of others to expire, and those who watch see nothing of them", () => {
+  const [first, second] = [bytesOf("a"), bytesOf("b")];
+  const feed = new Feed(new CounterMachine({ expiriesPerRecordMax: 1 }));
+  const seen: number[] = [];
+  const conditions = { ifNone: false, ifSome: false, ifLater: false, ifEarlier: false };
+  for (const [at, key] of [first, second].entries()) {
+    const expire = { type: "expire", database: 0, key, expiry: { type: "at", ms: 10 + at }, conditions } as const;
+    feed.apply([{ type: "add", database: 0, key, delta: 1 }, expire], 5);
+  }
+  split(feed, SlotSet.of([[keySlot(first), keySlot(first)]]), 5, 9);
+  feed.machine.watch({
+    wants: () => true,
+    applied: ({ changes }) => seen.push(...changes.flatMap(({ key }) => [...key])),
+  });
+  feed.apply([], 20);
+  expect(feed.machine.statistics).toMatchObject({ keys: 0, expiredKeys: 1 });
+  expect(seen).toEqual([...second]);
+});
+
+test("after a preparation, the work of a split does not grow with the counters and idempotency keys that leave", () => {
+  const leaving = SlotSet.of([[0, slotCount / 2]]);
+  const slicesOf = (count: number): number => {
+    const feed = new Feed();
+    const add = (number: number): Command => ({
+      type: "once",
+      id: bytesOf(`request ${number}`),
+      retentionMs: 60_000,
+      bornAtMs: null,
+      command: { type: "add", database: 0, key: bytesOf(`counter ${number % count}`), delta: 1 },
+    });
+    feed.apply(
+      Array.from({ length: count }, (_, number) => add(number)),
+      5,
+    );
+    for (let number = count; feed.machine.prepareSplit(leaving, 10) && number < 1_000_000;) {
+      feed.apply(
+        Array.from({ length: 8 }, () => add(number++)),
+        5,
+      );
+    }
+    feed.apply([{ type: "split", child: 1, epoch: 2, base, leaving, staying: everySlot.without(leaving) }], 5);
+    let slices = 0;
+    while (feed.machine.division?.next(10) === true) slices++;
+    expect(feed.machine.hasHashBacklog).toBe(true);
+    expect(feed.machine.statistics.keys).toBeLessThan(0.6 * count);
+    return slices;
+  };
+  expect(slicesOf(2_000)).toBe(slicesOf(400));
 });
 
 test("a record that was sent before the split is void, and its number is free again", () => {

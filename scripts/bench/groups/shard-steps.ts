@@ -1,5 +1,5 @@
 /**
- * Group `shard-steps`: the time without a successful write of a counter while its shard is split, or moves to other nodes. At the end, the counter
+ * Groups `shard-steps` and `large-split`: the time without a successful write of a counter while its shard is split, or moves to other nodes. At the end, the counter
  * must equal the acknowledged increments.
  */
 import { setTimeout as pause } from "node:timers/promises";
@@ -17,6 +17,45 @@ const counters = 100_000;
 const quietMs = 500;
 /** In the second of two shards. */
 const key = "{a}steps";
+
+/** In the shard of `--only large-split`. */
+const manyCounters = 2_000_000;
+
+/** A single server, so that the two cores are enough for what a node does. One counter stays, and one leaves. */
+export async function benchmarkLargeSplit({ pairs, scale }: BenchOptions): Promise<void> {
+  const count = Math.round(manyCounters * scale);
+  print(`\n### Time without a successful write, ms: half of ${count} counters leave their shard\n`);
+  print(
+    "| round | nothing happens | a counter that stays | one that leaves | the whole split, s |\n|--:|--:|--:|--:|--:|",
+  );
+  for (let round = 1; round <= pairs; round++) {
+    const cell = await startCell(1, undefined, 1);
+    try {
+      const client = await connect(quipuAddress(cell.ports));
+      await fill(client, count, (number) => `counter ${number}`);
+      await client.close();
+      const loads = await Promise.all(["{b}steps", key].map((name) => FailoverLoad.start(cell.ports, name)));
+      const silences = async (step: () => Promise<unknown>): Promise<number[]> => {
+        for (const load of loads) load.mark();
+        await step();
+        // The checkpoints of both halves belong to it.
+        await pause(20 * quietMs);
+        return loads.map((load) => Math.round(load.longestGapMs));
+      };
+      await silences(() => pause(0));
+      const calm = Math.max(...(await silences(() => pause(0))));
+      let ms = performance.now();
+      const split = await silences(async () => {
+        await cell.splitShard(0, { first: 8_192, last: 16_383 });
+        ms = performance.now() - ms;
+      });
+      await Promise.all(loads.map((load) => load.stop()));
+      print(`| ${[round, calm, ...split, (ms / 1000).toFixed(1)].join(" | ")} |`);
+    } finally {
+      await cell.stop();
+    }
+  }
+}
 
 export async function benchmarkShardSteps({ scale }: BenchOptions): Promise<void> {
   const cell = await startCell(4, undefined, 2);

@@ -6,7 +6,7 @@
  *                                                                                            │
  *   the shard may move again ◄── the map of the cell is divided ◄── the record that splits ◄─┘
  *
- * All nodes open the logs of new shards and learn the map. The rest is done by the node that leads the log of the shard.
+ * All nodes open the logs of new shards, learn the map, and copy ahead what their replicas will give to the new shard. The rest is done by the node that leads the log of the shard.
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -111,6 +111,7 @@ export class SplitKeeper {
   async #look(): Promise<void> {
     const register = this.#learn();
     if (register === undefined) return;
+    for (const split of register.splits) this.#prepare(split);
     for (const split of register.splits) {
       if (this.#looks.isClosed) return;
       if (this.#leads(split.shard)) await this.#carryOn(register, split).catch((error: unknown) => this.#failed(error));
@@ -119,6 +120,12 @@ export class SplitKeeper {
       const isLeft = this.#options.placements.of(shard)?.isPinned === true && register.splitOf(shard) === undefined;
       if (isLeft && this.#leads(shard)) await this.#pin(shard, false).catch((error: unknown) => this.#failed(error));
     }
+  }
+
+  /** True: the replica on this node has copied what will move, but for the last changes. */
+  #prepare(split: ShardSplit): boolean {
+    const shard = this.#options.shards.find(split.shard);
+    return shard?.isServing === true && shard.parts.replica?.splitPreparer.prepare(split) === true;
   }
 
   #leads(shard: number): boolean {
@@ -148,7 +155,7 @@ export class SplitKeeper {
     }
     const { base } = await found(child, engine, replica.machine.appliedLsn + gap);
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
-    if (openedMsAgo < openedMs) return;
+    if (openedMsAgo < openedMs || !this.#prepare(split)) return;
     const { leaving } = split;
     const staying = register.slotsOf(shard).without(leaving);
     const outcome = await this.#append(shard, { type: "split", child, epoch, base: base - 1, leaving, staying });

@@ -3,6 +3,7 @@
  * to no slot is copied.
  */
 import { keySlot } from "@quipu/routing";
+import { IdList } from "../columns.ts";
 import { type HoldContent } from "../holds/hold.ts";
 import { cutReply } from "../session-reply.ts";
 import type { State } from "../state.ts";
@@ -15,17 +16,22 @@ export type Put = (key: Uint8Array, value: Uint8Array) => void;
 
 export interface Divider {
   readonly table: StateTable;
+  /** The entries to divide, if the others were copied ahead. Absent: all. */
+  readonly ids?: IdList;
   /** Gives the new shard what it gets of a present entry. False: nothing. */
   copy(id: number, put: Put): boolean;
   /** Removes from a present entry what has left. False: it stays as it is. */
   cut(id: number): boolean;
 }
 
-/** Holds come first: they take from counters, so they have to be cut while those are still there. */
-export function dividersOf(state: State, half: Half): readonly Divider[] {
+/**
+ * Holds come first: they take from counters, so they have to be cut while those are still there. `lateCounters`: those that were not copied
+ * ahead.
+ */
+export function dividersOf(state: State, half: Half, lateCounters: IdList): readonly Divider[] {
   const { counters, idempotency, locks, writers, branches, line, mutation } = state;
   const stays = (): boolean => false;
-  const isRequest = (id: number): boolean => half.hasSlot(idempotency.slot(id));
+  const isKey = (id: number): boolean => half.hasKey(counters.database(id), counters.slot(id));
   const isReserved = (id: number): boolean => half.hasSlot(branches.entries.item(id).slot);
   return [
     holdDivider(state, half),
@@ -34,12 +40,9 @@ export function dividersOf(state: State, half: Half): readonly Divider[] {
       for (const claim of branches.cut(id)) line.changed(claim);
     }),
     decisionDivider(state, half),
-    bySlot(
-      counters,
-      (id) => half.hasKey(counters.database(id), counters.slot(id)),
-      (id) => counters.drop(id),
-    ),
-    bySlot(idempotency, mutation === "split-forgets-requests" ? stays : isRequest, (id) => idempotency.remove(id)),
+    { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
+    // All that leave were copied ahead.
+    remaining(idempotency),
     sessionDivider(state, half),
     bySlot(
       locks,
@@ -88,7 +91,7 @@ function copied(table: StateTable): Divider {
 }
 
 function remaining(table: StateTable): Divider {
-  return { table, copy: () => false, cut: () => false };
+  return { table, ids: new IdList(), copy: () => false, cut: () => false };
 }
 
 /**

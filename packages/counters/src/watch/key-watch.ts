@@ -67,6 +67,7 @@ export class KeyWatch {
   readonly #watcher: KeyWatcher;
   readonly #noted = new Map<string, Noted>();
   readonly #byScripts = new Map<string, ChangedBy>();
+  readonly #stopListening: () => void;
   #isWhole = true;
   #bytes: Uint8Array = new Uint8Array(0);
   /** False: entries change because the shard is divided, for example. */
@@ -76,12 +77,12 @@ export class KeyWatch {
     this.#runner = runner;
     this.#state = state;
     this.#watcher = watcher;
-    state.counters.tracker.listen((id) => this.#note(id));
+    this.#stopListening = state.counters.tracker.listen((id) => this.#note(id));
     runner.onWrite = (operation) => this.#noteOfScript(operation);
   }
 
   close(): void {
-    this.#state.counters.tracker.listen(undefined);
+    this.#stopListening();
     this.#runner.onWrite = undefined;
   }
 

@@ -392,6 +392,7 @@ const events: Readonly<Record<EventMutation, Favours>> = {
 const splitting: Readonly<Record<SplitMutation, Favours>> = {
   "older-epoch-applied": splits,
   "split-forgets-requests": splits,
+  "split-misses-changes": splits,
   "split-keeps-reservations": { ...splits, shards: 2 },
 };
 

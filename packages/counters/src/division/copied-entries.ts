@@ -1,0 +1,98 @@
+/**
+ * The entries of a large table that the new shard of a split has got ahead of time (decision 0041).
+ *
+ * After the split they are *departed*: no command sees them and no size counts them, but they still take memory. Each replica removes them at
+ * its own pace, and before it hashes or stores its state. So the old shard serves again at once, however many entries have left.
+ */
+import { Uint8Column } from "../columns.ts";
+
+/** A table that may have millions of entries, each of which belongs to one slot. */
+export interface LargeTable {
+  /** Undefined: it has none. */
+  departed: CopiedEntries | undefined;
+  /** Adds what a present entry counts in the sizes of the table, times `sign`. The table chooses the meaning of each index. */
+  addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void;
+  /** Removes an entry, and leaves no trace of it for clients. */
+  drop(id: number): void;
+}
+
+/** Enough for one size for each database. */
+const sizesLength = 64;
+/** Skipping an id takes so much of the time that removing an entry takes. */
+const skipCost = 1 / 128;
+
+export class CopiedEntries {
+  /** Sums of {@link LargeTable.addSizes}. */
+  readonly sizes: Float64Array = new Float64Array(sizesLength);
+  readonly #table: LargeTable;
+  readonly #marks = new Uint8Column();
+  #count = 0;
+  /** All ids below it are swept. */
+  #sweptBelow = 0;
+
+  constructor(table: LargeTable) {
+    this.#table = table;
+  }
+
+  get count(): number {
+    return this.#count;
+  }
+
+  has(id: number): boolean {
+    return this.#marks.get(id) !== 0;
+  }
+
+  add(id: number): void {
+    this.#marks.ensure(id);
+    this.#marks.set(id, 1);
+    this.#count++;
+    this.#table.addSizes(id, this.sizes, 1);
+  }
+
+  /** Call this before the entry changes. */
+  delete(id: number): void {
+    this.#table.addSizes(id, this.sizes, -1);
+    this.#unmark(id);
+  }
+
+  #unmark(id: number): void {
+    this.#marks.set(id, 0);
+    this.#count--;
+  }
+
+  /** The shard is split: from now on the table hides these entries. */
+  depart(): void {
+    if (this.#count > 0) this.#table.departed = this;
+  }
+
+  /** Removes a departed entry from the table. */
+  remove(id: number): void {
+    this.#table.addSizes(id, this.sizes, -1);
+    // It stays hidden while it is removed, so that those who watch keys see no change.
+    this.#table.drop(id);
+    this.#unmark(id);
+    if (this.#count === 0) this.#table.departed = undefined;
+  }
+
+  /** Removes up to `count` departed entries. Returns how many of `count` are left. */
+  sweep(count: number): number {
+    let left = count;
+    for (; left > 0 && this.#count > 0; this.#sweptBelow++) {
+      const isDeparted = this.has(this.#sweptBelow);
+      if (isDeparted) this.remove(this.#sweptBelow);
+      left -= isDeparted ? 1 : skipCost;
+    }
+    return Math.max(0, left);
+  }
+}
+
+/**
+ * Removes an entry whose time has come if it is departed. It does not count among those that a record may end: other replicas have swept it
+ * already. False: it is not departed.
+ */
+export function endDeparted({ departed }: LargeTable, id: number, context: { stayed: number }): boolean {
+  if (departed?.has(id) !== true) return false;
+  departed.remove(id);
+  context.stayed++;
+  return true;
+}
