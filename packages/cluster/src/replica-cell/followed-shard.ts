@@ -10,9 +10,8 @@ import type { TakenBack } from "../taken-back.ts";
 /** Longer than another cell needs for an election. */
 const readDeadlineMs = 5_000;
 
-/** Changes are tracked for checkpoints, which a replica cell does not write. So many at a time are forgotten. */
-const forgottenAtOnce = 10_000;
-const forgetAbove = 100_000;
+/** Of the entries that a split has left behind, so much is swept with each chunk: about a millisecond. */
+const backlogPerChunk = 10_000;
 
 export interface FollowedShardOptions {
   readonly shard: number;
@@ -58,14 +57,8 @@ export class FollowedShard implements ReplicaDoor {
       if (machine.division !== undefined) break;
     }
     this.#reads.advance(machine.appliedLsn + 1);
-    if (machine.dirtyCount > forgetAbove && machine.division === undefined) this.#forgetChanges();
-  }
-
-  #forgetChanges(): void {
-    const frozen = this.machine.freezeChanges();
-    const nowhere = { put: (): void => undefined, delete: (): void => undefined };
-    while (frozen.next(forgottenAtOnce, nowhere));
-    frozen.release();
+    // No checkpoint is written here. That needs no memory beyond the entries: each counts as changed once, and a removed one goes at once.
+    if (machine.hasHashBacklog) machine.hashBacklog(backlogPerChunk);
   }
 
   /** The shard was split, and its state is being divided: requests wait. */
