@@ -35,7 +35,9 @@ function run(nodes: number, shards: number, asksLeader: boolean): ModelCellResul
   // Several times as long as the slowest replies take: callers begin together, and come in waves at first.
   const times = { warmUpMs: 200, measuredMs: 300 };
   const callers = callersPerNode * nodes;
-  return runModelCell({ nodes, shards, costs: scaleCosts, callers, asksLeader, freeShare, ...times });
+  // With more than twice as many nodes as replicas, the planner takes the counters out of the shard that every node has.
+  const usesFirstShard = nodes <= 6;
+  return runModelCell({ nodes, shards, costs: scaleCosts, callers, asksLeader, usesFirstShard, freeShare, ...times });
 }
 
 function print(text: string): void {

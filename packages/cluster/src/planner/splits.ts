@@ -2,9 +2,11 @@
  * Which shard is divided next: one that takes too long to copy, or that is too much of a node's work to be placed evenly. Where half
  * of its commands are for one slot, that slot gets a shard of its own, and with it the hottest counter.
  *
+ * In a large cell the first shard gives away all slots but one: every node has a replica of it, so its keys cost all of them.
+ *
  * Only in a cell with more nodes than a shard has replicas: with fewer, every node has everything anyway, and one log is faster.
  */
-import type { SlotSpan } from "./cell-picture.ts";
+import { type SlotSpan, systemShard } from "./cell-picture.ts";
 import { type Draft, type DraftShard, isSettled } from "./draft.ts";
 import { smallest, sum } from "./smallest.ts";
 import { replicaWork } from "./work.ts";
@@ -30,11 +32,31 @@ export function planSplit(draft: Draft): void {
   const tooLarge = able.filter((shard) => causeOf(draft, shard, average) !== undefined);
   const shard = smallest(tooLarge, (each) => [-replicaWork(each)]);
   const cause = shard === undefined ? undefined : causeOf(draft, shard, average);
-  if (shard === undefined || cause === undefined) return;
+  if (shard === undefined || cause === undefined) return spareFirstShard(draft, able);
   const hottest = hottestSlot(draft, shard);
   const slots = hottest === undefined ? upperHalf(shard, cause.of) : [{ first: hottest, last: hottest }];
   const how = hottest === undefined ? "half of them leave it" : `most of them are for slot ${hottest}, which leaves it`;
   draft.add(shard, { type: "split", shard: shard.shard, slots, reason: `${cause.text}; ${how}` });
+}
+
+/** If most nodes would not need its keys, and what they spend on them is worth a shard. */
+function spareFirstShard(draft: Draft, able: readonly DraftShard[]): void {
+  const { nodes, replicas, settings } = draft;
+  const first = able.find(({ shard }) => shard === systemShard);
+  const needless = (nodes.length - replicas) / replicas;
+  if (first === undefined || needless <= 1) return;
+  const isBusy = needless * first.commandsPerSecond >= settings.splitCommandsMin;
+  if (!isBusy && needless * first.bytes < settings.splitBytesMin) return;
+  const numbers = numbersOf(first.slots);
+  const staying = numbers.find((slot) => first.busiestSlots.every((busy) => busy.slot !== slot)) ?? numbers[0] ?? 0;
+  const slots = first.slots
+    .flatMap((span) => [
+      { first: span.first, last: Math.min(span.last, staying - 1) },
+      { first: Math.max(span.first, staying + 1), last: span.last },
+    ])
+    .filter((span) => span.first <= span.last);
+  const reason = `all ${nodes.length} nodes have its keys, and ${replicas} are enough; all its slots but one leave it`;
+  draft.add(first, { type: "split", shard: first.shard, slots, reason });
 }
 
 function causeOf({ settings }: Draft, shard: DraftShard, average: number): Cause | undefined {
@@ -67,7 +89,7 @@ export function upperHalf(
   const count = slotsIn(slots);
   const others = Math.max(1, commandsPerSecond - sum([...busiest.values()], (each) => each));
   const weightOf = (slot: number): number => busiest.get(slot) ?? others / Math.max(1, count - busiest.size);
-  const numbers = slots.flatMap(({ first, last }) => Array.from({ length: last - first + 1 }, (_, at) => first + at));
+  const numbers = numbersOf(slots);
   const half = sum(numbers, weightOf) / 2;
   let staying = 1;
   for (let weight = weightOf(numbers[0] as number); staying < count - 1; staying++) {
@@ -78,6 +100,10 @@ export function upperHalf(
   }
   const from = numbers[Math.min(staying, count - 1)] as number;
   return slots.flatMap(({ first, last }) => (last < from ? [] : [{ first: Math.max(first, from), last }]));
+}
+
+function numbersOf(slots: readonly SlotSpan[]): readonly number[] {
+  return slots.flatMap(({ first, last }) => Array.from({ length: last - first + 1 }, (_, at) => first + at));
 }
 
 function slotsIn(slots: readonly SlotSpan[]): number {
