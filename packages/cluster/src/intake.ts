@@ -95,7 +95,7 @@ export class Intake {
     this.#submitted();
   }
 
-  /** True: the caller is told that another cell has taken over. */
+  /** True: the caller is told why this node accepts no changes. */
   #isOutside(caller: Caller, tag: number, request: OrderedRequest): boolean {
     const refusal = this.#gate?.refusalOf(request);
     if (refusal === undefined) return false;

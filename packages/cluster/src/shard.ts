@@ -186,12 +186,12 @@ export class Shard {
     await this.abandon();
   }
 
-  /** Stops at once. What is in the store stays as it is. */
-  async abandon(): Promise<void> {
+  /** Stops at once. What is in the store stays as it is. `reason`: for clients, unless the server is stopping. */
+  async abandon(reason?: QuipuError): Promise<void> {
     this.#isStopped = true;
     this.#source.close();
     this.#fetcher.cancel(stopping());
-    this.#replica?.close();
+    this.#replica?.close(reason);
     this.#endLife?.();
     await this.#running;
     await this.#chunks.close();

@@ -1,5 +1,5 @@
 /**
- * Whether clients may change something through this node (decision 0048). Closed: another cell has taken over from this one. Parts of transactions that
+ * Whether clients may change something through this node (decision 0048). Closed: another cell has taken over from this one, or this node is out of its cell. Parts of transactions that
  * have begun pass, and so do changes of what the cell knows of itself.
  */
 import type { QuipuError } from "@quipu/core";
@@ -7,8 +7,15 @@ import { type Command, isRead, isStep, systemDatabase } from "@quipu/counters";
 import type { DoorRequest } from "./caller.ts";
 
 export class WriteGate {
-  /** What clients are told; undefined: the gate is open. */
-  refusal: QuipuError | undefined;
+  /** What clients are told since another cell has taken over. */
+  replaced: QuipuError | undefined;
+  /** What they are told since this node was taken out of its cell. Otherwise their changes would wait in vain, and end in doubt. */
+  removed: QuipuError | undefined;
+
+  /** Undefined: the gate is open. */
+  get refusal(): QuipuError | undefined {
+    return this.replaced ?? this.removed;
+  }
 
   /** The same, if the request has to stay outside. */
   refusalOf(request: Pick<DoorRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {

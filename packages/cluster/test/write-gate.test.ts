@@ -31,11 +31,11 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
   };
   expect(await ask(add("a"))).toBe("1");
   expect(await ask(all)).toBe("[2 1 1 1 1]");
-  gate.refusal = new QuipuError("READ_ONLY", "another cell has taken over");
+  gate.replaced = new QuipuError("READ_ONLY", "another cell has taken over");
   expect(await ask(add("a"))).toBe("!READ_ONLY/definite");
   expect(await ask(all)).toBe("!READ_ONLY/definite");
   expect(await ask({ type: "get", database: 0, key: bytes("a") } as Command)).toMatch(/2/);
   expect(await ask(add("nodes", systemDatabase))).toBe("1");
-  gate.refusal = undefined;
+  gate.replaced = undefined;
   expect(await ask(all)).toBe("[3 2 2 2 2]");
 });

@@ -82,16 +82,16 @@ export interface TakenDirectory {
 
 /**
  * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process that uses
- * it.
+ * it. `restoresAgain`: the caller removes what an interrupted restore has left.
  */
-export async function takeDataDirectory(directory: string): Promise<TakenDirectory> {
+export async function takeDataDirectory(directory: string, restoresAgain: boolean = false): Promise<TakenDirectory> {
   const absolute = path.resolve(directory);
   try {
     makeDirectories(absolute);
   } catch (error) {
     throw unusable(absolute, error);
   }
-  if (existsSync(path.join(absolute, restoringFile))) {
+  if (!restoresAgain && existsSync(path.join(absolute, restoringFile))) {
     const text = `${absolute} has a part of a backup only: quipu restore was interrupted. Delete the directory, and restore again`;
     throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
   }

@@ -27,6 +27,7 @@ export function healthOf(status: NodeStatus): NodeHealth {
     return refusing("NOT_READY", what === null ? "The server is starting." : `The server is waiting for ${what}.`);
   }
   if (status.follows !== undefined) return { acceptsChanges: false, sentence: followingText(status.follows) };
+  if (status.replacedAt !== undefined) return { acceptsChanges: false, sentence: replacedText(status.replacedAt) };
   if (overloaded) {
     const sentence = "The server rejects changes because a limit is reached or its disk is full; its log says which.";
     return { acceptsChanges: false, sentence };
@@ -67,6 +68,10 @@ function followingText({ endpoint, lagMs, problem, isTakingOver }: FollowingStat
   if (problem === null) return `This cell follows ${endpoint}${lag}: it accepts reads, and no changes.`;
   const todo = "If that cell is lost for good, let this one take over: quipu cell promote-replica";
   return `This cell cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
+}
+
+function replacedText(since: string): string {
+  return `Another cell took over from this one at ${since}. This one refuses changes, and reads show the values of that moment: send clients to the other cell.`;
 }
 
 function removedText(removal: string): string {
@@ -133,10 +138,18 @@ function healthOfCell(cell: CellStatus, isKeptHere: boolean): NodeHealth {
   };
 }
 
-/** A cell of two nodes cannot choose between them if they lose each other. */
-function thirdNodeAdvice({ nodes }: CellStatus, voters: readonly CellNodeStatus[]): string {
-  if (nodes.length !== 2) return "";
+/** Two voters cannot choose between them if they lose each other. */
+function thirdNodeAdvice({ nodes, planning }: CellStatus, voters: readonly CellNodeStatus[]): string {
+  if (nodes.length === 1 || voters.length >= 3) return "";
   const followers = nodes.filter((node) => !voters.includes(node));
+  if (nodes.length > 2) {
+    const drained = followers.find(({ name }) => planning.draining.includes(name));
+    const next =
+      drained === undefined
+        ? "The others vote when they have caught up"
+        : `Drained nodes do not vote: add a node, or run quipu cell drain ${drained.name} --cancel`;
+    return ` But only ${names(voters)} ${voters.length === 1 ? "votes" : "vote"}, so it does not survive every failure. ${next}.`;
+  }
   const copies =
     followers.length === 0
       ? "Both copies vote, so the cell needs both"

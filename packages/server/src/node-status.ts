@@ -29,6 +29,8 @@ export interface CellNodeStatus {
   readonly member: number | null;
   /** Address for other nodes; null if it is alone and has no peer port. */
   readonly address: string | null;
+  /** Each `key=value`. Absent: it has none. */
+  readonly labels?: readonly string[];
   /** Role in the current configuration: `learner` receives the log but does not vote, `none` is not in the configuration. */
   readonly standing: "voter" | "learner" | "none";
   readonly isLeader: boolean;
@@ -168,11 +170,13 @@ export interface NodeStatus {
    * `cell.waitingFor`.
    */
   readonly waitingFor?: string | null;
-  /** Why changes are less safe than operators may think: the service has the log on one disk only. Absent: for no reason. */
+  /** Why changes are less safe than operators may think: the service has the log on one disk only, or the archive is behind. Absent: for no reason. */
   readonly notice?: string;
   readonly limits: Readonly<Record<string, number>>;
   /** Absent: the server accepts changes itself. */
   readonly follows?: FollowingStatus;
+  /** When another cell took over from this one, in ISO 8601. Absent: none has. */
+  readonly replacedAt?: string;
 }
 
 export interface ShardStatus {

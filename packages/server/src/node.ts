@@ -22,7 +22,7 @@ import type { NodeCore } from "./node-core.ts";
 import type { NodeEndpoints, NodeStatus } from "./node-status.ts";
 import { CryptoRandom } from "./ports/crypto-random.ts";
 import { type NodePorts, nodePorts } from "./ports/node-ports.ts";
-import { openReplicaCore } from "./replica-cell/replica-core.ts";
+import { openReplicaCore, requireNoReplica } from "./replica-cell/replica-core.ts";
 import { SuccessorWatch } from "./replica-cell/successor.ts";
 import { openRespDoors } from "./resp-doors.ts";
 import { keepRules } from "./rules/keep-rules.ts";
@@ -111,7 +111,9 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
     http: { host: bind, port: held.port },
     cluster: { host: bind, port: clusterPort },
   };
-  const status = (isHashed = false): NodeStatus => nodeStatus(core, endpoints, phase, startedMs, isHashed);
+  let archiver: ServerArchive | undefined;
+  const status = (isHashed = false): NodeStatus =>
+    withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, archiver);
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(core.dataDirectory, ports.clock));
   const clients = shareClients(configuration, log, ports.clock);
@@ -145,28 +147,26 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
     tellLoaded(log, core, startedMs);
     successor.follow(ports.clock, closers);
     followState(core, options, { users: shared.users, ports, metrics }, closers);
-    if (archive !== undefined) archiveLogs(archive, core, options, { metrics, history, held, ports }, closers);
+    archiver = archive && archiveLogs(archive, core, options, { metrics, history, held, ports, successor }, closers);
     resp.serve();
     phase = "serving";
   });
   core.announce(endpoints, true);
-  return {
-    dataDirectory: core.dataDirectory,
-    endpoints,
-    status,
-    close: async () => {
-      phase = "stopping";
-      core.announce(endpoints, false);
-      await closers.closeAll();
-      if (watch.lost !== undefined) throw watch.lost;
-      log.info({}, "stopped; everything acknowledged is on disk");
-    },
+  const close = async (): Promise<void> => {
+    phase = "stopping";
+    core.announce(endpoints, false);
+    await closers.closeAll();
+    if (watch.lost !== undefined) throw watch.lost;
+    log.info({}, "stopped; everything acknowledged is on disk");
   };
+  return { dataDirectory: core.dataDirectory, endpoints, status, close };
 }
 
 function openCore(options: CoreOptions): Promise<NodeCore> {
-  const { replicaOf } = options.configuration;
-  return replicaOf === undefined ? openCellCore(options) : openReplicaCore(options, replicaOf);
+  const { replicaOf, dataDirectory } = options.configuration;
+  if (replicaOf !== undefined) return openReplicaCore(options, replicaOf);
+  requireNoReplica(dataDirectory);
+  return openCellCore(options);
 }
 
 function sendWarnings(
@@ -189,20 +189,34 @@ interface ArchiveUsers {
   /** For HTTP. */
   readonly held: HeldPort;
   readonly ports: NodePorts;
+  readonly successor: SuccessorWatch;
 }
 
 function archiveLogs(
   archive: Archive,
   core: NodeCore,
   { configuration, log }: NodeOptions,
-  { metrics, history, held, ports }: ArchiveUsers,
+  { metrics, history, held, ports, successor }: ArchiveUsers,
   closers: Closers,
-): void {
+): ServerArchive {
   const cell = wholeCell(configuration, held.port);
-  const archiver = new ServerArchive(() => archive.follow(core, log, cell), ports.clock);
+  const archiver = new ServerArchive(() => archive.follow(core, log, cell, () => successor.lastChangeMs), ports.clock);
   metrics.watchArchive(archiver);
   if (history !== undefined) history.archiveNow = () => archiver.archiveNow();
   closers.add("the archive", () => archiver.close());
+  return archiver;
+}
+
+/** A new cell needs some seconds for its first backup, and a store may be away for a moment. */
+const archiveLagMsMax = 60_000;
+
+function withProblems(status: NodeStatus, successor: SuccessorWatch, archive: ServerArchive | undefined): NodeStatus {
+  const { sinceMs } = successor;
+  if (sinceMs !== undefined) return { ...status, replacedAt: new Date(sinceMs).toISOString() };
+  const lagMs = archive?.lagMs ?? 0;
+  if (lagMs <= archiveLagMsMax) return status;
+  const text = `But the changes of the last ${Math.round(lagMs / 1000)} s cannot be restored from the archive; the log of the server says why.`;
+  return { ...status, notice: status.notice === undefined ? text : `${text} ${status.notice}` };
 }
 
 function historyOf({ archive }: Configuration, closers: Closers): HistoryReader | undefined {

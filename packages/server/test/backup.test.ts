@@ -5,7 +5,9 @@ import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
+import { openPlace } from "../src/backup/place.ts";
 import { RemoteSource } from "../src/backup/remote-source.ts";
+import { parseMoment } from "../src/cli/moment.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../src/data-directory.ts";
 import type { QuipuNode } from "../src/node.ts";
 import { CryptoRandom } from "../src/ports/crypto-random.ts";
@@ -61,4 +63,13 @@ test("no server starts on a directory whose restore was interrupted", async () =
   restoreBegun(directory);
   await directory.release();
   await expect(openNodeIn(data)).rejects.toThrow("quipu restore was interrupted");
+});
+
+test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken for a directory", async (place) => {
+  await expect(openPlace(place)).rejects.toThrow("s3://BUCKET/PREFIX");
+});
+
+test("a day that its month does not have is no moment", () => {
+  expect(parseMoment("2026-02-29 10:00")).toBeNaN();
+  expect(parseMoment("2028-02-29T10:00:00Z")).toBe(Date.UTC(2028, 1, 29, 10));
 });

@@ -8,9 +8,13 @@ import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import { askCell } from "../src/cli/endpoint.ts";
+import type { Configuration } from "../src/config/settings.ts";
+import { holdDataDirectory, restoreBegun } from "../src/data-directory.ts";
+import { healthOf } from "../src/node-health.ts";
 import type { QuipuNode } from "../src/node.ts";
 import { openNodeIn } from "./opened-node.ts";
 import { temporaryDirectory } from "./temporary.ts";
+import { ReplicaFiles } from "../src/replica-cell/replica-files.ts";
 
 const root = temporaryDirectory();
 const placeOf = (from: string): { readonly blobs: DirectoryStore; readonly key: undefined } => ({
@@ -164,4 +168,88 @@ test("changes of a time without the archive are a gap, and a new backup closes i
   const node = await openNodeIn(restored);
   expect(await add(node, "key", 0n)).toBe(value);
   await node.close();
+});
+
+test("an invoice counter that began after the moment of a restore jumps ahead too", async () => {
+  const from = path.join(root, "new year");
+  const node = await openNodeIn(path.join(root, "old year"), {
+    archive: { place: from, keyFile: undefined },
+    shards: 2,
+  });
+  const client = await connect(`quipu://127.0.0.1:${node.endpoints.resp.port}`);
+  await client.setRule("invoice:", { onlyUp: true });
+  await client.close();
+  await add(node, "invoice:2026", 7n);
+  await archiveNow(node);
+  await until(async () => (await new BackupFiles(placeOf(from)).ids()).length > 0);
+  const at = Date.now() + 1;
+  await until(() => Promise.resolve(Date.now() > at));
+  // In different shards.
+  for (const key of ["invoice:{a}2027", "invoice:{b}2027"]) await add(node, key, 40n);
+  await until(async () => {
+    await archiveNow(node);
+    return await new RestoreChoice(placeOf(from), { from, at }).use(() => Promise.resolve(true)).catch(() => false);
+  });
+  await node.close();
+  const data = path.join(root, "restored year");
+  const choice = new RestoreChoice(placeOf(from), { from, at });
+  const { skipped } = await choice.use(({ backup, later }) => restoreInto({ data, skip: 100 }, backup, later));
+  expect(skipped.map((each) => `${Buffer.from(each.key).toString()} ${each.from} ${each.to}`).toSorted()).toEqual([
+    "invoice:2026 7 107",
+    "invoice:{a}2027 0 140",
+    "invoice:{b}2027 0 140",
+  ]);
+});
+
+/** Resolves when it has what the other one has. */
+async function replicaOf(first: QuipuNode, data: string, changes: Partial<Configuration> = {}): Promise<QuipuNode> {
+  const replica = await openNodeIn(data, { ...changes, replicaOf: [httpOf(first)] });
+  await until(() => Promise.resolve(replica.status().shards[0]?.keys === first.status().shards[0]?.keys));
+  return replica;
+}
+
+const httpOf = ({ endpoints }: QuipuNode): string => `http://127.0.0.1:${endpoints.http.port}`;
+
+test("a replica that is stopped while it takes over goes on with that, and never begins without its counters", async () => {
+  const first = await openNodeIn(path.join(root, "lost"));
+  await add(first, "key", 5n);
+  const data = path.join(root, "interrupted");
+  await (await replicaOf(first, data)).close();
+  await first.close();
+  await expect(openNodeIn(data)).rejects.toThrow("start the server with --replica-of as before");
+  await new ReplicaFiles(data).beginTakeOver();
+  const directory = await holdDataDirectory(data);
+  restoreBegun(directory);
+  await directory.release();
+  await expect(openNodeIn(data)).rejects.toThrow("It was taking over");
+  const second = await openNodeIn(data, { replicaOf: [httpOf(first)] });
+  expect(await add(second, "key", 1n)).toBe(6n);
+  await second.close();
+});
+
+test("a cell that was replaced says so, and a restore chooses its successor", async () => {
+  const from = path.join(root, "shared");
+  const archive = { place: from, keyFile: undefined };
+  const files = new BackupFiles(placeOf(from));
+  const first = await openNodeIn(path.join(root, "replaced"), { archive });
+  await add(first, "key", 5n);
+  await archiveNow(first);
+  await until(async () => (await files.ids()).length === 1);
+  const second = await replicaOf(first, path.join(root, "successor"), { archive });
+  await askCell(httpOf(second), { type: "promoteReplica", force: true }, {});
+  expect(healthOf(first.status())).toMatchObject({
+    acceptsChanges: false,
+    sentence: expect.stringContaining("took over"),
+  });
+  await until(async () => (await files.ids()).length === 2);
+  await add(second, "key", 1n);
+  await second.close();
+  // The first one still runs, and archives.
+  const laterMs = Date.now() + 1_100;
+  await until(() => Promise.resolve(Date.now() > laterMs));
+  await first.close();
+  await restore(from, path.join(root, "after both"));
+  const third = await openNodeIn(path.join(root, "after both"));
+  expect(await add(third, "key", 1n)).toBe(7n);
+  await third.close();
 });

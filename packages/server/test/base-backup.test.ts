@@ -1,9 +1,10 @@
 /** When a server with --archive makes a backup by itself, and that no failure of the place ends it. */
+import { rmSync } from "node:fs";
 import path from "node:path";
 import { type BackupSource, ChunkBuilder } from "@quipu/cluster";
 import { lsn, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { BaseBackup, type BaseBackupOptions } from "../src/backup/base-backup.ts";
@@ -112,4 +113,31 @@ test("a server without the key of the backups adds none in the clear, and says t
   // With a key, it need not care about backups in the clear.
   const plain = await placeWith("plain", "7", []);
   expect(await lookAt(plain, { place: { blobs: plain, key } })).toMatchObject({ made: 1 });
+});
+
+test.each([
+  ["everything", ".", 20_000],
+  ["a piece of the log", "log/7/shard-0/0000000000000008-0000000000000020", 1_000_000],
+])("if %s disappears from the place, changes count as not safe, and a backup is begun", async (name, lost, afterMs) => {
+  const pieces = [
+    [8, 20],
+    [20, 40],
+  ] as const;
+  const { base, warnings } = await lookAt(await placeWith(name, "7", pieces));
+  rmSync(path.join(root, name, lost), { recursive: true });
+  const now = performance.now.bind(performance);
+  const later = vi.spyOn(performance, "now").mockImplementation(() => now() + afterMs);
+  onTestFinished(() => later.mockRestore());
+  await until(() => {
+    base.look();
+    return warnings.length > 0;
+  });
+  expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cell")]);
+  expect(base.missingMs).toBeGreaterThanOrEqual(afterMs);
+});
+
+test("a server with another key says that earlier backups need the old one", async () => {
+  const blobs = await placeWith("old key", "7", [], key);
+  const { warnings } = await lookAt(blobs, { place: { blobs, key: Buffer.concat([key, key]) } });
+  expect(warnings[0]).toContain("keep the old key");
 });

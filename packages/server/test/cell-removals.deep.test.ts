@@ -52,7 +52,13 @@ test("a cell of four continues with two nodes, on every engine", { timeout: 240_
   await removeAndKill(one, four);
   // An operator who got no answer asks again.
   await operate(one, "remove", four.name);
-  await removeAndKill(one, three);
+  await operate(one, "remove", three.name);
+  // Its clients are told to go elsewhere: their changes do not wait for a log that has let it go, and end in doubt.
+  const healthOf = async (): Promise<string> => await (await fetch(`${three.server.httpUrl}/readyz`)).text();
+  await expect.poll(healthOf, { timeout: startTimeoutMs }).toContain("serves no clients");
+  const refused = await RawConnection.askOnce(three.server.respPort, "INCR", "key 0");
+  expect(JSON.stringify(refused)).toMatch(/OVERLOADED n3 was .*; ask another node/);
+  await three.server.stop("SIGKILL");
   expect(await addToAll(two)).toEqual(keys.map(() => 2));
 });
 

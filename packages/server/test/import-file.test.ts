@@ -148,7 +148,7 @@ test("bad CSV lines, too; and without names of columns, nothing is imported", as
   expect(report.badLines).toEqual([
     { line: 3, why: "it has 2 instead of 3 cells" },
     { line: 4, why: "there is text after a closing quote" },
-    { line: 8, why: "a quote is not closed" },
+    { line: 7, why: "a quote is not closed, so no later line was read" },
   ]);
   expect(await client.getMany(["a", 'd "quoted"'])).toEqual([1n, 4n]);
   await expect(load(quipu, fileWith("a,1\n", "x"), "csv")).rejects.toThrow(/must name the columns/);
@@ -175,4 +175,13 @@ test("lines of any length arrive whole; those that are too long or no text do no
     { number: 5, text: "end" },
   ]);
   expect(readFileSync(file).length).toBeGreaterThan(lineBytesMax);
+});
+
+test("an entry that has expired is not counted as created", async () => {
+  const report = await load(
+    await openQuipu(),
+    fileWith("key,value,expiresAtMs\na,1,1798761600\nb,2,\n", "seconds"),
+    "csv",
+  );
+  expect(report).toMatchObject({ created: 1, skipped: { "entry whose expiresAtMs is in the past": 1 } });
 });

@@ -98,6 +98,19 @@ class Move {
 }
 
 describe.skipIf(!hasRedis())("from a running Redis", () => {
+  test("a counter that has changed by more than 64 bits hold is named, and the others go on", async () => {
+    const move = await Move.open();
+    await move.redis.run("MSET", "wide", "5000000000000000000", "other", "1");
+    await move.run();
+    await move.redis.run("MSET", "wide", "-5000000000000000000", "other", "2");
+    expect(await move.run()).toMatchObject({ added: 1, problems: [{ key: "wide" }] });
+    await move.quipu.counter("wide").set(-5_000_000_000_000_000_000n);
+    expect(await move.run()).toMatchObject({ problemCount: 0 });
+    await move.redis.run("INCR", "wide");
+    await move.run();
+    expect(await move.values("wide", "other")).toEqual(["-4999999999999999999", "2"]);
+  });
+
   test("values, expiries and bytes arrive exactly; other types are skipped and counted", async () => {
     const move = await Move.open();
     const { redis, quipu } = move;

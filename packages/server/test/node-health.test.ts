@@ -107,6 +107,17 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     /all 2 nodes are ready\. One copy votes, and n2 follows; add a third node to survive a failure\.$/,
   ],
   [
+    "a third node has come, but the second one is drained",
+    statusOf({
+      cell: {
+        ...cellOf([node("n1"), node("n2", { standing: "learner" }), node("n3", { standing: "learner" })]),
+        planning: { isPaused: false, remarks: [], draining: ["n2"], machines: [], autoscale: null },
+      },
+    }),
+    true,
+    /But only n1 votes, .* quipu cell drain n2 --cancel\.$/,
+  ],
+  [
     "two nodes are left of three",
     statusOf({ cell: cellOf([node("n1"), node("n2")]) }),
     true,

@@ -22,7 +22,7 @@ class PaperCell implements NodeProvider {
   readonly told: string[] = [];
   readonly calls: string[] = [];
   /** Of the provider, for as long as it is set. */
-  fault: "fails" | "lies" | "names n1" | "is slow" | undefined;
+  fault: "fails" | "lies" | "names n1" | "names n99" | "is slow" | undefined;
   /** What happens to the next request to remove a node: its answer is lost before or after the cell has carried it out. */
   lostAnswer: "before" | "after" | undefined;
   /** By name. A machine runs until the provider stops it, in the cell or not. */
@@ -76,9 +76,9 @@ class PaperCell implements NodeProvider {
     if (this.fault === "names n1") return Promise.resolve("n1");
     if (this.fault === "fails")
       return Promise.reject(new ProviderFailure("./provider add failed (exit code 1): no quota"));
-    if (this.fault === undefined) this.#join();
+    if (this.fault === undefined || this.fault === "names n99") this.#join();
     if (this.fault === "is slow") this.#timers.push({ atMs: this.nowMs + 120_000, run: () => this.#join() });
-    return Promise.resolve(undefined);
+    return Promise.resolve(this.fault === "names n99" ? "n99" : undefined);
   }
 
   remove(name: string): Promise<void> {
@@ -166,6 +166,15 @@ describe("a cell", () => {
     cell.calls.length = 0;
     await cell.run(60_000);
     expect(cell.calls).toEqual([]);
+  });
+
+  test("goes on growing if the provider prints a wrong name, and says so", async () => {
+    const cell = new PaperCell(3);
+    cell.wanted = 5;
+    cell.fault = "names n99";
+    await cell.run(20_000);
+    expect(cell.nodes.size).toBe(5);
+    expect(cell.told).toContainEqual(expect.stringMatching(/^n4 has joined, but .* printed n99/));
   });
 
   test("gets another node for one that is lost, but not at once, and gives the lost one back", async () => {

@@ -68,6 +68,13 @@ describe("recount", () => {
     expect(await client.getMany(["less", "largest", "missing", "of others"])).toEqual([3n, 2n ** 63n - 1n, 4n, 9n]);
   });
 
+  test("does not set everything to 0 because a query has found nothing", async () => {
+    const { client, compare } = await openShop();
+    await client.counter("stock:1").set(5n);
+    await expect(compare({ prefix: "stock:", target: client })).rejects.toThrow("it is empty");
+    expect((await compare({ prefix: "stock:" })).drifts).toEqual([{ key: "stock:1", truth: 0n, quipu: 5n }]);
+  });
+
   test("says that a key is a hash, and leaves it alone", async () => {
     const { client, rows, compare } = await openShop();
     rows.set("hash", 4n);

@@ -1,5 +1,5 @@
 /** One shard of a backup as a machine: its state, replayed up to the cut, and made ready to go on later. */
-import { type Clock, type Int64, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
+import { type Clock, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
 import {
   CounterMachine,
   type FinishCommand,
@@ -9,7 +9,8 @@ import {
   OnlyUpSearch,
   readRecordId,
 } from "@quipu/counters";
-import type { ShardSplit } from "@quipu/routing";
+import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
+import { fromStoredMap } from "../cell/stored-map.ts";
 import { recordNotUnderstood } from "../log-errors.ts";
 import { divideState } from "../taken-back.ts";
 import type { BackupMutation } from "../mutation.ts";
@@ -62,7 +63,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   const { backup, founder, ageMs, skip, forgotten } = options;
   const { cutMs } = backup.description;
   const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
-  let given: ReadonlyMap<string, Int64> | undefined;
+  let given: ReadonlyMap<string, OnlyUpCounter> | undefined;
   for await (const { shard, split, machine, late, isCut } of replayed(options, upToMs)) {
     const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
     if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
@@ -73,7 +74,8 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     const hasNumbers = skip > 0 && machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
     if (hasNumbers) given ??= await numbersGiven(options, isCut);
-    const skipped = hasNumbers ? skipAhead(machine, writer, skip, given ?? new Map()) : [];
+    const slots = machine.slots ?? fromStoredMap(backup.description.map).slotsOf(shard);
+    const skipped = hasNumbers ? skipAhead(machine, writer, skip, { given: given ?? new Map(), slots }) : [];
     yield { shard, machine, writer, skipped, split };
   }
 }
@@ -82,18 +84,21 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
  * The counters that may only grow, with the highest value that they have had anywhere: numbers that were given out must not be given out again.
  * `isCut`: the log goes on after the cut.
  */
-async function numbersGiven(options: RestoredMachinesOptions, isCut: boolean): Promise<ReadonlyMap<string, Int64>> {
+async function numbersGiven(
+  options: RestoredMachinesOptions,
+  isCut: boolean,
+): Promise<ReadonlyMap<string, OnlyUpCounter>> {
   const numbers = new Map(await options.later?.read());
   if (isCut) await noteNumbers(numbers, options);
   return numbers;
 }
 
-async function noteNumbers(numbers: Map<string, Int64>, shard: Parameters<typeof replayed>[0]): Promise<void> {
+async function noteNumbers(numbers: Map<string, OnlyUpCounter>, shard: Parameters<typeof replayed>[0]): Promise<void> {
   for await (const { machine } of replayed(shard, Infinity)) {
     for (const counter of onlyUpCounters(machine)) {
       const name = nameOf(counter);
       const before = numbers.get(name);
-      if (before === undefined || BigInt(before) < BigInt(counter.value)) numbers.set(name, counter.value);
+      if (before === undefined || BigInt(before.value) < BigInt(counter.value)) numbers.set(name, counter);
     }
   }
 }
@@ -102,19 +107,19 @@ async function noteNumbers(numbers: Map<string, Int64>, shard: Parameters<typeof
 export class LaterNumbers {
   readonly #backups: readonly StoredBackup[];
   readonly #clock: Pick<Clock, "endOfTurn">;
-  #numbers: Promise<ReadonlyMap<string, Int64>> | undefined;
+  #numbers: Promise<ReadonlyMap<string, OnlyUpCounter>> | undefined;
 
   constructor(backups: readonly StoredBackup[], clock: Pick<Clock, "endOfTurn">) {
     this.#backups = backups;
     this.#clock = clock;
   }
 
-  read(): Promise<ReadonlyMap<string, Int64>> {
+  read(): Promise<ReadonlyMap<string, OnlyUpCounter>> {
     return (this.#numbers ??= this.#read());
   }
 
-  async #read(): Promise<ReadonlyMap<string, Int64>> {
-    const numbers = new Map<string, Int64>();
+  async #read(): Promise<ReadonlyMap<string, OnlyUpCounter>> {
+    const numbers = new Map<string, OnlyUpCounter>();
     for (const backup of this.#backups) {
       for (const shard of backup.description.shards) await noteNumbers(numbers, { backup, shard, clock: this.#clock });
     }
@@ -236,18 +241,26 @@ export function understoodHeader(
   return header;
 }
 
-/** `given`: numbers that were given out after the cut. Those of the last seconds are in no backup. */
+/** `given`: numbers that were given out after the cut. Those of the last seconds are in no backup. `slots`: of this shard. */
 function skipAhead(
   machine: CounterMachine,
   writer: RestoreWriter,
   skip: number,
-  given: ReadonlyMap<string, Int64>,
+  { given, slots }: { readonly given: ReadonlyMap<string, OnlyUpCounter>; readonly slots: SlotSet },
 ): readonly Skipped[] {
   const counters = [...onlyUpCounters(machine)];
+  const names = new Set(counters.map(nameOf));
+  // Those that began after the cut, such as that of the next year, or got their rule then.
+  for (const [name, { database, key, maximum }] of given) {
+    if (names.has(name) || !slots.has(keySlot(key))) continue;
+    const now = machine.read({ type: "get", database, key });
+    if (now.type === "integer" || now.type === "nil")
+      counters.push({ database, key, maximum, value: now.type === "nil" ? 0 : now.value });
+  }
   writer.write(
     counters.map((counter) => {
       const { database, key, value, maximum } = counter;
-      const last = BigInt(given.get(nameOf(counter)) ?? value);
+      const last = BigInt(given.get(nameOf(counter))?.value ?? value);
       const ahead = (last > BigInt(value) ? last - BigInt(value) : 0n) + BigInt(skip);
       // Up to its maximum, if it has one.
       const room = maximum === null ? ahead : BigInt(maximum) - BigInt(value);

@@ -2,7 +2,7 @@
  * The shards of a cell's node: a replica of each that is placed here, on one state store and under one number for their writers.
  * Replicas come and go while the node runs.
  */
-import { invariant, type KeyValueStore } from "@quipu/core";
+import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { OneShardDoor } from "../caller.ts";
@@ -174,7 +174,7 @@ export class NodeShards implements ShardSet {
     this.#arriving.delete(shard);
     this.doorsChanged();
     this.#splits.closed(shard);
-    await closed?.abandon();
+    await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
   }
 
   /** Deletes the state of a shard that has no replica here. Rejects with SHUTTING_DOWN if a part is left. */

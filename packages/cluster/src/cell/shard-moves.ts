@@ -219,8 +219,8 @@ export class ShardMoves {
 /** What a move waits for, in words. */
 export function moveText({ nodes, leaving, isCopied }: Placement, nameOf: (node: number) => string): string {
   const names = (of: readonly number[]): string => of.map(nameOf).join(", ");
-  if (!isCopied) return `${names(nodes)} copy the data`;
-  return leaving.length > 0 ? `${names(leaving)} answer what is under way` : "the log lets the old replicas go";
+  if (!isCopied) return `the data is copied to each of ${names(nodes)} that lacks it`;
+  return leaving.length > 0 ? `what is under way on ${names(leaving)} is answered` : "the log lets the old replicas go";
 }
 
 function nodesOf(members: readonly MemberId[]): readonly number[] {

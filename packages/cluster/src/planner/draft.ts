@@ -148,7 +148,9 @@ export class Draft {
     const without = nodes.filter(({ node }) => !zones.has(node)).map(({ name }) => name);
     if (without.length === 0 || zones.size === 0) return zones;
     const names = without.length > 3 ? `${without.length} nodes` : without.join(", ");
-    this.remarks.push(`zones are not considered, because ${names} ${without.length === 1 ? "has" : "have"} no zone`);
+    this.remarks.push(
+      `zones are not considered, because ${names} ${without.length === 1 ? "has" : "have"} no label zone=…; quipu status shows the labels`,
+    );
     return new Map();
   }
 }

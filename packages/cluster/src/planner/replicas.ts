@@ -110,7 +110,12 @@ function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[],
 function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string): void {
   const others = draft.nodes.filter(({ node, standing }) => !nodes.includes(node) && isPromising(standing));
   if (others.some((node) => node.copies >= draft.settings.copiesPerNodeMax)) return;
-  const why = others.length === 0 ? "all have one; add a node" : "the others are full; add a node";
+  const drained = draft.nodes.find(({ node, isDraining }) => isDraining && !nodes.includes(node));
+  const ofNone =
+    drained === undefined
+      ? "all that run have one; add a node"
+      : `add a node, or run quipu cell drain ${drained.name} --cancel`;
+  const why = others.length === 0 ? ofNone : "the others are full; add a node";
   draft.remarks.push(`shard ${shard}: ${text}, but no node can take another replica: ${why}`);
 }
 

@@ -89,6 +89,19 @@ describe("growth", () => {
     expect(led.filter((shard) => shard !== undefined && shard.commandsPerSecond > 2_000)).toHaveLength(1);
   });
 
+  test("in a large cell, the shard that every node has keeps one slot, which is not a busy one", () => {
+    const slotsOfFirst = (nodes: number, commandsPerSecond: number): unknown => {
+      const cell = new ToyCell(nodes, 64);
+      cell.fill(0, commandsPerSecond);
+      cell.commands[0] = commandsPerSecond / 50;
+      cell.settle(200);
+      return cell.shards[0]?.slots;
+    };
+    expect(slotsOfFirst(10, 100_000)).toEqual([{ first: 1, last: 1 }]);
+    expect(slotsOfFirst(10, 10_000)).toEqual([{ first: 0, last: 255 }]);
+    expect(slotsOfFirst(6, 100_000)).toEqual([{ first: 0, last: 255 }]);
+  });
+
   test("a shard that takes too long to copy is split, also if nothing uses it", () => {
     const cell = new ToyCell(4, 1);
     cell.fill(600 * mebibyte, 0);
@@ -143,7 +156,9 @@ describe("a node that is away", () => {
     cell.lose(4, 20 * minuteMs);
     const { steps, remarks } = planCell(cell.picture);
     expect(steps).toEqual([]);
-    expect(remarks).toEqual(["shard 1: n4 is lost, but no node can take another replica: all have one; add a node"]);
+    expect(remarks).toEqual([
+      "shard 1: n4 is lost, but no node can take another replica: all that run have one; add a node",
+    ]);
   });
 
   test("is not chosen for a shard that every node had, though it said a moment ago that it serves", () => {
@@ -192,7 +207,9 @@ describe("a node that is emptied", () => {
     cell.node(2).isDraining = true;
     const { steps, remarks } = planCell(cell.picture);
     expect(steps.filter(({ type }) => type === "place")).toEqual([]);
-    expect(remarks).toEqual(["shard 1: n2 is emptied, but no node can take another replica: all have one; add a node"]);
+    expect(remarks).toEqual([
+      "shard 1: n2 is emptied, but no node can take another replica: all that run have one; add a node",
+    ]);
   });
 });
 
@@ -212,7 +229,9 @@ describe("zones", () => {
     const cell = new ToyCell(4, 2);
     pin(cell, 1, 2, 3);
     cell.node(4).labels = { zone: "a" };
-    expect(planCell(cell.picture).remarks).toEqual(["zones are not considered, because n1, n2, n3 have no zone"]);
+    expect(planCell(cell.picture).remarks).toEqual([
+      "zones are not considered, because n1, n2, n3 have no label zone=…; quipu status shows the labels",
+    ]);
   });
 
   test("with one node only get a replica of every shard if they have to, and the plan says so", () => {

@@ -8,6 +8,7 @@ import { databaseCount, systemDatabase } from "../codec-fields.ts";
 import { readCommand } from "../codec.ts";
 import { type Command, operationsOf } from "../command.ts";
 import { hashValue } from "../hashes/hash-value.ts";
+import { idOf } from "../holds/known-hold.ts";
 import type { KeyName } from "../keys.ts";
 import { commandWaits, type CounterMachine } from "../machine.ts";
 import { RecordHeader } from "../record-header.ts";
@@ -217,7 +218,7 @@ export class KeyHistory {
       position: this.#position,
       atMs,
       node: this.#header.node,
-      cause: { ...cause, holds },
+      cause: { ...cause, holds: holds.map(({ id, owner }) => ({ id: idOf(id), owner })) },
       requests,
       before,
       after,

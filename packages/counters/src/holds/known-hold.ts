@@ -17,7 +17,7 @@ export function endHoldIfDue(state: State, { database, key }: KeyName): void {
 }
 
 /** The id that the client gave, also for the name of a part, which has a hash tag in front. */
-function idOf(name: Uint8Array): Uint8Array {
+export function idOf(name: Uint8Array): Uint8Array {
   return name.slice(name[0] === partMark ? name.indexOf(closingBrace) + 1 : 0);
 }
 

@@ -186,7 +186,7 @@ export class ArchiveFiles {
       if (problem !== undefined) {
         missing.push(problem);
         // Nodes only say how far they are now, and that is behind the gap.
-        moments.push((await lastStampMs(this.#readAll(chain.slice(-1)))) - marginMs);
+        moments.push((await this.#lastStampMs(chain)) - marginMs);
       }
       cutMs = Math.min(cutMs, Math.max(0, ...moments));
       chains.set(shard, chain);
@@ -196,6 +196,18 @@ export class ArchiveFiles {
     const read = (name: string): Chunks => this.#readWith(backup, chains, name);
     const beginsAfter = (shard: number): number | undefined => chains.get(shard)?.[0]?.after;
     return { later: { description: { ...description, cutMs }, read, beginsAfter }, problems };
+  }
+
+  /** Of the last piece that can be read. The later ones may have another key. */
+  async #lastStampMs(chain: readonly StoredPiece[]): Promise<number> {
+    for (const piece of chain.toReversed()) {
+      try {
+        return await lastStampMs(this.#readAll([piece]));
+      } catch (error) {
+        if (!this.#damages.has(piece.name)) throw error;
+      }
+    }
+    return 0;
   }
 
   /** The archived pieces follow after the log of the backup. */

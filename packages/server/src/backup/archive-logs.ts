@@ -52,9 +52,9 @@ export class Archive {
 
   /**
    * Begins when the core serves: its next checkpoint may trim the log. `cell`: for the shards that this node does not have. Undefined: the core has no
-   * logs of its own at present.
+   * logs of its own at present. `endMs`: when the cell has ended, because another one took over; a restore then chooses that one.
    */
-  follow(core: NodeCore, log: Log, cell: BackupSource): FollowedArchive | undefined {
+  follow(core: NodeCore, log: Log, cell: BackupSource, endMs: () => number): FollowedArchive | undefined {
     const { backup } = core;
     if (backup === undefined) return undefined;
     const { place } = this.#settings;
@@ -70,9 +70,9 @@ export class Archive {
       sink: {
         ...sink,
         reaches: async (reaches) => {
-          await sink.reaches(reaches);
+          await sink.reaches(reaches.map((reach) => ({ ...reach, untilMs: Math.min(reach.untilMs, endMs()) })));
           outage.ended();
-          base.look();
+          if (endMs() === Infinity) base.look();
         },
       },
       onFailure: (error) => outage.began(error),

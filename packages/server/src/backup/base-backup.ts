@@ -13,6 +13,10 @@ import { BackupFiles, type BackupFilesOptions, type BackupWriter, isUnreadable, 
 const retryMs = 60_000;
 /** After this time, a node that knows of a gap makes the backup itself. */
 const makerMsMax = 10 * 60_000;
+/** How often a node looks whether the backup is still there: a mount may be lost, or a rule of the bucket may delete it. */
+const presentEveryMs = 15_000;
+/** The same for the archive after it, which has to be listed whole. Only the maker does that. */
+const wholeEveryMs = 15 * 60_000;
 /** The place may not answer. */
 const closeMsMax = 2_000;
 
@@ -42,6 +46,8 @@ export class BaseBackup {
   #notBeforeMs = 0;
   #isClosed = false;
   #isWarned = false;
+  /** The backup with which a restore would begin, and when it and the archive were last seen. */
+  #base: { readonly id: string; presentMs: number; readonly wholeMs: number } | undefined;
 
   constructor(options: BaseBackupOptions) {
     this.#options = options;
@@ -63,9 +69,35 @@ export class BaseBackup {
 
   /** Looks for a backup, and makes one if there is none. Goes on in the background. Called every few seconds. */
   look(): void {
-    if (this.#neededSinceMs === undefined || this.#looking !== undefined || performance.now() < this.#notBeforeMs)
+    if (this.#looking !== undefined || performance.now() < this.#notBeforeMs) return;
+    const looking = this.#neededSinceMs === undefined ? this.#lookAgain() : this.#lookOnce();
+    this.#looking = looking.finally(() => (this.#looking = undefined));
+  }
+
+  /** Whether what was found is still there. */
+  async #lookAgain(): Promise<void> {
+    const { isMaker, log } = this.#options;
+    const [base, nowMs] = [this.#base, performance.now()];
+    if (base === undefined || nowMs - base.presentMs < presentEveryMs) return;
+    base.presentMs = nowMs;
+    try {
+      const isWholeDue = isMaker() && nowMs - base.wholeMs >= wholeEveryMs;
+      if (!isWholeDue && (await this.#files.ids()).includes(base.id)) return;
+      // A schedule removes old backups when there is a newer one.
+      if ((await this.#find(0)) === "sound") return;
+    } catch {
+      // The archiver reports a place that does not answer.
       return;
-    this.#looking = this.#lookOnce().finally(() => (this.#looking = undefined));
+    }
+    log.error(
+      { backup: base.id },
+      "files have disappeared from the place of the archive: a new backup is needed, and is made now",
+    );
+    this.#neededSinceMs ??= base.wholeMs;
+  }
+
+  #found(id: string): void {
+    this.#base = { id, presentMs: performance.now(), wholeMs: performance.now() };
   }
 
   /** Ends what is in progress. The next start does it. */
@@ -121,7 +153,9 @@ export class BaseBackup {
       else if (backup?.description.cell === cell) {
         if (timeOf(id) < afterMs) break;
         const { problems } = await new ArchiveFiles({ ...place, cell }).since(backup, Infinity);
-        return problems.length === 0 ? "sound" : "gap";
+        if (problems.length > 0) return "gap";
+        this.#found(id);
+        return "sound";
       } else this.#others.add(id);
     }
     return isHidden ? "hidden" : "none";
@@ -134,6 +168,12 @@ export class BaseBackup {
       return await this.#files.open(id);
     } catch (error) {
       if (!isUnreadable(error)) throw error;
+      if (error.code === "BACKUP_CORRUPT" && place.key !== undefined && !this.#isWarned) {
+        const text =
+          "a backup in the place of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it";
+        log.warn({ backup: id, error: error.message }, text);
+        this.#isWarned = true;
+      }
       if (error.code !== "INVALID_CONFIGURATION" || place.key !== undefined) return undefined;
       if (!this.#isWarned) {
         const text =
@@ -151,6 +191,7 @@ export class BaseBackup {
     const writer = this.#files.create(version, new Date());
     try {
       await createBackup(source, this.#untilClosed(writer));
+      this.#found(writer.id);
       log.info({ backup: writer.id, bytes: writer.byteLength }, "made a backup, with which the archive begins");
     } catch (error) {
       await this.#files.remove(writer.id).catch(() => undefined);

@@ -22,7 +22,7 @@ export class DirectoryStore implements BlobStore {
     const file = path.join(this.#root, name);
     const temporary = `${file}-${randomBytes(4).toString("hex")}${temporarySuffix}`;
     try {
-      await mkdir(path.dirname(file), { recursive: true, mode: 0o700 });
+      await makeDirectory(path.dirname(file));
       await writeSynced(temporary, bytes);
       await rename(temporary, file);
       await syncDirectory(path.dirname(file));
@@ -64,6 +64,21 @@ async function entriesOf(directory: string): Promise<readonly Dirent[]> {
     return (await readdir(directory, { recursive: true, withFileTypes: true }).catch(undefinedIfMissing)) ?? [];
   } catch (cause) {
     throw problem("list", directory, cause);
+  }
+}
+
+/** With its parents. The option `recursive` reports a file system that is read-only as ENOENT. */
+async function makeDirectory(directory: string): Promise<void> {
+  const make = (): Promise<void> =>
+    mkdir(directory, { mode: 0o700 }).catch((error: NodeJS.ErrnoException) => {
+      if (error.code !== "EEXIST") throw error;
+    });
+  try {
+    await make();
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ENOENT" || path.dirname(directory) === directory) throw error;
+    await makeDirectory(path.dirname(directory));
+    await make();
   }
 }
 

@@ -174,17 +174,21 @@ function sealOf(name: string, file: Buffer, key: BackupKey | undefined): Seal {
     throw damaged(name, "it is not a file of a backup");
   }
   const version = file[magic.length];
+  if (version === 0) throw damaged(name, "it has format 0, which does not exist");
   if (version !== formatVersion) {
     throw new QuipuError(
       "VERSION_TOO_OLD",
-      `${name} has format ${version}; this version of Quipu reads ${formatVersion}`,
+      `${name} has format ${version}; this version of Quipu reads ${formatVersion}. A later version has written it, or it is damaged`,
     );
   }
   const flags = file[magic.length + 1] as number;
   if (flags > encryptedFlag) throw damaged(name, `it has unknown flags, ${flags}`);
   const isEncrypted = flags === encryptedFlag;
   if (isEncrypted && key === undefined) {
-    throw new QuipuError("INVALID_CONFIGURATION", "the backup is encrypted: set --key-file to the file with its key");
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      `the backup is encrypted: set --key-file to the file with its key. If it never had one, ${name} is damaged`,
+    );
   }
   if (!isEncrypted && key !== undefined) {
     throw new QuipuError(

@@ -9,7 +9,8 @@ import type { BackupKey } from "./part-format.ts";
 const keyCharactersMin = 32;
 
 export async function openPlace(place: string): Promise<BlobStore> {
-  if (!/^[a-z0-9]+:\/\//i.test(place)) return new DirectoryStore(place);
+  // Also s3:/bucket is meant to be an address: a directory with that name would be lost with the machine.
+  if (!/^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(place)) return new DirectoryStore(place);
   const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(place);
   if (match === null) {
     const text = `${place}: backups go to a directory, or to s3://BUCKET/PREFIX`;

@@ -149,7 +149,8 @@ export class RestoreChoice {
     const notes = [...this.#damaged].map(([each, { message }]) => `Backup ${each} was not used: ${message}.`);
     if (isReached) {
       if (at !== undefined && problems.length > 0) notes.push(numbersUnknown(problems));
-      if (later === undefined) return alone(id, backup, notes);
+      if (later === undefined)
+        return alone(id, backup, [...notes, `${from} has no archived changes after this backup.`]);
       return {
         id,
         moment: new Date(later.description.cutMs).toISOString(),

@@ -82,7 +82,7 @@ class CellCore implements NodeCore {
   readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cell, shard);
   readonly #loads = new ShardLoads();
   readonly #admitted = admittedNodes(() => this.#node);
-  readonly #removal = new RemovalWatch();
+  readonly #removal: RemovalWatch;
   /** When a leader was last known, monotonic ms. */
   #leaderKnownMs = Number.NEGATIVE_INFINITY;
   /** It reads the directory, which is not to be closed meanwhile. */
@@ -93,6 +93,7 @@ class CellCore implements NodeCore {
     this.#options = options;
     const { configuration, ports, log } = options;
     const { cell } = configuration;
+    this.#removal = new RemovalWatch(options.gate, ports.clock);
     this.#front = frontHomeOf(configuration);
     this.#start = new CoreStart(this.#front?.place ?? (cell === undefined ? "its log" : "the start"));
     this.#adminSecrets = fingerprintOf(configuration.adminSecrets);
@@ -452,6 +453,7 @@ class CellCore implements NodeCore {
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();
     await this.#options.watch.look();
+    this.#removal.close();
     await this.#node?.stop();
     await this.#services?.close();
     await this.#front?.close();
@@ -467,7 +469,7 @@ class CellCore implements NodeCore {
     this.#loads.measure(clock.monotonicMs(), this.#node?.openShards?.commandsAnswered ?? new Map());
     this.#admitted.follow();
     const reports = this.#neighbours?.reports.values() ?? [];
-    this.#removal.look(this.#name, this.isServing ? undefined : this.#node, reports);
+    this.#removal.look(this.#name, this.#node, this.isServing, reports);
     this.#neighbours?.tell();
     this.#neighbours?.follow(this.#node?.openShard === undefined ? undefined : this.#node);
   }

@@ -10,7 +10,7 @@ import { formatAddress } from "./cell-settings.ts";
 import type { ReachedPeer } from "./control-channel.ts";
 import type { NodeReport } from "./node-report.ts";
 import { planningStatus } from "./planning/planning-status.ts";
-import { rosterOf } from "./roster.ts";
+import { type RosterNode, rosterOf } from "./roster.ts";
 
 type View = NonNullable<CellNode["view"]>;
 
@@ -70,7 +70,7 @@ function nodesOf(parts: CellStatusParts): readonly CellNodeStatus[] {
 
 function nodeStatus(
   parts: CellStatusParts,
-  known: { readonly name: string; readonly node: number; readonly address: PeerAddress | undefined },
+  known: Pick<RosterNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
   link: ReachedPeer | undefined,
 ): CellNodeStatus {
   const { view, own, reports } = parts;
@@ -88,6 +88,7 @@ function nodeStatus(
     node: number === 0 ? null : number,
     member: member ?? null,
     address: known.address === undefined ? null : formatAddress(known.address),
+    ...(known.labels === undefined || known.labels.length === 0 ? {} : { labels: known.labels }),
     standing: view === undefined ? "none" : standingOf(view.configuration, member),
     isLeader: member !== undefined && view?.leader === member,
     isReachable,

@@ -35,7 +35,9 @@ export class PlacementOperations {
     untilMs: number,
   ): Promise<CellAnswer> {
     await this.#moves.move(shard, to.map(this.#numberOf), untilMs);
-    return { text: `shard ${shard} has its replicas on ${to.join(", ")}` };
+    const wanted = this.#node.placements?.replicas ?? to.length;
+    const fewer = `. Shards of this cell are to have ${wanted}, so the planner adds the others, unless it is off`;
+    return { text: `shard ${shard} has its replicas on ${to.join(", ")}${to.length < wanted ? fewer : ""}` };
   }
 
   async splitShard(

@@ -183,7 +183,9 @@ export class RosterKeeper {
       const peer = peers.find(({ name, reachable }) => name === known.name && reachable);
       const found = peer?.node === known.node ? peer.address : undefined;
       const address = (known.name === cell.name ? this.#address : found) ?? known.address;
-      const labels = this.#labels.get(known.name) ?? known.labels ?? [];
+      // A node that is started without labels keeps those that it had, as it keeps its name.
+      const said = this.#labels.get(known.name) ?? [];
+      const labels = said.length > 0 ? said : (known.labels ?? []);
       const hasServed = known.isNew === true && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;

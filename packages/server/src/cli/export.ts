@@ -1,6 +1,6 @@
 /** `quipu export`: writes counters, strings, hashes and rules to standard output or a file. */
 import { once } from "node:events";
-import { createWriteStream } from "node:fs";
+import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 import { Command, Option } from "commander";
 import { fileProblem } from "../file-problem.ts";
@@ -49,9 +49,10 @@ Examples:
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
   const format = options.format ?? formatOf(file) ?? "jsonl";
   const reader = await QuipuReader.open(await respAddressOf(options.endpoint, process.env));
+  let output: Output | undefined;
   try {
     const total = options.prefix === "" ? { total: await reader.keyCount() } : {};
-    const output = await openOutput(file);
+    output = await openOutput(file);
     const bar = new Progress({ label: "exporting", output: process.stderr, nowMs: () => performance.now(), ...total });
     const result = await exportAll({
       reader,
@@ -64,6 +65,7 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
     bar.finish(result.entries);
     describe(result);
   } finally {
+    output?.discard();
     reader.close();
   }
 }
@@ -78,27 +80,48 @@ function describe({ omitted }: ExportResult): void {
 interface Output {
   readonly write: (bytes: Uint8Array) => Promise<void>;
   readonly end: () => Promise<void>;
+  /** Removes the file unless it is complete. */
+  readonly discard: () => void;
 }
 
+/** A file gets its name when it is complete, so a part of an export never looks like the whole, and never replaces an older one. */
 async function openOutput(file: string): Promise<Output> {
-  const stream = file === "-" ? process.stdout : createWriteStream(file, { mode: 0o600 });
-  try {
-    if (file !== "-") await once(stream, "open");
-  } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `cannot write ${file}: ${fileProblem(cause)}`, { cause });
-  }
+  const failed = (cause: unknown): never => {
+    // `quipu export | head` has read enough.
+    if ((cause as NodeJS.ErrnoException).code === "EPIPE") throw new AlreadyReported();
+    const code = (cause as NodeJS.ErrnoException).code === "ENOSPC" ? "DISK_FULL" : "INVALID_CONFIGURATION";
+    const name = file === "-" ? "to standard output" : file;
+    throw new QuipuError(code, `cannot write ${name}: ${fileProblem(cause)}`, { cause });
+  };
+  const isFile = file !== "-" && isRegularOrNew(file);
+  const written = isFile ? `${file}.incomplete` : file;
+  const stream = file === "-" ? process.stdout : createWriteStream(written, { mode: 0o600, flush: isFile });
+  // The callbacks of the writes report it.
+  stream.on("error", () => undefined);
+  if (file !== "-") await once(stream, "open").catch(failed);
   return {
-    write: async (bytes) => {
-      if (stream.write(bytes)) return;
-      await once(stream, "drain").catch((error: NodeJS.ErrnoException) => {
-        // `quipu export | head` has read enough.
-        throw error.code === "EPIPE" ? new AlreadyReported() : error;
-      });
-    },
+    write: (bytes) =>
+      new Promise<void>((resolve, reject) => {
+        stream.write(bytes, (error) => (error instanceof Error ? reject(error) : resolve()));
+      }).catch(failed),
     end: async () => {
       if (file === "-") return;
       stream.end();
-      await once(stream, "finish");
+      await once(stream, "close").catch(failed);
+      if (isFile) renameSync(written, file);
+    },
+    discard: () => {
+      if (isFile) rmSync(written, { force: true });
     },
   };
+}
+
+/** False for a pipe, a device or a link, such as /dev/stdout. */
+function isRegularOrNew(file: string): boolean {
+  try {
+    return lstatSync(file).isFile();
+  } catch {
+    // Opening it says why, if that fails too.
+    return true;
+  }
 }

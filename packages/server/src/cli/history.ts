@@ -1,6 +1,7 @@
 /** `quipu history`: flags and help. */
 import { Command, InvalidArgumentError, Option } from "commander";
 import { changesDefault, changesMax } from "../history/history-limits.ts";
+import { parseMoment } from "./moment.ts";
 import { endpointOption, outputOption } from "./output.ts";
 
 export function historyCommand(): Command {
@@ -46,7 +47,7 @@ const unitsMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_60
 /** Ms since the epoch. */
 function parseSince(text: string): number {
   const [, count = "", unit = ""] = /^(\d{1,6})([smhd])$/.exec(text) ?? [];
-  const ms = unit === "" ? Date.parse(text) : Date.now() - Number(count) * (unitsMs[unit] ?? 0);
+  const ms = unit === "" ? parseMoment(text) : Date.now() - Number(count) * (unitsMs[unit] ?? 0);
   if (Number.isNaN(ms)) throw new InvalidArgumentError("expected 30m, 12h, 7d, or a time such as '2026-12-24 18:00'");
   return Math.max(0, ms);
 }

@@ -24,10 +24,10 @@ export function describeReport(report: Report, source: string, seconds: number):
       .join(", "),
   ];
   const skipped = Object.entries(report.skipped);
-  if (skipped.length > 0) {
-    const types = skipped.map(([type, count]) => `${formatCount(count)} ${type}`).join(", ");
-    lines.push(`skipped, because Quipu has only counters, strings and hashes: ${types}`);
-  }
+  // Types of Redis are single words.
+  const types = skipped.filter(([what]) => !what.includes(" ")).map(([type, count]) => `${formatCount(count)} ${type}`);
+  if (types.length > 0) lines.push(`skipped, because Quipu has only counters, strings and hashes: ${types.join(", ")}`);
+  for (const [what, count] of skipped) if (what.includes(" ")) lines.push(`skipped: ${formatCount(count)} × ${what}`);
   lines.push(...describeBadLines(report.badLines, report.badLineCount));
   if (report.problemCount > 0) {
     lines.push(`problems with ${countOf(report.problemCount, "key")}:`);

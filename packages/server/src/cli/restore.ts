@@ -1,6 +1,7 @@
 /** `quipu restore`: flags and help. */
 import { Command, InvalidArgumentError } from "commander";
 import { placeOptions } from "./backup.ts";
+import { parseMoment } from "./moment.ts";
 import { outputOption } from "./output.ts";
 
 /** More than most cells give out between two backups of a busy hour; an operator who knows better says so. */
@@ -38,7 +39,7 @@ Examples:
 }
 
 function parseTime(text: string): number {
-  const ms = Date.parse(text);
+  const ms = parseMoment(text);
   if (Number.isNaN(ms)) throw new InvalidArgumentError("expected a time, for example '2026-12-24 18:00'");
   return ms;
 }

@@ -81,13 +81,14 @@ export async function runList({ from, keyFile, output }: PlaceOptions): Promise<
     const columns = [
       { title: "id" },
       { title: "made at" },
+      { title: "cell" },
       { title: "shards", align: "right" },
       { title: "size", align: "right" },
       { title: "" },
     ] as const;
-    const rows = backups.map(({ id, createdAt, shards, bytes, problem }) => {
+    const rows = backups.map(({ id, createdAt, cell, shards, bytes, problem }) => {
       const size = [shards === null ? "" : String(shards), bytes === null ? "" : sizeText(bytes)];
-      return [id, createdAt, ...size, problem ?? ""];
+      return [id, createdAt, cell ?? "", ...size, problem ?? ""];
     });
     return formatTable(columns, rows);
   });
@@ -96,6 +97,8 @@ export async function runList({ from, keyFile, output }: PlaceOptions): Promise<
 interface Summary {
   readonly id: string;
   readonly createdAt: string;
+  /** Null: of servers in front of a service, or it cannot be read. */
+  readonly cell: string | null;
   /** Null: it cannot be read. */
   readonly shards: number | null;
   readonly bytes: number | null;
@@ -107,10 +110,17 @@ async function summaryOf(files: BackupFiles, id: string): Promise<Summary> {
   try {
     const { createdAt, description, parts } = await files.manifest(id);
     const bytes = parts.reduce((sum, part) => sum + part.bytes, 0);
-    return { id, createdAt, shards: description.shards.length, bytes };
+    return { id, createdAt, cell: description.cell, shards: description.shards.length, bytes };
   } catch (error) {
     if (!isUnreadable(error)) throw error;
-    return { id, createdAt: new Date(timeOf(id)).toISOString(), shards: null, bytes: null, problem: error.message };
+    return {
+      id,
+      createdAt: new Date(timeOf(id)).toISOString(),
+      cell: null,
+      shards: null,
+      bytes: null,
+      problem: error.message,
+    };
   }
 }
 

@@ -27,7 +27,14 @@ export async function runProvisioner(command: string, link: CellLink): Promise<v
       }
       await running.catch(() => undefined);
     },
-    endAtOnce: () => provider.interrupt(),
+    endAtOnce: () => {
+      const { running: what } = provider;
+      const group = provider.interrupt();
+      if (group === undefined) return;
+      output.write(
+        `${what} was asked to end, and may have started a machine. If it does not end: kill -9 -- -${group}\n`,
+      );
+    },
   });
   await running;
 }

@@ -47,8 +47,8 @@ function describe(status: NodeStatus, endpoint: string): string {
     ["RESP", `${resp.host}:${resp.port}`],
     ["HTTP", `${http.host}:${http.port}`],
     ["cluster", `${cluster.host}:${cluster.port} (RESP for Redis Cluster clients)`],
-    ["log", chain.join(", ")],
   ];
+  if (chain.length > 0) pairs.push(["log", chain.join(", ")]);
   const { waitingFor = null } = status;
   if (waitingFor !== null) pairs.push(["waiting for", waitingFor]);
   if (shard !== undefined) {
@@ -139,7 +139,12 @@ export function describeCell(cell: CellStatus, columnsOfTerminal: number = Numbe
         cell,
         cellColumns.filter(({ isDetail }) => isDetail !== true),
       );
-  return [head, "", table, ...(problems.length === 0 ? [] : ["", ...problems])].join("\n");
+  const labels = cell.nodes.flatMap(({ name, labels: own }) =>
+    own === undefined ? [] : [`${name} has the labels ${own.join(", ")}`],
+  );
+  return [head, table, ...[labels, problems].filter((lines) => lines.length > 0).map((lines) => lines.join("\n"))].join(
+    "\n\n",
+  );
 }
 
 function comparedText({ divergences, comparedPosition }: CellStatus): string {

@@ -224,7 +224,7 @@ export const settings: Settings = {
     schema: text,
     argument: "KEY=VALUE",
     isRepeatable: true,
-    description: "cell: a property of this node, for example zone=a",
+    description: "cell: a property of this node, for example zone=a; kept until other labels are given",
   },
   "cell-peers": {
     schema: text,

@@ -17,7 +17,11 @@ const cell = z.string().optional();
 export function registerBackup(application: HttpApplication, present: () => NodeBackupSource | undefined): void {
   const source = (meant?: string): NodeBackupSource => {
     const found = present();
-    if (found === undefined) throw new QuipuError("OVERLOADED", "the node does not serve at present; see quipu status");
+    if (found === undefined) {
+      const text =
+        "the node has no log of its own at present: it is starting, or follows another cell; see quipu status";
+      throw new QuipuError("OVERLOADED", text);
+    }
     if (meant !== undefined && meant !== (found.cellId ?? "none")) {
       const text = `this node belongs to cell ${found.cellId ?? "none"} and not to ${meant}: it was restored, or is another one`;
       throw new QuipuError("CONFLICT", text);

@@ -89,6 +89,7 @@ const cellSchema = z
         version: z.string().nullable(),
         appliedPosition: position.nullable(),
         lag: count.nullable().describe("Log positions behind the latest commit that this node knows"),
+        labels: z.array(z.string()).readonly().exactOptional().describe("Each key=value"),
         roundTripMs: z.number().nullable(),
         resp: address.nullable(),
         http: address.nullable(),
@@ -149,6 +150,7 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     shards: z.array(shardSchema),
     cell: cellSchema.nullable().describe("null: a node in front of a service"),
     waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
+    replacedAt: z.string().exactOptional().describe("When another cell took over from this one"),
     notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),
     limits: z.record(z.string(), z.number()),
     follows: z

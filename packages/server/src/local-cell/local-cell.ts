@@ -1,6 +1,6 @@
 /** A cell of several processes on this machine: `quipu dev`, the demo, tests and benchmarks. */
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { freePort } from "@quipu/processes";
 import { fetchStatus } from "../cli/endpoint.ts";
@@ -53,7 +53,7 @@ export class LocalCell {
     this.secretFile = path.join(options.directory, "cell-secret");
   }
 
-  /** Chooses ports and makes the secret; nothing is started. */
+  /** Chooses ports and makes the secret; nothing is started. Nodes that the directory has beyond `nodes` belong to the cell too. */
   static async prepare(options: LocalCellOptions): Promise<LocalCell> {
     mkdirSync(options.directory, { recursive: true });
     const cell = new LocalCell(options);
@@ -67,6 +67,12 @@ export class LocalCell {
     }
     for (let index = 0; index < options.nodes; index++) {
       cell.#nodes.push(await prepareNode(options, cell.secretFile, listedCompany(options, index, peerPorts)));
+    }
+    // Those that have joined in an earlier run: shards may be on them alone.
+    const numbers = readdirSync(options.directory).map((name) => Number(/^n(\d+)$/.exec(name)?.[1] ?? 0));
+    for (const number of numbers.filter((each) => each > options.nodes).toSorted((left, right) => left - right)) {
+      cell.#joined = number - options.nodes - 1;
+      await cell.prepareJoiner();
     }
     return cell;
   }

@@ -74,7 +74,8 @@ export class OutgoingLink {
     if (connection === undefined) return;
     const { handshakeMs } = this.#owner.settings;
     if (connection.isOpen) connection.beat(nowMs);
-    else if (nowMs - connection.startedMs > handshakeMs) connection.destroy(`no welcome within ${handshakeMs} ms`);
+    else if (nowMs - connection.startedMs > handshakeMs)
+      connection.destroy(`no welcome within ${handshakeMs} ms: the node hangs, or this is not its --peer-port`);
   }
 
   #drop(reason: string): void {

@@ -58,9 +58,10 @@ export class CommandProvider implements NodeProvider {
     return this.#running?.what;
   }
 
-  /** Asks a command that runs to end, with everything that it has started. */
-  interrupt(): void {
+  /** Asks a command that runs to end, with everything that it has started. Returns their process group. */
+  interrupt(): number | undefined {
     if (this.#running !== undefined) signalGroup(this.#running.child, "SIGTERM");
+    return this.#running?.child.pid;
   }
 
   /** Resolves to what it prints. Rejects with a {@link ProviderFailure}. */

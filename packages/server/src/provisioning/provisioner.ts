@@ -104,7 +104,8 @@ export class Provisioner {
     const { nodes, planning } = await this.#options.status();
     const { autoscale, draining } = planning;
     await this.#returnMachines(nodes, planning);
-    if (autoscale === null) throw new QuipuError("INVALID_ARGUMENT", "the cell was not asked how many nodes it wants");
+    if (autoscale === null)
+      throw new QuipuError("INVALID_ARGUMENT", "the cell was not asked how many nodes it wants: add --min and --max");
     const { wanted, reason } = autoscale;
     if (wanted === null) return;
     const lost = nodes.filter((node) => this.#isLost(node));
@@ -180,13 +181,12 @@ export class Provisioner {
     if (former !== undefined) await this.#forget(former);
     const what = name ?? "a new node";
     this.#tell(`${provider.name} starts ${what}`);
-    const joined = await this.#until((nodes) =>
-      nodes.find((node) => node.isReady && !isKnown(node) && (name === undefined || node.name === name)),
-    );
+    const joined = await this.#until((nodes) => nodes.find((node) => node.isReady && !isKnown(node)));
     if (joined === undefined) {
       throw this.#broken(`${provider.name} add succeeded, but ${what} has not joined the cell`);
     }
-    this.#tell(`${joined.name} has joined`);
+    const other = `, but ${provider.name} add printed ${name}. It will be asked to remove this node as ${joined.name}: check that it prints the name in the cell`;
+    this.#tell(`${joined.name} has joined${name === undefined || name === joined.name ? "" : other}`);
   }
 
   /** The machine runs until the cell needs nothing of it any more. */

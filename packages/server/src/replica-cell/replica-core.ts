@@ -41,8 +41,8 @@ const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => unde
 /** `endpoints`: HTTP addresses of the other cell. */
 export async function openReplicaCore(options: CoreOptions, endpoints: readonly string[]): Promise<NodeCore> {
   const { configuration, log } = options;
-  const taken = await takeDataDirectory(configuration.dataDirectory);
-  const files = new ReplicaFiles(taken.path);
+  const files = new ReplicaFiles(configuration.dataDirectory);
+  const taken = await takeDataDirectory(configuration.dataDirectory, files.isTakingOver);
   const { owner } = files;
   if (owner === "replica" || owner === "none") {
     const core = new ReplicaCore(options, endpoints, taken, files);
@@ -58,6 +58,17 @@ export async function openReplicaCore(options: CoreOptions, endpoints: readonly 
   const core = await openCellCore(options);
   await tellReplaced(options, endpoints, files);
   return core;
+}
+
+/** Throws if a server without --replica-of would begin with no counters on the directory of a replica. */
+export function requireNoReplica(dataDirectory: string): void {
+  const files = new ReplicaFiles(dataDirectory);
+  if (files.owner !== "replica") return;
+  const next = files.isTakingOver
+    ? "It was taking over from that cell, and goes on with that"
+    : "To let it take over, run quipu cell promote-replica then";
+  const text = `${files.data} has the copy of another cell: start the server with --replica-of as before, also if that cell is gone. ${next}`;
+  throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
 /** For as long as the other cell does not know that this one has taken over. */

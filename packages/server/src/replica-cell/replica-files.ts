@@ -6,7 +6,7 @@
  *     took-over                                     it has taken over, and is a cell of its own since
  */
 import { existsSync, readdirSync, rmSync } from "node:fs";
-import { readFile, rename, rm, writeFile } from "node:fs/promises";
+import { readFile, rename, rm } from "node:fs/promises";
 import path from "node:path";
 import {
   type ArchiveSink,
@@ -29,24 +29,26 @@ const markFile = "taking-over";
 const tookOverFile = "took-over";
 
 export class ReplicaFiles {
-  readonly #data: string;
+  /** The data directory, as an absolute path. */
+  readonly data: string;
   readonly #root: string;
   readonly #place: { readonly blobs: DirectoryStore; readonly key: undefined };
   readonly #files: BackupFiles;
 
   /** `data`: the data directory. */
   constructor(data: string) {
-    this.#data = data;
-    this.#root = path.join(data, replicaDirectory);
+    this.data = path.resolve(data);
+    this.#root = path.join(this.data, replicaDirectory);
     this.#place = { blobs: new DirectoryStore(this.#root), key: undefined };
     this.#files = new BackupFiles(this.#place);
   }
 
   /** Whose the data directory is. `own`: of a cell that has never followed another one. */
   get owner(): "none" | "replica" | "tookOver" | "own" {
+    // First: after a power failure the copy may be back, and the cell may have accepted changes since.
+    if (existsSync(path.join(this.data, tookOverFile))) return "tookOver";
     if (existsSync(this.#root)) return "replica";
-    if (existsSync(path.join(this.#data, tookOverFile))) return "tookOver";
-    return existsSync(path.join(this.#data, metadataDirectory)) ? "own" : "none";
+    return existsSync(path.join(this.data, metadataDirectory)) ? "own" : "none";
   }
 
   /** What can be restored from here. Undefined: nothing yet. */
@@ -105,13 +107,13 @@ export class ReplicaFiles {
   }
 
   async beginTakeOver(): Promise<void> {
-    await writeFile(this.#mark, "", { mode: 0o600, flush: true });
+    await this.#place.blobs.put(markFile, new Uint8Array(0));
   }
 
   /** Removes what an interrupted restore has left beside the copy. */
   clearData(): void {
-    for (const name of readdirSync(this.#data)) {
-      if (name !== replicaDirectory) rmSync(path.join(this.#data, name), { recursive: true, force: true });
+    for (const name of readdirSync(this.data)) {
+      if (name !== replicaDirectory) rmSync(path.join(this.data, name), { recursive: true, force: true });
     }
   }
 
@@ -127,7 +129,7 @@ export class ReplicaFiles {
 
   /** Id of the cell from which this one took over, and which does not know it yet. */
   async untold(): Promise<string | null> {
-    const text = await readFile(path.join(this.#data, tookOverFile), "utf8");
+    const text = await readFile(path.join(this.data, tookOverFile), "utf8");
     return (JSON.parse(text) as { readonly untold: string | null }).untold;
   }
 
@@ -137,6 +139,6 @@ export class ReplicaFiles {
   }
 
   async #writeTookOver(untold: string | null): Promise<void> {
-    await writeFile(path.join(this.#data, tookOverFile), JSON.stringify({ untold }), { mode: 0o600, flush: true });
+    await new DirectoryStore(this.data).put(tookOverFile, Buffer.from(JSON.stringify({ untold })));
   }
 }

@@ -27,10 +27,21 @@ export const knownToAllMs = 1_000;
 export class SuccessorWatch {
   readonly #core: NodeCore;
   readonly #gate: WriteGate;
+  #sinceMs: number | undefined;
 
   constructor(core: NodeCore, gate: WriteGate) {
     this.#core = core;
     this.#gate = gate;
+  }
+
+  /** When another cell took over, by the wall clock. Undefined: none has. */
+  get sinceMs(): number | undefined {
+    return this.#sinceMs;
+  }
+
+  /** Clients have changed nothing after this moment. Infinity: they still can. */
+  get lastChangeMs(): number {
+    return (this.#sinceMs ?? Infinity) + knownToAllMs;
   }
 
   /** Begins when the node serves, before its ports are open. */
@@ -48,14 +59,15 @@ export class SuccessorWatch {
     const [first] = machinesOf(this.#core.door);
     const successor = first === undefined ? undefined : entry.knownTo(first);
     const isReplaced = (successor?.sinceMs ?? null) !== null && successor?.cell === this.#core.backup?.cellId;
-    if (isReplaced === (this.#gate.refusal !== undefined)) return;
-    this.#gate.refusal = isReplaced ? replaced(successor?.sinceMs ?? 0) : undefined;
+    if (isReplaced === (this.#gate.replaced !== undefined)) return;
+    this.#sinceMs = isReplaced ? (successor?.sinceMs ?? 0) : undefined;
+    this.#gate.replaced = this.#sinceMs === undefined ? undefined : replaced(this.#sinceMs);
   }
 
   /** What concerns the successor. Undefined: the request is for the core. */
   operate(request: CellRequest): Promise<CellAnswer> | undefined {
     if (request.type === "retire") return this.#retire(request.cell);
-    if (request.type === "promoteReplica" && this.#gate.refusal !== undefined) return this.#resume(request.force);
+    if (request.type === "promoteReplica" && this.#gate.replaced !== undefined) return this.#resume(request.force);
     return undefined;
   }
 
@@ -63,13 +75,13 @@ export class SuccessorWatch {
     const own = this.#core.backup?.cellId ?? undefined;
     if (own === undefined) throw new QuipuError("OVERLOADED", "this node does not serve at present");
     if (own !== cell) throw new QuipuError("CONFLICT", `this node belongs to cell ${own}, not to ${cell}`);
-    const isKnown = this.#gate.refusal !== undefined;
+    const isKnown = this.#gate.replaced !== undefined;
     if (!isKnown) await this.#write({ cell, sinceMs: Date.now() });
     return { text: "this cell accepts no changes any more, because another one has taken over" };
   }
 
   async #resume(force: boolean): Promise<CellAnswer> {
-    if (!force) throw this.#gate.refusal ?? new QuipuError("OVERLOADED", "retry");
+    if (!force) throw this.#gate.replaced ?? new QuipuError("OVERLOADED", "retry");
     await this.#write({ cell: this.#core.backup?.cellId ?? "", sinceMs: null });
     return { text: "this cell accepts changes again; make sure that the other one does not" };
   }

@@ -40,7 +40,7 @@ export class CsvReader {
 
   /** Call it after the last line. */
   finish(): void {
-    if (this.#open !== undefined) throw new LineProblem("a quote is not closed");
+    if (this.#open !== undefined) throw new LineProblem("a quote is not closed, so no later line was read");
   }
 }
 

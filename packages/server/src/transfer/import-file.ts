@@ -2,6 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { Window } from "../in-flight-window.ts";
+import { hasEnded } from "./change.ts";
 import { createBounded } from "./create-entry.ts";
 import { createField, isField, type ScriptLink } from "./create-field.ts";
 import { CsvReader } from "./csv.ts";
@@ -12,6 +13,9 @@ import { readLines } from "./lines.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 import { Report } from "./report.ts";
 import { type BatchLink, SessionLink } from "./session-link.ts";
+
+/** Perhaps the file has seconds where milliseconds belong. */
+const expired = "entry whose expiresAtMs is in the past";
 
 export const fileFormats = ["csv", "jsonl"] as const;
 export type FileFormat = (typeof fileFormats)[number];
@@ -34,18 +38,19 @@ export async function* readRecords(
   report: Report,
 ): AsyncGenerator<FileRecord, void, undefined> {
   const csv = new CsvReader();
-  let last = 0;
+  /** Where the present row begins. */
+  let first = 0;
   const attempt = (read: () => FileRecord | undefined): FileRecord | undefined => {
     try {
       return read();
     } catch (error) {
       if (!(error instanceof LineProblem)) throw error;
-      report.addBadLine(last, error.message);
+      report.addBadLine(first, error.message);
       return undefined;
     }
   };
   for await (const { number, text } of readLines(file, onBytes)) {
-    last = number;
+    if (!csv.isOpen) first = number;
     if (!csv.isOpen && (text === "" || text === "\r")) continue;
     const record = attempt(() => {
       if (text === undefined) throw new LineProblem("not UTF-8 text, or too long");
@@ -108,7 +113,8 @@ async function importRecords(options: FileImportOptions, server: ScriptLink): Pr
     }
     report.read += 1;
     onProgress?.(report.read);
-    await write(record);
+    if (hasEnded(record, Date.now())) report.skipped = { [expired]: (report.skipped[expired] ?? 0) + 1 };
+    else await write(record);
   }
   await window.empty();
   return report;

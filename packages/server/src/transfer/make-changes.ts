@@ -86,7 +86,10 @@ class ChangeRun {
       if (change === undefined) this.#report.count("unchanged");
       // The server refuses the whole batch that has such a command.
       else if ((entry.expiresAtMs ?? 0) > expiryMsMax) this.#note(content, name, endsTooLate(entry));
-      else if (change.step.type === "add") additions.push(additionOf(name, change, change.step.delta));
+      else if (change.step.type === "add" && BigInt.asIntN(64, change.step.delta) !== change.step.delta) {
+        hasOthers = true;
+        this.#note(content, name, changedTooMuch(entry));
+      } else if (change.step.type === "add") additions.push(additionOf(name, change, change.step.delta));
       else {
         hasOthers = true;
         if (!window.hasRoom) await window.room();
@@ -187,6 +190,12 @@ class ChangeRun {
 function endsTooLate(entry: Entry): Problem {
   const why = `it expires ${entry.expiresAtMs} ms after 1970, and Quipu stores no expiry above ${expiryMsMax}: change it in the source`;
   return problem(entry, why, "again");
+}
+
+function changedTooMuch(entry: Entry): Problem {
+  const why =
+    "it has changed by more than a 64-bit integer holds, so that cannot be added: set it in Quipu to the value that Redis has";
+  return problem(entry, why, "left alone");
 }
 
 function additionOf(name: string, { entry, setsExpiry }: Change, delta: bigint): Addition {

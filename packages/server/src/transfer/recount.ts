@@ -86,6 +86,11 @@ async function findDiffering(options: RecountOptions, result: RecountResult): Pr
     await compare(page);
   }
   if (prefix === undefined) return differing;
+  if (result.compared === 0 && options.target !== undefined) {
+    throw unusable(
+      `it is empty, so --mend would set every counter under ${prefix} to 0. If that is right, give it one row with the value 0`,
+    );
+  }
   for await (const page of reader.pages(prefix)) {
     const missing = page.filter(({ key, value }) => integerOf(value) !== undefined && !named.has(textOf(key)));
     await compare(missing.map(({ key }) => ({ key: textOf(key), value: 0n })));

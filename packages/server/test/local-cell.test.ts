@@ -1,0 +1,14 @@
+/** The nodes that `quipu dev` starts. */
+import { mkdirSync } from "node:fs";
+import path from "node:path";
+import { LocalCell } from "quipudb/testing";
+import { expect, test } from "vitest";
+import { temporaryDirectory } from "./temporary.ts";
+
+test("nodes that joined in an earlier run are started again, and their names are not given to others", async () => {
+  const directory = temporaryDirectory();
+  for (const name of ["n1", "n2", "n3", "n10", "n5"]) mkdirSync(path.join(directory, name));
+  const cell = await LocalCell.prepare({ directory, nodes: 3 });
+  await cell.prepareJoiner();
+  expect(cell.nodes.map(({ name }) => name)).toEqual(["n1", "n2", "n3", "n5", "n10", "n11"]);
+});
