@@ -357,6 +357,7 @@ export class Checkpointer {
     this.#storedLogStart = logStart;
     this.#checkpoints += 1;
     this.#checkpointedAtMs = this.#clock.wallMs();
+    while (!this.#stopped && frozen.freeDeleted()) await this.#pause();
     return stateHash;
   }
 

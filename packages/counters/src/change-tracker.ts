@@ -81,7 +81,9 @@ export class ChangeTracker {
   #frozenNext = 0;
   /** Frozen entries that changed before they were written, with their old values. Undefined: deleted. */
   #saved: { readonly key: Uint8Array; readonly value: Uint8Array | undefined }[] = [];
+  /** Tombstones whose deletion is in the frozen set, or has been written. Those before `#deletedNext` are gone. */
   readonly #deleted = new IdList();
+  #deletedNext = 0;
   #listeners: readonly ((id: number) => void)[] = [];
 
   constructor(entries: TrackedEntries, sum: HashSum) {
@@ -253,6 +255,7 @@ export class ChangeTracker {
   freeze(): number {
     invariant(!this.#isFrozen, "frozen twice");
     this.#entries.departed?.sweep(Number.POSITIVE_INFINITY);
+    this.buryDeleted(Number.POSITIVE_INFINITY);
     this.#isFrozen = true;
     const frozen = this.#dirty;
     this.#dirty = this.#frozen;
@@ -304,13 +307,22 @@ export class ChangeTracker {
         }
         this.#flags.set(id, flags);
       }
-    } else {
-      for (let index = 0; index < this.#deleted.length; index++) this.#bury(this.#deleted.at(index));
+      this.#deleted.clear();
     }
-    this.#deleted.clear();
     this.#frozen.clear();
     this.#saved = [];
     this.#isFrozen = false;
+  }
+
+  /** After a release: deletes up to `count` tombstones that the store has no more. The next freeze does the rest. Returns how many of `count` are left. */
+  buryDeleted(count: number): number {
+    invariant(!this.#isFrozen, "tombstones are deleted while their deletion is written");
+    let left = count;
+    for (; left > 0 && this.#deletedNext < this.#deleted.length; left--) this.#bury(this.#deleted.at(this.#deletedNext++));
+    if (this.#deletedNext < this.#deleted.length) return 0;
+    this.#deleted.clear();
+    this.#deletedNext = 0;
+    return left;
   }
 
   /** The store has deleted the entry. Deletes the tombstone, unless the key has come back or changed. */

@@ -30,6 +30,8 @@ export interface FrozenChanges {
   next(count: number, sink: ChangeSink): boolean;
   /** Ends the freeze. If `written` is false, or entries are left, all of them are dirty again. */
   release(written?: boolean): void;
+  /** After that, and before the next freeze: frees the memory of some more deleted entries, for about a millisecond. True if there are more. */
+  freeDeleted(): boolean;
 }
 
 /** Deliberate bugs: tables that are forgotten. */
@@ -58,6 +60,9 @@ export function dirtyCountOf(state: State): number {
   return count;
 }
 
+/** A million keys may have expired, or left in a split. */
+const freedPerSlice = 2_000;
+
 export class FrozenSet implements FrozenChanges {
   readonly position: Lsn;
   readonly total: number;
@@ -66,6 +71,7 @@ export class FrozenSet implements FrozenChanges {
   readonly #released: () => void;
   #exhausted = false;
   #isReleased = false;
+  #hasDeleted = false;
 
   constructor(state: State, position: Lsn, released: () => void) {
     this.position = position;
@@ -96,6 +102,16 @@ export class FrozenSet implements FrozenChanges {
     this.#isReleased = true;
     for (const tracker of this.#trackers) tracker.release(written && this.#exhausted);
     this.#released();
+    this.#hasDeleted = true;
+    this.freeDeleted();
+  }
+
+  freeDeleted(): boolean {
+    if (!this.#hasDeleted) return false;
+    let left = freedPerSlice;
+    for (const tracker of this.#trackers) left = tracker.buryDeleted(left);
+    this.#hasDeleted = left === 0;
+    return this.#hasDeleted;
   }
 }
 

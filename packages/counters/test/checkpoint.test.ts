@@ -171,3 +171,27 @@ test("a changed bit in the entry with position, log time and feature level is da
     expect(load, `bit ${bit}`).toThrow(expect.objectContaining({ code: "STORE_CORRUPT" }));
   }
 });
+
+test("the memory of many deleted keys is freed in slices, and a key that comes back meanwhile stays", () => {
+  const bench = new Bench();
+  const store = new Store();
+  const checkpoint = (): ReturnType<CounterMachine["freezeChanges"]> => {
+    const frozen = bench.machine.freezeChanges();
+    while (frozen.next(1_000, store));
+    frozen.release();
+    return frozen;
+  };
+  const keys = Array.from({ length: 5_000 }, (_, number) => bytes(`key ${number}`));
+  for (const key of keys) bench.builder.command({ type: "add", database: 0, key, delta: 1 });
+  bench.applyAll();
+  checkpoint();
+  bench.builder.command({ type: "delete", database: 0, keys });
+  bench.applyAll();
+  const frozen = checkpoint();
+  bench.builder.command({ type: "add", database: 0, key: bytes("key 4999"), delta: 7 });
+  bench.applyAll();
+  expect([frozen.freeDeleted(), frozen.freeDeleted()]).toEqual([true, false]);
+  checkpoint();
+  expect(store.load().statistics.keys).toBe(1);
+  expect(snapshotOf(store.load())).toEqual(snapshotOf(bench.machine));
+});
