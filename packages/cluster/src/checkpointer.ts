@@ -206,11 +206,11 @@ export class Checkpointer {
 
   /**
    * A checkpoint of the state as of now, opened for reading: how snapshots are made without a second copy of the state,
-   * and without holding up the machine.
+   * and without holding up the machine. `pageLength`: see {@link KeyValueView.entries}.
    */
-  async openState(): Promise<StoredState> {
+  async openState(pageLength?: () => number): Promise<StoredState> {
     const { view, ...state } = await this.viewState();
-    return { ...state, pages: pagesOf(view) };
+    return { ...state, pages: pagesOf(view, pageLength) };
   }
 
   /** As {@link Checkpointer.openState}, for who reads parts of it again. */
@@ -429,9 +429,9 @@ type Page = readonly (readonly [Uint8Array, Uint8Array])[];
 
 /** A full disk may have the store opened anew while it is read: the reading is over then, and nothing is broken. */
 function usableView(view: KeyValueView, isReopened: () => boolean): KeyValueView {
-  async function* entries(from: Uint8Array, to: Uint8Array): AsyncIterable<Page> {
+  async function* entries(from: Uint8Array, to: Uint8Array, pageLength?: () => number): AsyncIterable<Page> {
     try {
-      yield* view.entries(from, to);
+      yield* view.entries(from, to, pageLength);
     } catch (cause) {
       if (!isReopened()) throw cause;
       throw new QuipuError("OVERLOADED", "the state store was opened anew under its reader", { cause });
@@ -441,8 +441,8 @@ function usableView(view: KeyValueView, isReopened: () => boolean): KeyValueView
 }
 
 /** All of the state. Closes the view at the end, also where a reader leaves before it has begun. */
-function pagesOf(view: KeyValueView): AsyncIterableIterator<Page> {
-  const pages = view.entries(...stateRange)[Symbol.asyncIterator]();
+function pagesOf(view: KeyValueView, pageLength: (() => number) | undefined): AsyncIterableIterator<Page> {
+  const pages = view.entries(...stateRange, pageLength)[Symbol.asyncIterator]();
   const close = async (): Promise<IteratorResult<Page>> => {
     await pages.return?.();
     await view.close();

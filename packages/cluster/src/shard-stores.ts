@@ -85,9 +85,9 @@ export class ShardStores {
     const opening = this.#opening;
     const view = this.#reopening === undefined ? this.#store.view() : undefined;
     return {
-      entries: (from, to) => {
+      entries: (from, to, pageLength) => {
         if (view === undefined || this.#isOver(opening)) throw openedAnew();
-        return this.#pages(view.entries(inside(from), inside(to)), prefixLength, opening);
+        return this.#pages(view.entries(inside(from), inside(to), pageLength), prefixLength, opening);
       },
       close: async () => {
         if (!this.#isOver(opening)) await view?.close();

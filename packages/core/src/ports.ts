@@ -84,8 +84,15 @@ export interface KeyValueBatch {
 /** Ordered keys and values (LevelDB in production). Keys compare as unsigned bytes. */
 /** The content of a store at one moment. Later batches do not change it. */
 export interface KeyValueView {
-  /** As {@link KeyValueStore.entries}. Rejects if the store was opened again since, or the view is closed. */
-  entries(from: Uint8Array, to: Uint8Array): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>;
+  /**
+   * As {@link KeyValueStore.entries}. Rejects if the store was opened again since, or the view is closed.
+   * `pageLength`: how many entries the reader wants in the next page; a store may ignore it.
+   */
+  entries(
+    from: Uint8Array,
+    to: Uint8Array,
+    pageLength?: () => number,
+  ): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>;
   /** Must be called: until then, the store keeps everything that the view shows. */
   close(): Promise<void>;
 }

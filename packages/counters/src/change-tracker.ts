@@ -318,7 +318,8 @@ export class ChangeTracker {
   buryDeleted(count: number): number {
     invariant(!this.#isFrozen, "tombstones are deleted while their deletion is written");
     let left = count;
-    for (; left > 0 && this.#deletedNext < this.#deleted.length; left--) this.#bury(this.#deleted.at(this.#deletedNext++));
+    for (; left > 0 && this.#deletedNext < this.#deleted.length; left--)
+      this.#bury(this.#deleted.at(this.#deletedNext++));
     if (this.#deletedNext < this.#deleted.length) return 0;
     this.#deleted.clear();
     this.#deletedNext = 0;

@@ -195,6 +195,7 @@ test("a view comes in short pages, because clients wait for each", async () => {
   for await (const page of view.entries(Uint8Array.of(1), Uint8Array.of(2))) lengths.push(page.length);
   expect(lengths.reduce((sum, length) => sum + length)).toBe(1_000);
   expect(Math.max(...lengths)).toBeLessThanOrEqual(128);
+  for await (const page of view.entries(Uint8Array.of(1), Uint8Array.of(2), () => 20)) expect(page).toHaveLength(20);
   await view.close();
   await store.close();
 });

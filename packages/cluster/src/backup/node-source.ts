@@ -9,13 +9,12 @@ import type { FollowedCell, OpenedState } from "./backup.ts";
 import { LogArchiver, type LogArchiverOptions } from "./archiver.ts";
 import { ChunkBuilder } from "./content.ts";
 import { readSome } from "./log-reader.ts";
+import { Pace } from "./pace.ts";
 
 /** How often the replica is asked how far it is. */
 const lookMs = 10;
 /** Longer than an election. */
 const patienceMs = 10_000;
-/** After each page of the state, while clients send commands: a page takes up to a millisecond of the event loop, within this pause. */
-const pauseMs = 5;
 /** Bytes of records in memory, for a reader who is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;
 
@@ -55,15 +54,17 @@ export class NodeBackupSource implements FollowedCell {
   }
 
   async openState(shard: number): Promise<OpenedState> {
-    const { shards } = this.#options;
+    const { shards, clock } = this.#options;
     await this.#appliedTail(shard);
     const replica = this.#replica(shard);
     const { checkpointer } = shards.of(shard).parts;
     if (checkpointer === undefined) throw notYet();
     const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo);
+    // Those of all shards wait for the same event loop.
+    const pace = new Pace(clock, () => [...shards.commandsAnswered.values()].reduce((sum, count) => sum + count, 0));
     try {
-      const { position, stateHash, pages } = await checkpointer.openState();
-      const chunks = chunksOf(this.#gently(shard, pages), release);
+      const { position, stateHash, pages } = await checkpointer.openState(() => pace.pageLength);
+      const chunks = chunksOf(pages, pace, release);
       return { position, stateHash, logTimeMs: replica.machine.logTimeMs, chunks };
     } catch (error) {
       release();
@@ -114,25 +115,6 @@ export class NodeBackupSource implements FollowedCell {
     if (!chunk.isEmpty) yield chunk.take();
   }
 
-  /** The same pages, with pauses while clients send commands. */
-  #gently(shard: number, pages: Pages): Pages {
-    const { clock, shards } = this.#options;
-    const answered = (): number => shards.find(shard)?.parts.replica?.statistics.commandsAnswered ?? 0;
-    let before = answered();
-    return {
-      next: async () => {
-        const now = answered();
-        if (now !== before) await new Promise<void>((resolve) => void clock.setTimer(pauseMs, resolve));
-        before = now;
-        return await pages.next();
-      },
-      return: async () => (await pages.return?.()) ?? { done: true, value: undefined },
-      [Symbol.asyncIterator]() {
-        return this;
-      },
-    };
-  }
-
   #replica(shard: number): Replica {
     const { shards } = this.#options;
     const { replica } = (shards.hasReplica(shard) ? shards.find(shard)?.parts : undefined) ?? {};
@@ -163,8 +145,8 @@ export class NodeBackupSource implements FollowedCell {
 type Pages = AsyncIterableIterator<readonly (readonly [Uint8Array, Uint8Array])[]>;
 
 /** `done` is called when the pages are read to the end, or closed. A generator alone would not notice that it is closed before it began. */
-function chunksOf(pages: Pages, done: () => void): AsyncIterableIterator<Uint8Array> {
-  const chunks = inChunks(pages);
+function chunksOf(pages: Pages, pace: Pace, done: () => void): AsyncIterableIterator<Uint8Array> {
+  const chunks = inChunks(pages, pace);
   const close = async (): Promise<{ readonly done: true; readonly value: undefined }> => {
     done();
     await pages.return?.();
@@ -182,13 +164,14 @@ function chunksOf(pages: Pages, done: () => void): AsyncIterableIterator<Uint8Ar
   };
 }
 
-async function* inChunks(pages: Pages): AsyncIterableIterator<Uint8Array> {
+async function* inChunks(pages: Pages, pace: Pace): AsyncIterableIterator<Uint8Array> {
   const chunk = new ChunkBuilder();
   for await (const page of pages) {
     for (const [key, value] of page) {
       chunk.entry(key, value);
       if (chunk.isFull) yield chunk.take();
     }
+    await pace.afterPage();
   }
   if (!chunk.isEmpty) yield chunk.take();
 }

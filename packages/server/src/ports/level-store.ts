@@ -90,24 +90,31 @@ export class LevelStore implements KeyValueStore {
   }
 
   entries(from: Uint8Array, to: Uint8Array): AsyncIterable<Page> {
-    return this.#entries(from, to, undefined);
+    return this.#entries(from, to, undefined, () => pageLength);
   }
 
   view(): KeyValueView {
     const snapshot = this.#level.snapshot();
-    return { entries: (from, to) => this.#entries(from, to, snapshot), close: () => snapshot.close() };
+    return {
+      entries: (from, to, length = () => viewPageLength) => this.#entries(from, to, snapshot, length),
+      close: () => snapshot.close(),
+    };
   }
 
-  async *#entries(from: Uint8Array, to: Uint8Array, snapshot: Snapshot | undefined): AsyncIterable<Page> {
+  async *#entries(
+    from: Uint8Array,
+    to: Uint8Array,
+    snapshot: Snapshot | undefined,
+    length: () => number,
+  ): AsyncIterable<Page> {
     const iterator = this.#level.iterator({ gte: from, lt: to, highWaterMarkBytes: pageBytesMax, snapshot });
-    const length = snapshot === undefined ? pageLength : viewPageLength;
     try {
-      let next = iterator.nextv(length);
+      let next = iterator.nextv(length());
       for (;;) {
         const page = await next;
         if (page.length === 0) return;
         // Read the next page while the caller processes this one.
-        next = iterator.nextv(length);
+        next = iterator.nextv(length());
         next.catch(() => undefined); // The await above reports the error, if the caller continues.
         yield page;
       }
