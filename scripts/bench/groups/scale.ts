@@ -2,26 +2,28 @@
  * Group `scale`: cells of one, three and five processes beside what the model of docs/scale.md predicts for them. All of a cell shares the two
  * cores of this machine, so more nodes are slower here; the question is whether the model knows by how much.
  *
- * The model gets its costs in the same run, from one and three nodes with other numbers of callers. It has never seen five nodes.
+ * The model gets its costs in the same run, from one, three and four nodes with other numbers of callers. It has never seen five nodes.
  */
 import { tmpdir } from "node:os";
 import { runModelCell } from "@quipu/simulator";
 import { type Spread, spread } from "../pairs.ts";
 import { type QuipuCell, startCell } from "../peers/quipu-cell.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
-import { calibrate, type Calibration, type Samples } from "../scale/calibration.ts";
+import { calibrate, type Calibration, replicasPerShard, type Samples } from "../scale/calibration.ts";
 import { measureWindow, type Window } from "../scale/window.ts";
 
 const shards = 12;
 const replicas = 3;
 const keys = 10_000;
 const cores = 2;
+const compared: readonly number[] = [1, 3, 5];
 /** Callers of the loads that are predicted; the same number for each node. */
 const predicted = [60, 180, 480] as const;
-/** By number of nodes: callers of the loads that give the costs. */
+/** By number of nodes: callers of the loads that give the costs. With 0, the cell is idle. */
 const calibrating = new Map<number, readonly number[]>([
-  [1, [1, 15, 120, 300]],
-  [3, [90, 300, 720]],
+  [1, [1, 15, 120, 300, 0]],
+  [3, [90, 300, 720, 0]],
+  [4, [92, 300]],
   [5, []],
 ]);
 const secondsPerRun = 1.5;
@@ -37,11 +39,11 @@ export async function benchmarkScale(options: BenchOptions): Promise<void> {
   const measured = await measureCells(options);
   const samplesOf = (nodes: number): Samples => {
     const of = (callers: number): readonly Window[] => measured.get(nodes)?.get(callers) ?? [];
-    return { idle: of(0), loaded: (calibrating.get(nodes) ?? []).flatMap(of) };
+    return { idle: of(0), loaded: (calibrating.get(nodes) ?? []).filter((callers) => callers > 0).flatMap(of) };
   };
-  const calibration = calibrate(samplesOf(1), samplesOf(replicas), cores);
+  const calibration = calibrate(samplesOf, { cores, shards });
   const costs = Object.entries(calibration.costs).map(([name, us]) => `${name} ${Number(us).toFixed(0)}`);
-  print(`\n### ${[...measured.keys()].join(", ")} nodes on ${cores} cores, ${shards} shards, data in ${tmpdir()}\n`);
+  print(`\n### ${compared.join(", ")} nodes on ${cores} cores, ${shards} shards, data in ${tmpdir()}\n`);
   print(`Costs: ${costs.join(", ")}\n`);
   print("| callers | nodes | per s | model | of one node | model | records for an addition | model | used by others |");
   print(`|${"--:|".repeat(9)}`);
@@ -72,11 +74,11 @@ async function measureCells({ pairs, scale }: BenchOptions): Promise<ReadonlyMap
 }
 
 async function measureRound(cell: QuipuCell, windows: Windows, scale: number): Promise<void> {
-  const forCosts = calibrating.get(cell.ports.length) ?? [];
+  const nodes = cell.ports.length;
   await cell.resume();
   // Nodes that were suspended catch up on their timers.
   await measureWindow(cell, { callers: predicted[0], keys }, 1);
-  for (const callers of [...predicted, ...forCosts, ...(forCosts.length > 0 ? [0] : [])]) {
+  for (const callers of [...(compared.includes(nodes) ? predicted : []), ...(calibrating.get(nodes) ?? [])]) {
     const window = await measureWindow(cell, { callers, keys }, secondsPerRun * scale);
     windows.set(callers, [...(windows.get(callers) ?? []), window]);
   }
@@ -90,13 +92,12 @@ function report(callers: number, measured: ReadonlyMap<number, Windows>, calibra
   };
   const alone = measured.get(1)?.get(callers) ?? [];
   const modelAlone = modelOf(1);
-  for (const [nodes, windows] of measured) {
-    const runs = windows.get(callers) ?? [];
+  for (const nodes of compared) {
+    const runs = measured.get(nodes)?.get(callers) ?? [];
     const model = modelOf(nodes);
     const ratio = spread(runs.map(({ commands }, round) => commands / (alone[round]?.commands ?? Number.NaN)));
     const modelRatio = model.perSecond / modelAlone.perSecond;
-    // Every node has the first shard.
-    const copies = (nodes + (shards - 1) * Math.min(nodes, replicas)) / shards;
+    const copies = replicasPerShard(nodes, shards);
     const others = spread(runs.map(({ othersShare }) => othersShare)).median;
     const figures = [
       thousands(spread(runs.map(({ commands }) => commands))),

@@ -16,10 +16,22 @@ export interface Calibration {
   freeShareOf(nodes: number): number;
 }
 
+/** Of the cells that were measured. */
+export interface Setting {
+  readonly cores: number;
+  readonly shards: number;
+}
+
 const replicas = 3;
 
-/** `alone`: of a single node, `three`: of a cell of three, both on a machine with so many cores. */
-export function calibrate(alone: Samples, three: Samples, cores: number): Calibration {
+/** Of the average shard. Every node has the first one. */
+export function replicasPerShard(nodes: number, shards: number): number {
+  return (nodes + (shards - 1) * Math.min(nodes, replicas)) / shards;
+}
+
+/** A single node gives the costs of commands and syncs, a cell of three those of records, and a cell of four that of forwarding. */
+export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards }: Setting): Calibration {
+  const [alone, three, four] = [samplesOf(1), samplesOf(3), samplesOf(4)];
   const [aloneIdle, threeIdle] = [idleCores(alone), idleCores(three)];
   const [commandUs = 0, aloneRecordUs = 0, syncUs = 0] = leastSquares(
     alone.loaded.map(({ commands, recordsApplied, syncs, nodeCpuSeconds }) => ({
@@ -29,17 +41,26 @@ export function calibrate(alone: Samples, three: Samples, cores: number): Calibr
   );
   // Packets come with records, so their costs cannot be told apart. Like a command, a packet is one read and one write.
   const packetUs = commandUs;
+  const ofRecordsUs = ({ commands, syncs, writes, nodeCpuSeconds }: Window, nodes: number): number => {
+    const knownUs = commands * commandUs + syncs * syncUs + (writes - commands - syncs) * packetUs;
+    return 1e6 * (nodeCpuSeconds - (threeIdle / replicas) * nodes) - knownUs;
+  };
   const [copyUs = 0, cellRecordUs = 0] = leastSquares(
-    three.loaded.map(({ commands, recordsApplied, syncs, writes, nodeCpuSeconds }) => {
-      const knownUs = commands * commandUs + syncs * syncUs + (writes - commands - syncs) * packetUs;
-      const factors = [(replicas - 1) * commands, recordsApplied / replicas];
-      return { factors, sum: 1e6 * (nodeCpuSeconds - threeIdle) - knownUs };
-    }),
+    three.loaded.map((each) => ({
+      factors: [(replicas - 1) * each.commands, each.recordsApplied / replicas],
+      sum: ofRecordsUs(each, 3),
+    })),
   );
+  const copies = replicasPerShard(4, shards);
+  const forwarded = 1 - copies / 4;
+  const hostUs = median(four.loaded, (each) => {
+    const knownUs = (copies - 1 + forwarded) * each.commands * copyUs + (each.recordsApplied / replicas) * cellRecordUs;
+    return Math.max(0, ofRecordsUs(each, 4) - knownUs) / ((forwarded * each.recordsApplied) / copies);
+  });
   // Only the sum for a record is measured. A follower costs its leader half of what its replica costs.
   const recordUs = aloneRecordUs / 2;
   const replicaUs = (cellRecordUs - recordUs) / (replicas + (replicas - 1) / 2);
-  const ofRecords = { recordUs, aloneUs: recordUs, replicaUs, followerUs: replicaUs / 2, hostUs: replicaUs / 2 };
+  const ofRecords = { recordUs, aloneUs: recordUs, replicaUs, followerUs: replicaUs / 2, hostUs };
   const clientUs = median(alone.loaded, (each) => (1e6 * each.clientCpuSeconds) / each.commands);
   // The shortest syncs have not waited for a core.
   const wholeSyncUs = Math.min(...alone.loaded.map((each) => (1e6 * each.syncSeconds) / each.syncs));
