@@ -15,7 +15,7 @@ export interface ScaleCosts {
   readonly replicaUs: number;
   /** A record at the leader for each other replica: send it, take the answer. */
   readonly followerUs: number;
-  /** A record at a node that appends it for one without a replica. */
+  /** A record at a node that appends it for one without a replica. It has all that a cell of four costs more than the other figures explain. */
   readonly hostUs: number;
   /** A packet between two nodes, half of it at each. Messages that leave in one turn share it. */
   readonly packetUs: number;
@@ -42,19 +42,19 @@ export interface BackgroundCosts {
 
 /** As `npm run bench -- --only scale` printed them on the machine of docs/scale.md. */
 export const scaleCosts: ScaleCosts = {
-  commandUs: 32,
-  copyUs: 11,
-  recordUs: 13,
-  aloneUs: 13,
-  replicaUs: 53,
-  followerUs: 27,
-  hostUs: 27,
-  packetUs: 32,
+  commandUs: 41,
+  copyUs: 3,
+  recordUs: 12,
+  aloneUs: 12,
+  replicaUs: 89,
+  followerUs: 44,
+  hostUs: 829,
+  packetUs: 41,
   turnUs: 5,
-  syncUs: 145,
-  diskUs: 67,
+  syncUs: 187,
+  diskUs: 73,
   networkUs: 100,
-  clientUs: 28,
+  clientUs: 32,
 };
 
 export const backgroundCosts: BackgroundCosts = { groupUs: 100, reportUs: 40, reportShardUs: 0.3 };
