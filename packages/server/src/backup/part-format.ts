@@ -185,10 +185,7 @@ function sealOf(name: string, file: Buffer, key: BackupKey | undefined): Seal {
   if (flags > encryptedFlag) throw damaged(name, `it has unknown flags, ${flags}`);
   const isEncrypted = flags === encryptedFlag;
   if (isEncrypted && key === undefined) {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `the backup is encrypted: set --key-file to the file with its key. If it never had one, ${name} is damaged`,
-    );
+    throw new QuipuError("INVALID_CONFIGURATION", "the backup is encrypted: set --key-file to the file with its key");
   }
   if (!isEncrypted && key !== undefined) {
     throw new QuipuError(

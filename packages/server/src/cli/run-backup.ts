@@ -1,5 +1,6 @@
 /** `quipu backup`: what the commands do. */
 import { setPriority } from "node:os";
+import { setTimeout as pause } from "node:timers/promises";
 import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { ArchiveFiles } from "../backup/archive-files.ts";
@@ -34,6 +35,8 @@ interface CreateOptions extends Omit<PlaceOptions, "from"> {
 const niceness = 5;
 /** If a shard is split while a backup is made, it begins again. */
 const attemptsMax = 3;
+const splitMsMax = 120_000;
+const splitLookMs = 200;
 
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   // A server on the same machine comes first.
@@ -68,8 +71,15 @@ async function create(files: BackupFiles, source: BackupSource, attempt: number 
     await remove();
     const isAgain = error instanceof QuipuError && error.code === "CONFLICT" && attempt < attemptsMax;
     if (!isAgain) throw error;
+    await untilNoSplit(source);
     return await create(files, source, attempt + 1);
   }
+}
+
+/** A large shard is copied for some time before it is split. If that takes too long, the next attempt fails and says why. */
+async function untilNoSplit(source: BackupSource): Promise<void> {
+  const endMs = performance.now() + splitMsMax;
+  while (((await source.cell()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitLookMs);
 }
 
 export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {
