@@ -71,19 +71,28 @@ export class FollowedLogs {
   /** Where the node still votes although another one is about to take its place; undefined: nowhere. */
   votesOf(view: CoreView, node: number): string | undefined {
     const draining = this.#options.node.placements?.draining ?? [];
-    const canTake = ({ member, active }: CoreView["progress"][number]): boolean =>
-      active && !draining.includes(nodeOf(member));
-    const takers = new Set(view.progress.filter(canTake).map(({ member }) => member));
-    const isIn = (voters: readonly MemberId[]): boolean => voters.some((member) => nodeOf(member) === node);
+    const running = [view.member, ...view.progress.filter(({ active }) => active).map(({ member }) => member)];
+    const takers = running.filter((member) => !draining.includes(nodeOf(member)));
     const name = this.#options.nameOf(node);
     const { voters, learners } = view.configuration;
-    if (isIn(voters) && learners.some((member) => takers.has(member))) return `${name} still votes in the cell`;
+    if (isAmong(node, voters) && takers.some((member) => learners.includes(member)))
+      return `${name} still votes in the cell`;
     return this.#first((shard) => {
       const { keepers } = this.#options.node.logOf(shard);
-      if (typeof keepers !== "object" || !isIn(keepers.voters)) return undefined;
-      const hasTaker = keepers.members.some((member) => takers.has(member) && !keepers.voters.includes(member));
-      return hasTaker || !isIn(voters) ? `${name} still votes in ${this.#logName(shard)}` : undefined;
+      if (typeof keepers !== "object" || !isAmong(node, keepers.voters)) return undefined;
+      // Each log promotes its own learners, so all nodes may vote in it while some only follow in the cell. Then no node can take the vote.
+      const hasTaker = takers.some((member) => !keepers.voters.includes(member));
+      return hasTaker ? `${name} still votes in ${this.#logName(shard)}` : undefined;
     });
+  }
+
+  /** Whether the node votes on the metadata, or in a log that is on every node. */
+  votes(view: CoreView, node: number): boolean {
+    const log = this.#first((shard) => {
+      const { keepers } = this.#options.node.logOf(shard);
+      return typeof keepers === "object" && isAmong(node, keepers.voters) ? this.#logName(shard) : undefined;
+    });
+    return isAmong(node, view.configuration.voters) || log !== undefined;
   }
 
   #first(check: (shard: number) => string | undefined): string | undefined {
@@ -146,6 +155,10 @@ export class FollowedLogs {
   #logName(shard: number): string {
     return this.#options.node.shards.map.shards.length === 1 ? "the log" : `the log of shard ${shard}`;
   }
+}
+
+function isAmong(node: number, members: readonly MemberId[]): boolean {
+  return members.some((member) => nodeOf(member) === node);
 }
 
 function fewRunning(running: number, remaining: number, where: string): string {

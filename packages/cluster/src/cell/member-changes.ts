@@ -45,9 +45,9 @@ export class MemberChanges {
     return this.#logs.behind(view, node) ?? this.#logs.votesOf(view, node);
   }
 
-  /** Whether the node votes on the metadata of the cell: if it is switched off, the cell survives one failure less. */
+  /** Whether the node votes somewhere: if it is switched off, the cell survives one failure less. */
   votes(node: number): boolean {
-    return this.leading().view.configuration.voters.some((member) => nodeOf(member) === node);
+    return this.#logs.votes(this.leading().view, node);
   }
 
   /** Takes all members of a node out of the cell. Resolves when the node can be stopped. */
