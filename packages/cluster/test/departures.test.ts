@@ -202,6 +202,17 @@ describe("a node that leaves", () => {
   });
 });
 
+test("a move says that it waits for a node that has died, and the shard can be moved elsewhere", async () => {
+  const cell = await cellOfFour();
+  const [shard, target, before] = cell.leader === 1 ? [2, 3, [1, 2, 4]] : [1, 1, [2, 3, 4]];
+  const move = (nodes: readonly number[]): Promise<string> =>
+    cell.ended(cell.operator().moves.move(shard, nodes, cell.clock.monotonicMs() + 20_000));
+  cell.crash(target);
+  // The cell has not noticed yet.
+  expect(await move([target, 2, 4])).toContain(`n${target} cannot be reached; start it, or move the shard`);
+  expect(await move(before)).toBe("undefined");
+});
+
 test("no shard moves to a node that is marked to leave, whoever has placed it there", async () => {
   const cell = await cellOfFour();
   const key = cell.keyOf(1);

@@ -205,6 +205,25 @@ describe.each(["raft", "multi-paxos"])("a cell of three nodes on %s", (initialEn
   });
 });
 
+test("each replica copies the counters before the split, so that little is left for the pause", async () => {
+  const cell = new PlacedCell(3, { shards: 1 });
+  await cell.startAll();
+  const client = new Counting(cell, 1, "");
+  const caughtUp = new Set<number>();
+  for (const { number, up } of cell.hosts) {
+    const machine = up.openShards?.find(0)?.machine as CounterMachine;
+    const { epoch } = machine;
+    const prepare = machine.prepareSplit.bind(machine);
+    machine.prepareSplit = (leaving, count): boolean => {
+      const isMore = prepare(leaving, count);
+      if (!isMore && machine.epoch === epoch) caughtUp.add(number);
+      return isMore;
+    };
+  }
+  await splitUnder(cell, 0, half, [client]);
+  expect(caughtUp).toEqual(new Set([1, 2, 3]));
+});
+
 test("clients of nodes without a replica notice nothing either", async () => {
   const cell = new PlacedCell(5, { shards: 2 });
   await cell.startAll();

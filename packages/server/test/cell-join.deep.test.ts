@@ -126,8 +126,13 @@ test("a server grows to five nodes while clients write, and each count is exact"
 
   // Each start finds the others by what is in its directory: also if none of them runs, and without --join.
   await Promise.all(all.map(({ server }) => server.stop("SIGKILL")));
-  await Promise.all(all.map(({ server }) => server.restart()));
-  expect(await RawConnection.askOnce(two.server.respPort, "GET", "key0")).toBe(String(counts[0]));
+  const others = all.filter((machine) => machine !== two);
+  const [again] = await Promise.all([machines.start("2"), ...others.map(({ server }) => server.restart())]);
+  expect(await RawConnection.askOnce(again.server.respPort, "GET", "key0")).toBe(String(counts[0]));
+  // It has another port now, and no --label. The cell writes down the port, and keeps the label.
+  const second = async (): Promise<CellNodeStatus | undefined> => (await nodesSeenBy(five))[1];
+  await until(async () => (await second())?.address?.split(":")[1] === again.address.split(":")[1]);
+  expect((await second())?.labels).toEqual(["zone=b"]);
 });
 
 test("what does not fit is refused in one line, and the cell stays as it was", { timeout: 400_000 }, async () => {

@@ -144,7 +144,9 @@ export class ShardMoves {
 
   #unmoved(shard: number): string | undefined {
     const placement = this.#placements.of(shard);
-    return placement === undefined || !isMoving(placement) ? undefined : moveText(placement, this.#options.nameOf);
+    if (placement === undefined || !isMoving(placement)) return undefined;
+    const { running } = this.#nodes();
+    return moveText(placement, this.#options.nameOf, (node) => running.includes(node));
   }
 
   #unreleased(node: number): string | undefined {
@@ -217,8 +219,16 @@ export class ShardMoves {
 }
 
 /** What a move waits for, in words. */
-export function moveText({ nodes, leaving, isCopied }: Placement, nameOf: (node: number) => string): string {
+export function moveText(
+  { nodes, leaving, isCopied }: Placement,
+  nameOf: (node: number) => string,
+  isRunning: (node: number) => boolean,
+): string {
   const names = (of: readonly number[]): string => of.map(nameOf).join(", ");
+  const away = nodes.filter((node) => !isRunning(node));
+  if (!isCopied && away.length > 0) {
+    return `${names(away)} cannot be reached; start ${away.length === 1 ? "it" : "them"}, or move the shard to other nodes`;
+  }
   if (!isCopied) return `the data is copied to each of ${names(nodes)} that lacks it`;
   return leaving.length > 0 ? `what is under way on ${names(leaving)} is answered` : "the log lets the old replicas go";
 }

@@ -24,6 +24,7 @@ export function cellShards({ node, nodes, reports }: CellShardsParts): readonly 
   }
   const voters = node.view?.configuration.voters ?? [];
   const nameOfNode = (number: number): string => names.get(number) ?? `node ${number}`;
+  const running = new Set(nodes.filter(({ isReachable }) => isReachable).map(({ node: number }) => number));
   return shards.map.shards.map((shard) => {
     const { leader, term } = leadershipOf(node, shard, reports);
     const placement = node.placements?.of(shard);
@@ -38,7 +39,7 @@ export function cellShards({ node, nodes, reports }: CellShardsParts): readonly 
       leader: leader === undefined ? null : nameOf(leader),
       term,
       replicas: replicas.sort((left, right) => left.localeCompare(right)),
-      move: placement === undefined || !isMoving(placement) ? null : moveOf(placement, nameOfNode),
+      move: placement === undefined || !isMoving(placement) ? null : moveOf(placement, nameOfNode, running),
       split: splitOf(shards.map, shard),
       commandsPerSecond: loads.get(shard) ?? 0,
       followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
@@ -71,9 +72,13 @@ export function leadershipOf(
   return newest;
 }
 
-function moveOf(placement: Placement, nameOf: (node: number) => string): ShardMoveStatus {
+function moveOf(
+  placement: Placement,
+  nameOf: (node: number) => string,
+  running: ReadonlySet<number | null>,
+): ShardMoveStatus {
   const { nodes, leaving, drained, reason, sinceMs } = placement;
-  const state = moveText(placement, nameOf);
+  const state = moveText(placement, nameOf, (node) => running.has(node));
   return { to: nodes.map(nameOf), from: [...leaving, ...drained].map(nameOf), state, reason, sinceMs };
 }
 
