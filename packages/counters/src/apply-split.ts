@@ -2,7 +2,7 @@
  * Splits the shard (decision 0041). From this command on it has fewer slots, and records that were sent to it before are
  * void. Its state still has to be divided: see {@link Division}.
  */
-import { contentToCut } from "./division/dividers.ts";
+import { contentToCut, isReplacedPart } from "./division/dividers.ts";
 import { Half } from "./division/half.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { failure, ok } from "./outcomes.ts";
@@ -38,7 +38,7 @@ function isHoldInTransaction({ branches, holds }: State, half: Half): boolean {
   for (const { slots } of branches.all()) {
     for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
       const id = mode === "write" ? holds.find(database, key) : -1;
-      if (id >= 0 && contentToCut(holds, half, id) !== undefined) return true;
+      if (id >= 0 && (contentToCut(holds, half, id) !== undefined || isReplacedPart(holds, half, id))) return true;
     }
   }
   return false;

@@ -164,6 +164,8 @@ export function finishLoad(state: State, inStore: boolean): void {
     throw new QuipuError("STORE_CORRUPT", `transactions in the state store: ${error.message}`, { cause: error });
   }
   for (const tracker of trackersOf(state)) tracker.endLoad(inStore);
+  // The clock is not stored. It is never behind log time, and reads need it before the next record.
+  state.clockMs = Math.max(state.clockMs, state.logTimeMs);
 }
 
 /** True while loaded entries wait to be hashed, or departed ones to be swept. */

@@ -41,6 +41,7 @@ import {
   writeContent,
 } from "./counter-entry.ts";
 import { type CopiedEntries, endDeparted, type LargeTable } from "./division/copied-entries.ts";
+import { addCounterSizes, sizeOf } from "./division/counter-sizes.ts";
 import { endCounter } from "./end-counter.ts";
 import type { EntryChunks } from "./entry-chunks.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
@@ -117,16 +118,14 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   /** Size of live keys and byte strings, without tombstones: replicas delete those at different times. */
   get storedBytes(): number {
-    return this.#storedBytes - (this.departed?.sizes[0] ?? 0);
+    return this.#storedBytes - sizeOf(this.departed, "bytes");
   }
   databaseSize(database: number): number {
-    return (this.#databaseSizes[database] ?? 0) - (this.departed?.sizes[1 + database] ?? 0);
+    return (this.#databaseSizes[database] ?? 0) - sizeOf(this.departed, "keys", database);
   }
 
-  /** Stored bytes, then the keys of each database. */
   addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void {
-    sizes[0] = (sizes[0] as number) + sign * (this.keyLength(id) + this.textBytes(id));
-    sizes[1 + this.database(id)] = (sizes[1 + this.database(id)] as number) + sign;
+    addCounterSizes(this, id, sizes, sign);
   }
 
   /** One past the highest id of a live key. */

@@ -5,7 +5,7 @@
  * The order of entries with the same time depends on their keys, not on their history. If many end at once, a record
  * ends only some of them, and every replica must end the same ones.
  */
-import { Int32Column } from "./columns.ts";
+import { Float64Column, Int32Column } from "./columns.ts";
 
 /** A total order of keys. Ids must not influence it, because they differ between replicas. */
 export interface KeyOrder {
@@ -16,6 +16,8 @@ export interface KeyOrder {
 }
 
 const firstCapacity = 64;
+/** The place of an entry after {@link ExpiryHeap.retire}. */
+const retired = -1;
 const noTimes = new Float64Array(0);
 const noWords = new Int32Array(0);
 
@@ -29,13 +31,15 @@ export class ExpiryHeap {
   readonly #places = new Int32Column();
   /** Times of entries that are due but must stay for now. */
   readonly #aside = new Map<number, number>();
+  readonly #retiredTimes = new Float64Column();
+  #retiredCount = 0;
 
   constructor(order: KeyOrder) {
     this.#order = order;
   }
 
   get size(): number {
-    return this.#size + this.#aside.size;
+    return this.#size + this.#aside.size + this.#retiredCount;
   }
 
   /** The earliest time; Infinity if there is none. */
@@ -51,7 +55,8 @@ export class ExpiryHeap {
   /** The time of `id`, or -1. */
   timeOf(id: number): number {
     const place = this.#places.get(id);
-    if (place !== 0) return this.#times[place - 1] as number;
+    if (place > 0) return this.#times[place - 1] as number;
+    if (place === retired) return this.#retiredTimes.get(id);
     return this.#aside.size === 0 ? -1 : (this.#aside.get(id) ?? -1);
   }
 
@@ -62,10 +67,27 @@ export class ExpiryHeap {
     this.#aside.set(id, timeMs);
   }
 
+  /** The same for many entries at once, in one pass over the heap. */
+  retire(isRetired: (id: number) => boolean): void {
+    const size = this.#size;
+    this.#size = 0;
+    for (let place = 0; place < size; place++) {
+      const id = this.#ids[place] as number;
+      const timeMs = this.#times[place] as number;
+      if (isRetired(id)) {
+        this.#retiredTimes.ensure(id);
+        this.#retiredTimes.set(id, timeMs);
+        this.#places.set(id, retired);
+        this.#retiredCount++;
+      } else this.#settle(this.#size++, id, timeMs, this.#ties[place] as number);
+    }
+  }
+
   /** The key of `id` must be in the table already. */
   set(id: number, timeMs: number): void {
     if (this.#aside.size > 0) this.#aside.delete(id);
     this.#places.ensure(id);
+    if (this.#places.get(id) === retired) this.remove(id);
     let place = this.#places.get(id) - 1;
     if (place === -1) {
       if (this.#size === this.#ids.length) this.#grow();
@@ -76,9 +98,14 @@ export class ExpiryHeap {
 
   remove(id: number): void {
     if (this.#aside.size > 0) this.#aside.delete(id);
-    const place = this.#places.get(id) - 1;
-    if (place === -1) return;
+    const stored = this.#places.get(id);
+    if (stored === 0) return;
     this.#places.set(id, 0);
+    if (stored === retired) {
+      this.#retiredCount--;
+      return;
+    }
+    const place = stored - 1;
     const last = --this.#size;
     if (place === last) return;
     this.#settle(place, this.#ids[last] as number, this.#times[last] as number, this.#ties[last] as number);

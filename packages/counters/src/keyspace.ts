@@ -25,8 +25,7 @@ export class ExpiryMeans {
     return this.#counts[database] ?? 0;
   }
 
-  meanMs(database: number): number {
-    const count = this.count(database);
-    return count === 0 ? 0 : (this.#sumsMs[database] ?? 0) / count;
+  sumMs(database: number): number {
+    return this.#sumsMs[database] ?? 0;
   }
 }

@@ -1,5 +1,7 @@
 /** Figures of a shard, for status and metrics. */
 import { systemDatabase } from "./codec-fields.ts";
+import { sizeOf } from "./division/counter-sizes.ts";
+import type { DatabaseStatistics } from "./keyspace.ts";
 import type { State } from "./state.ts";
 
 export interface MachineStatistics {
@@ -18,9 +20,13 @@ export interface MachineStatistics {
 
 export function statisticsOf(state: State): MachineStatistics {
   const { counters, sessions, idempotency, holds, locks, writers, expiredKeys, storedBytes } = state;
+  let departedExpiring = 0;
+  for (let database = 0; database <= systemDatabase; database++) {
+    departedExpiring += sizeOf(counters.departed, "expiringKeys", database);
+  }
   return {
     keys: counters.size - counters.databaseSize(systemDatabase),
-    keysWithExpiry: counters.expiry.size,
+    keysWithExpiry: counters.expiry.size - departedExpiring,
     expiredKeys,
     sessions: sessions.size,
     idempotencyEntries: idempotency.size,
@@ -29,4 +35,18 @@ export function statisticsOf(state: State): MachineStatistics {
     writers: writers.size,
     storedBytes,
   };
+}
+
+/** Databases that have keys, without that of the system. */
+export function databasesOf({ counters }: State): readonly DatabaseStatistics[] {
+  const { expiryMeans, departed } = counters;
+  const numbers = Array.from({ length: systemDatabase }, (_, database) => database);
+  return numbers
+    .filter((database) => counters.databaseSize(database) > 0)
+    .map((database) => {
+      const keysWithExpiry = expiryMeans.count(database) - sizeOf(departed, "expiringKeys", database);
+      const sumMs = expiryMeans.sumMs(database) - sizeOf(departed, "expiriesMs", database);
+      const meanExpiryMs = keysWithExpiry === 0 ? 0 : sumMs / keysWithExpiry;
+      return { database, keys: counters.databaseSize(database), keysWithExpiry, meanExpiryMs };
+    });
 }

@@ -8,7 +8,7 @@ import { nextTickMs, removeDueKeys } from "./end-due.ts";
 import { KeyLookups } from "./key-lookups.ts";
 import type { KeyName } from "./keys.ts";
 import type { DatabaseStatistics } from "./keyspace.ts";
-import { type MachineStatistics, statisticsOf } from "./machine-statistics.ts";
+import { databasesOf, type MachineStatistics, statisticsOf } from "./machine-statistics.ts";
 import { evaluateRead, type ReadOperation } from "./operations.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { findForRead } from "./overdue.ts";
@@ -77,17 +77,7 @@ export abstract class MachineView {
 
   /** Databases that have keys, without that of the system. */
   get databases(): readonly DatabaseStatistics[] {
-    const { counters } = this.state;
-    const { expiryMeans } = counters;
-    const numbers = Array.from({ length: systemDatabase }, (_, database) => database);
-    return numbers
-      .filter((database) => counters.databaseSize(database) > 0)
-      .map((database) => ({
-        database,
-        keys: counters.databaseSize(database),
-        keysWithExpiry: expiryMeans.count(database),
-        meanExpiryMs: expiryMeans.meanMs(database),
-      }));
+    return databasesOf(this.state);
   }
 
   /** 0 if this incarnation of the node has written no record, or is not the present one. */

@@ -15,6 +15,7 @@ import type { SplitCommand } from "../src/split-command.ts";
 import { type Expected, Model, replyText } from "@quipu/counters/testing";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameSession } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule, type Step } from "./support/harness.ts";
+import { hold } from "./support/hold-commands.ts";
 import { MemoryStore, restoreFrom } from "./support/memory-store.ts";
 import { holdOperation } from "./support/hold-operations.ts";
 import { compare, compareReads, shown, stamped, view } from "./support/views.ts";
@@ -294,6 +295,8 @@ test.each([
           prompt.machine.hashBacklog(Number.POSITIVE_INFINITY);
         } else if (lazy.machine.epoch === 1) lazy.machine.prepareSplit(leaving, ahead);
         expect(view(lazy.machine)).toEqual(view(prompt.machine));
+        expect(lazy.machine.statistics).toEqual(prompt.machine.statistics);
+        expect(lazy.machine.databases).toEqual(prompt.machine.databases);
         // Also those for keys that have left, which no router sends.
         expect(lazy.apply(commands, stampMs)).toEqual(prompt.apply(commands, stampMs));
       }
@@ -353,6 +356,84 @@ test("after a preparation, the work of a split does not grow with the counters a
   };
   expect(slicesOf(2_000)).toBe(slicesOf(400));
 });
+
+test("a record does not remove all keys that have left and expire together, and watchers miss nothing for them", () => {
+  const leaving = SlotSet.of([[0, slotCount - 200]]);
+  const conditions = { ifNone: false, ifSome: false, ifLater: false, ifEarlier: false };
+  const commands = Array.from({ length: 12_000 }, (_, number) => bytesOf(`window ${number}`)).flatMap(
+    (key): Command[] => [
+      { type: "add", database: 0, key, delta: 1 },
+      { type: "expire", database: 0, key, expiry: { type: "at", ms: 10 }, conditions },
+    ],
+  );
+  const [lazy, prompt] = [new Feed(), new Feed()] as const;
+  const events: boolean[] = [];
+  for (const feed of [lazy, prompt]) {
+    for (let at = 0; at < commands.length; at += 1_000) feed.apply(commands.slice(at, at + 1_000), 5);
+    split(feed, leaving, 5, 1_000);
+  }
+  prompt.machine.hashBacklog(Number.POSITIVE_INFINITY);
+  let noted = 0;
+  const wants = (): boolean => ++noted > 0;
+  lazy.machine.watch({ wants, applied: ({ isWhole }) => events.push(isWhole) });
+  for (const feed of [lazy, prompt]) feed.apply([], 20);
+  expect(lazy.machine.hasHashBacklog).toBe(true);
+  expect(events).toEqual([true]);
+  expect(noted).toBeLessThan(1_000);
+  expect(lazy.machine.statistics).toMatchObject({ keys: 0, keysWithExpiry: 0 });
+  expect(lazy.machine.stateHash()).toBe(prompt.machine.stateHash());
+});
+
+test("the copy catches up with clients that create more entries between two slices than a slice has", () => {
+  const feed = new Feed();
+  let next = 0;
+  const write = (count: number): void => {
+    const names = Array.from({ length: count }, () => bytesOf(`name ${next++}`));
+    const once = (key: Uint8Array): Command => {
+      return {
+        type: "once",
+        id: key,
+        retentionMs: 60_000,
+        bornAtMs: null,
+        command: { type: "add", database: 0, key, delta: 1 },
+      };
+    };
+    feed.apply(names.map(once), 5);
+  };
+  write(400);
+  let slices = 0;
+  for (; slices < 100 && feed.machine.prepareSplit(SlotSet.of([[0, slotCount / 2]]), 20); slices++) write(100);
+  expect(slices).toBeLessThan(100);
+});
+
+test.each(["x", "cart"])(
+  "a part of a forgotten hold gives way to one of a new hold with its id, if %s leaves",
+  (key) => {
+    const slotOf = (name: string): SlotSet => SlotSet.of([[keySlot(bytesOf(name)), keySlot(bytesOf(name))]]);
+    for (const isFollowed of [true, false]) {
+      const feed = new Feed();
+      feed.apply([hold("cart", 1_000, { x: 1, y: 1 })], 10);
+      split(feed, slotOf("y"), 20, 9);
+      feed.apply([], 1_010);
+      const ends = [...feed.machine.overdueHoldParts].map(({ name }): Command => ({
+        type: "followAnchor",
+        ...name,
+        endsAtMs: null,
+      }));
+      expect(ends).toHaveLength(1);
+      feed.apply(isFollowed ? ends : [], 1_510);
+      // The anchor is remembered for an hour, and the part for half a second more.
+      expect(feed.apply([hold("cart", 1_000, { x: 2 })], 3_601_100).map(replyText)).not.toContainEqual(
+        expect.stringMatching(/^e:/),
+      );
+      const child = split(feed, slotOf(key), 3_601_200, 9);
+      const [ofCounter, ofAnchor] = key === "x" ? [child, feed] : [feed, child];
+      expect([ofCounter, ofAnchor].map(({ machine }) => machine.statistics.openHolds)).toEqual([1, 1]);
+      const info = { type: "info", database: 0, key: bytesOf("x") } as const;
+      expect(ofCounter.machine.read(info)).toEqual(restoreFrom(ofCounter.machine.snapshot()).read(info));
+    }
+  },
+);
 
 test("a record that was sent before the split is void, and its number is free again", () => {
   const feed = new Feed();

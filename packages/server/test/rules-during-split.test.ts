@@ -1,11 +1,12 @@
-/** A rule with windows is set while the shard is split: counters that leave it before they are searched get their windows too. */
+/** A rule is set while the shard is split: counters that leave it before they are searched are found too. */
 import { Coordinator, type DoorRequest, Router, type ShardSet } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
-import { featureLevelMax, type RuleList } from "@quipu/counters";
+import { featureLevelMax, type Rule, type RuleList } from "@quipu/counters";
 import { ShardMap, SlotSet } from "@quipu/routing";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { readNow, submit } from "../src/promise-caller.ts";
+import { changeRules } from "../src/rules/change-rules.ts";
 import { finishRules } from "../src/rules/finish-rules.ts";
 import { memoryReplica } from "./memory-replica.ts";
 
@@ -16,7 +17,13 @@ const list: RuleList = {
   rules: [{ database: 0, prefix: bytes("api:"), window: { ...hour, knownUntilMs: 8e15 } }],
 };
 
-test("counters of a shard that is split off during the search get their windows", async () => {
+/** A shard with api:a, whose split is announced. The new shard has api:b, and is not in the map before `divide`. */
+async function splittingShard(): Promise<{
+  readonly router: Router;
+  readonly clock: NodeClock;
+  readonly replicas: readonly Awaited<ReturnType<typeof memoryReplica>>[];
+  readonly divide: () => void;
+}> {
   const clock = new NodeClock();
   const [old, split] = [await memoryReplica(clock), await memoryReplica(clock)];
   // Slots of the keys: api:a has 8,923, api:b has 4,792.
@@ -37,12 +44,36 @@ test("counters of a shard that is split off during the search get their windows"
   ] as const) {
     replica.raiseFeatureLevel(featureLevelMax);
     await submit(replica, { type: "add", database: 0, key: bytes(key), delta: 1 });
-    await submit(replica, { type: "adoptRules", database: null, list });
   }
+  onTestFinished(() => {
+    transactions.close();
+    old.close();
+    split.close();
+  });
+  return { router, clock, replicas: [old, split], divide: () => void (map = before.divide(1)) };
+}
+
+test("a counter that breaks a new rule is found, also if it leaves its shard during the search", async () => {
+  const { router, clock, replicas, divide } = await splittingShard();
+  const [{ machine }, split] = replicas as [(typeof replicas)[number], (typeof replicas)[number]];
+  await submit(split, { type: "add", database: 0, key: bytes("api:b"), delta: 9 });
+  const search = machine.search.bind(machine);
+  machine.search = (...words): ReturnType<typeof search> => {
+    divide();
+    return search(...words);
+  };
+  const change = (): readonly Rule[] => [{ database: 0, prefix: bytes("api:"), maximum: 5 }];
+  const changed = changeRules({ replica: router, clock }, { database: 0, change, force: false, dryRun: true });
+  await expect(changed).rejects.toThrow("1 counter breaks the rule: api:b");
+});
+
+test("counters of a shard that is split off during the search get their windows", async () => {
+  const { router, clock, replicas, divide } = await splittingShard();
+  for (const replica of replicas) await submit(replica, { type: "adoptRules", database: null, list });
   const submitNow = router.submit.bind(router);
   router.submit = (caller, tag, request: DoorRequest): void => {
     // The search has found api:a. It never comes to api:b, which leaves now.
-    if (request.type === "write" && request.command.type === "enterWindows") map = before.divide(1);
+    if (request.type === "write" && request.command.type === "enterWindows") divide();
     submitNow(caller, tag, request);
   };
   await finishRules({ replica: router, clock });
@@ -52,7 +83,4 @@ test("counters of a shard that is split off during the search get their windows"
     // -1: it never ends.
     expect(outcome.type === "integer" && outcome.value > 0, key).toBe(true);
   }
-  transactions.close();
-  old.close();
-  split.close();
 });

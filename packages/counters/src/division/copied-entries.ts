@@ -5,19 +5,23 @@
  * its own pace, and before it hashes or stores its state. So the old shard serves again at once, however many entries have left.
  */
 import { Uint8Column } from "../columns.ts";
+import type { ExpiryHeap } from "../expiry-heap.ts";
 
 /** A table that may have millions of entries, each of which belongs to one slot. */
 export interface LargeTable {
   /** Undefined: it has none. */
   departed: CopiedEntries | undefined;
+  readonly expiry: ExpiryHeap;
   /** Adds what a present entry counts in the sizes of the table, times `sign`. The table chooses the meaning of each index. */
   addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void;
   /** Removes an entry, and leaves no trace of it for clients. */
   drop(id: number): void;
 }
 
-/** Enough for one size for each database. */
-const sizesLength = 64;
+/** Enough for three sizes for each database. */
+const sizesLength = 192;
+/** Departed entries that one record removes because their time has come: some milliseconds. */
+const endsPerRecordMax = 1_000;
 /** Skipping an id takes so much of the time that removing an entry takes. */
 const skipCost = 1 / 128;
 
@@ -29,6 +33,9 @@ export class CopiedEntries {
   #count = 0;
   /** All ids below it are swept. */
   #sweptBelow = 0;
+  /** How many entries have ended in the record at `#endedInLsn`. */
+  #ended = 0;
+  #endedInLsn = 0;
 
   constructor(table: LargeTable) {
     this.#table = table;
@@ -74,6 +81,17 @@ export class CopiedEntries {
     if (this.#count === 0) this.#table.departed = undefined;
   }
 
+  /**
+   * The time of a departed entry has come, in the record at `lsn`. Counters in a window all end together, and removing millions would take
+   * seconds. So if many end, all departed entries lose their turn, and wait for the sweep.
+   */
+  end(id: number, lsn: number): void {
+    this.#ended = lsn === this.#endedInLsn ? this.#ended + 1 : 1;
+    this.#endedInLsn = lsn;
+    if (this.#ended <= endsPerRecordMax) this.remove(id);
+    else this.#table.expiry.retire((each) => this.has(each));
+  }
+
   /** Removes up to `count` departed entries. Returns how many of `count` are left. */
   sweep(count: number): number {
     let left = count;
@@ -87,12 +105,16 @@ export class CopiedEntries {
 }
 
 /**
- * Removes an entry whose time has come if it is departed. It does not count among those that a record may end: other replicas have swept it
+ * Ends an entry whose time has come if it is departed. It does not count among those that a record may end: other replicas have swept it
  * already. False: it is not departed.
  */
-export function endDeparted({ departed }: LargeTable, id: number, context: { stayed: number }): boolean {
+export function endDeparted(
+  { departed }: LargeTable,
+  id: number,
+  context: { readonly lsn: number; stayed: number },
+): boolean {
   if (departed?.has(id) !== true) return false;
-  departed.remove(id);
+  departed.end(id, context.lsn);
   context.stayed++;
   return true;
 }

@@ -4,11 +4,11 @@
  */
 import { keySlot } from "@quipu/routing";
 import { IdList } from "../columns.ts";
-import { type HoldContent } from "../holds/hold.ts";
+import { type HoldContent, idOfPart } from "../holds/hold.ts";
 import { cutReply } from "../session-reply.ts";
 import type { State } from "../state.ts";
 import type { StateTable } from "../state-table.ts";
-import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
+import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
 import type { Half } from "./half.ts";
 import { spreadHold } from "./spread-hold.ts";
 
@@ -164,7 +164,7 @@ function holdDivider({ holds }: State, half: Half): Divider {
     copy(id, put) {
       const content = contentToCut(holds, half, id);
       if (content === undefined) {
-        if (!leaves(id)) return false;
+        if (!leaves(id) || isReplacedPart(holds, half, id)) return false;
         put(holds.storeKey(id), holds.storeValue(id));
         return true;
       }
@@ -182,6 +182,7 @@ function holdDivider({ holds }: State, half: Half): Divider {
         .filter((entry) => !half.hasSlot(keySlot(entry.name)))
         .map((entry) => ({ name: entry.name, image: holds.storeValueWith(id, entry.content) }));
       holds.drop(database, name);
+      for (const entry of entries) holds.drop(database, entry.name);
       for (const entry of staying) holds.putImage(database, entry.name, entry.image);
       return true;
     },
@@ -195,6 +196,19 @@ export function contentToCut(holds: State["holds"], half: Half, id: number): Hol
   if (content.spread !== null) return undefined;
   const leaves = half.hasSlot(keySlot(holds.name(id)));
   return content.amounts.some(({ key }) => half.hasSlot(keySlot(key)) !== leaves) ? content : undefined;
+}
+
+/**
+ * A part ends a little after its anchor, and is remembered longer. So the id can belong to a new hold by now. If that hold gets a part of the
+ * same name, the old part goes.
+ */
+export function isReplacedPart(holds: State["holds"], half: Half, id: number): boolean {
+  const name = holds.name(id);
+  const holdName = idOfPart(name);
+  if (holdName === undefined) return false;
+  const hold = holds.find(holds.database(id), holdName);
+  const content = hold < 0 ? undefined : contentToCut(holds, half, hold);
+  return content !== undefined && spreadHold(holdName, content).some((entry) => compareBytes(entry.name, name) === 0);
 }
 
 function storeKeyOf(holds: State["holds"], id: number, name: Uint8Array): Uint8Array {

@@ -65,8 +65,10 @@ export class SplitPreparation<Child extends NewShard> {
     // Those of an earlier split go first: a table has one set of departed entries.
     let left = this.#state.counters.departed?.sweep(count) ?? count;
     left = this.#state.idempotency.departed?.sweep(left) ?? left;
-    if (left > 0) left = this.counters.next(left);
-    return left <= 0 || this.requests.next(left) <= 0;
+    if (left <= 0) return true;
+    // Both tables go on in each slice, because clients write to both.
+    const spare = this.requests.next(left / 2);
+    return this.counters.next(left / 2 + spare) <= 0 || spare <= 0;
   }
 
   close(): void {

@@ -36,6 +36,8 @@ export class EarlyCopy {
   readonly #isListed = new Uint8Column();
   /** Ids that were listed since the last call of {@link EarlyCopy.next}. */
   #newlyChanged = 0;
+  /** The size of the table at the last call, if that has left work. */
+  #behindAt: number | undefined;
   readonly #stopListening: () => void;
 
   constructor(options: EarlyCopyOptions) {
@@ -69,16 +71,18 @@ export class EarlyCopy {
 
   /**
    * Copies about `count` entries. Returns how many of `count` are left: if any are, the copy is up to date. Call it between records.
-   * Once it has been through the table, it also does as many as have changed since the last call, so that clients cannot outrun it.
+   * While it is behind, it also does as many as clients have created or changed since the last call, so that they cannot outrun it.
    */
   next(count: number): number {
     const { entries } = this.#options.table;
-    const extra = this.#changedNext > 0 ? this.#newlyChanged : 0;
+    const created = entries.idLimit - (this.#behindAt ?? entries.idLimit);
+    const changed = this.#behindAt === undefined ? 0 : this.#newlyChanged;
     this.#newlyChanged = 0;
-    let left = count;
+    this.#behindAt = entries.idLimit;
+    let left = count + Math.max(0, created);
     for (; left > 0 && this.#next < entries.idLimit; this.#next++) left -= this.#look(this.#next);
     if (left <= 0) return 0;
-    for (left += extra; left > 0 && this.#changedNext < this.#changed.length;) {
+    for (left += changed; left > 0 && this.#changedNext < this.#changed.length;) {
       const id = this.#changed.at(this.#changedNext++);
       this.#isListed.set(id, 0);
       left -= this.#look(id);
@@ -86,6 +90,7 @@ export class EarlyCopy {
     if (left <= 0) return 0;
     this.#changed.clear();
     this.#changedNext = 0;
+    this.#behindAt = undefined;
     return Math.min(left, count);
   }
 

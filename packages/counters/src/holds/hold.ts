@@ -60,6 +60,11 @@ export function partName(of: number, id: Uint8Array): Uint8Array {
   return name;
 }
 
+/** The id in the name of a part; undefined: it is no such name. */
+export function idOfPart(name: Uint8Array): Uint8Array | undefined {
+  return name[0] === partMark ? name.subarray(name.indexOf(closingBrace) + 1) : undefined;
+}
+
 const openingBrace = 0x7b;
 const closingBrace = 0x7d;
 

@@ -95,7 +95,7 @@ export class KeyWatch {
     const { counters } = this.#state;
     const database = counters.database(id);
     // A change of a field is also one of its hash.
-    if (!this.#isInRecord || database >= systemDatabase) return;
+    if (!this.#isInRecord || database >= systemDatabase || counters.departed?.has(id) === true) return;
     const key = counters.key(id);
     if (!this.#watcher.wants(database, key)) return;
     const name = keyText(database, key);

@@ -3,7 +3,14 @@
  * has read, or begins again. Then every shard adopts the new list, and the change is acknowledged when all have it.
  */
 import { decodeUtf8 } from "@quipu/protocol";
-import { type CounterDoor, machinesOf, searchElsewhere, type ShardSearch } from "@quipu/cluster";
+import {
+  type CounterDoor,
+  machinesOf,
+  searchElsewhere,
+  type SearchResult,
+  type ShardSearch,
+  summariesOf,
+} from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/counters";
 import { readNow, submit } from "../promise-caller.ts";
@@ -73,12 +80,25 @@ function refuseUnusable(list: RuleList): void {
   throw new QuipuError("INVALID_ARGUMENT", `MIN would be greater than MAX for keys that begin with ${prefix}`);
 }
 
-/** Counts the counters that would be outside, on this node's replicas, which are up to date first, and on those of other nodes. */
+/** On this node's replicas, which are up to date first, and on those of other nodes. */
+async function searchEveryShard(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
+  // Every shard answers this, also one that has just been split off.
+  const countShards = async (): Promise<number> => {
+    await readNow(port.replica, { type: "databaseSize", database: 0 });
+    return summariesOf(port.replica).length;
+  };
+  for (;;) {
+    const shards = await countShards();
+    const here = machinesOf(port.replica).map((machine) => searchHere(port, machine, search));
+    const results = [...(await Promise.all(here)), ...(await searchElsewhere(port.replica, search))];
+    // Counters may have left a shard before the search came to them.
+    if ((await countShards()) === shards) return results;
+  }
+}
+
+/** Counts the counters that would be outside. */
 async function refuseOutside(port: RulesPort, database: number, present: RuleList, next: RuleList): Promise<void> {
-  await readNow(port.replica, { type: "databaseSize", database });
-  const search: ShardSearch = { type: "breaches", database, present, next };
-  const here = machinesOf(port.replica).map((machine) => searchHere(port, machine, search));
-  const searches = [...(await Promise.all(here)), ...(await searchElsewhere(port.replica, search))];
+  const searches = await searchEveryShard(port, { type: "breaches", database, present, next });
   const count = searches.reduce((sum, search) => sum + search.count, 0);
   if (count === 0) return;
   const examples = searches.flatMap((search) => search.examples).slice(0, 5);
