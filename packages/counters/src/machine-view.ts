@@ -119,6 +119,13 @@ export abstract class MachineView {
     return id < 0 || counters.held.holds(id) === 0 ? 0n : -BigInt(counters.held.sum(id, minimumEnd));
   }
 
+  /** When the key expires, in log time. Infinity: never, or it does not exist. */
+  expiresAtMsOf({ database, key }: KeyName): number {
+    const { counters } = this.state;
+    const id = counters.find(database, key);
+    return id < 0 || counters.expiresAt(id) < 0 ? Infinity : counters.expiresAt(id);
+  }
+
   /** Parts of holds over several shards whose anchors have to be asked whether they have ended. */
   get overdueHoldParts(): Iterable<{ readonly name: KeyName; readonly anchor: KeyName }> {
     return this.state.holds.overdueParts();

@@ -30,6 +30,8 @@ const fieldCount = 4;
 /** Where the run begins in the record. */
 const fieldOffset = 5;
 const fieldCommand = 6;
+/** The number that the user has in the record. */
+const fieldUser = 7;
 const fieldBits = 3;
 
 export class OpenRuns {
@@ -133,6 +135,10 @@ export class OpenRuns {
     return this.#places[(place << fieldBits) + fieldCommand] as number;
   }
 
+  user(place: number): number {
+    return this.#places[(place << fieldBits) + fieldUser] as number;
+  }
+
   /** Adds one more addition to the run. Returns their number. */
   raise(place: number): number {
     this.#folded++;
@@ -143,7 +149,7 @@ export class OpenRuns {
   }
 
   /** Opens a run of one for the key that find has just looked for. Replaces an older run of this key. */
-  open(delta: Int64, offset: number, command: number): void {
+  open(delta: Int64, offset: number, command: number, user: number): void {
     if (this.#place < 0) return;
     const at = this.#place << fieldBits;
     const places = this.#places;
@@ -152,6 +158,7 @@ export class OpenRuns {
     places[at + fieldCount] = 1;
     places[at + fieldOffset] = offset;
     places[at + fieldCommand] = command;
+    places[at + fieldUser] = user;
     if (places[at + fieldGeneration] === this.#generation) return;
     places[at + fieldGeneration] = this.#generation;
     places[at + fieldHash] = this.#hash;

@@ -1,7 +1,8 @@
 /**
  * The header of a record, 36 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32 incarnation | f64 number |
  * f64 stamp in ms | u32 command count | u32 epoch`. With the flag `hasClock`, behind the commands: `f64 what the writer's clock shows, in ms`;
- * with `isHeard` too, what those of other nodes show.
+ * with `isHeard` too, what those of other nodes show. With the flag `hasUsers`, between the commands and the clock:
+ * `marks of users (record-users.ts) | u32 their length`.
  */
 import { ByteReader } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
@@ -15,7 +16,10 @@ const hasClock = 1;
 const isHeard = 2;
 /** The writer has no replica of the shard, so replicas remember the outcomes for it (decision 0040). */
 const ofGuest = 4;
+/** Users sent some of the commands (decision 0047). */
+const hasUsers = 8;
 const clockBytes = 8;
+export const usersLengthBytes = 4;
 
 const flagsOffset = 1;
 const featureLevelOffset = 2;
@@ -52,6 +56,8 @@ export class RecordHeader {
   /** The shard's slots may have changed since: then the record is void (decision 0041). */
   epoch: number = firstEpoch;
   featureLevel: number = firstFeatureLevel;
+  /** The length of the marks of users, which begin where the commands end. 0: there are none. */
+  usersBytes = 0;
 
   /**
    * Reads the header, and leaves the reader at the first command. False if it is invalid, or its level is above
@@ -76,6 +82,8 @@ export class RecordHeader {
     this.isClockHeard = (flags & isHeard) !== 0;
     this.isGuest = (flags & ofGuest) !== 0;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
+    this.usersBytes = 0;
+    if ((flags & hasUsers) !== 0 && !this.#passUsers(reader)) return false;
     // Every command has at least one byte, so a wrong count cannot cause a long loop.
     return this.commandCount <= reader.remaining;
   }
@@ -89,10 +97,22 @@ export class RecordHeader {
     reader.reset(source, position, end - clockBytes);
     return Number.isSafeInteger(this.clockMs) && this.clockMs > 0;
   }
+
+  /** Removes the marks of users from the reader. */
+  #passUsers(reader: ByteReader): boolean {
+    if (reader.remaining < usersLengthBytes) return false;
+    const { source, position, end } = reader;
+    reader.reset(source, end - usersLengthBytes, end);
+    this.usersBytes = reader.u32();
+    const commandsEnd = end - usersLengthBytes - this.usersBytes;
+    if (this.usersBytes === 0 || commandsEnd < position) return false;
+    reader.reset(source, position, commandsEnd);
+    return true;
+  }
 }
 
 function areFlags(flags: number): boolean {
-  const clock = flags & ~ofGuest;
+  const clock = flags & ~(ofGuest | hasUsers);
   return clock === 0 || clock === hasClock || clock === (hasClock | isHeard);
 }
 
@@ -134,7 +154,7 @@ export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHead
   const view = new DataView(record.buffer, record.byteOffset);
   view.setUint8(0, recordFormat);
   const clock = clockMs === 0 ? 0 : isClockHeard ? hasClock | isHeard : hasClock;
-  view.setUint8(flagsOffset, clock | (isGuest ? ofGuest : 0));
+  view.setUint8(flagsOffset, clock | (isGuest ? ofGuest : 0) | (header.usersBytes > 0 ? hasUsers : 0));
   view.setUint16(featureLevelOffset, featureLevel, true);
   view.setUint32(4, node, true);
   view.setUint32(8, incarnation, true);

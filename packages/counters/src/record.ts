@@ -1,4 +1,4 @@
-/** Builds records, which a replica appends to the log: a header (record-header.ts), then the commands. */
+/** Builds records, which a replica appends to the log: a header (record-header.ts), the commands, and who sent them (record-users.ts). */
 import { ByteWriter, type Int64 } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { writeCommand, writeOnceHead } from "./codec.ts";
@@ -8,7 +8,8 @@ import type { Database } from "./keys.ts";
 import { termForgetsRefusals } from "./once-terms.ts";
 import { OpenRuns } from "./open-runs.ts";
 import { levelOf } from "./operations.ts";
-import { recordHeaderBytes, type RecordOrigin, writeHeader } from "./record-header.ts";
+import { recordHeaderBytes, type RecordOrigin, usersLengthBytes, writeHeader } from "./record-header.ts";
+import { UserMarks } from "./record-users.ts";
 import { opcodeRun, runCountOffset, writeRun } from "./run-layout.ts";
 
 /** The feature level that a reader of the command needs. */
@@ -16,10 +17,11 @@ export function featureLevelOf(command: Command): number {
   return operationsOf(command).reduce((highest, each) => Math.max(highest, levelOf(each)), firstFeatureLevel);
 }
 
-/** The open batch of a replica. It folds additions into runs. */
+/** The open batch of a replica. It folds additions into runs. `user` is the name of who sent a command, if a user did. */
 export class RecordBuilder {
   readonly #writer = new ByteWriter(1024);
   readonly #runs: OpenRuns;
+  readonly #users = new UserMarks();
   #commandCount = 0;
   /** The highest level of the commands. */
   #featureLevel: number = firstFeatureLevel;
@@ -31,7 +33,8 @@ export class RecordBuilder {
   }
 
   get byteLength(): number {
-    return this.#writer.length;
+    const usersBytes = this.#users.byteLength;
+    return this.#writer.length + (usersBytes === 0 ? 0 : usersBytes + usersLengthBytes);
   }
 
   get commandCount(): number {
@@ -42,18 +45,19 @@ export class RecordBuilder {
     this.#writer.reset();
     for (let length = 0; length < recordHeaderBytes; length += 4) this.#writer.u32(0);
     this.#runs.reset();
+    this.#users.reset();
     this.#commandCount = 0;
     this.#featureLevel = firstFeatureLevel;
   }
 
   /**
-   * Adds an addition to the key `bytes[start, end)`. Folds it into the open run of the key if the delta is the same.
+   * Adds an addition to the key `bytes[start, end)`. Folds it into the open run of the key if delta and user are the same.
    * Returns the index of the command in the record.
    */
-  add(database: Database, bytes: Uint8Array, start: number, end: number, delta: Int64): number {
+  add(database: Database, bytes: Uint8Array, start: number, end: number, delta: Int64, user?: string): number {
     const runs = this.#runs;
     const run = runs.find(database, bytes, start, end);
-    if (run >= 0 && runs.delta(run) === delta) {
+    if (run >= 0 && runs.delta(run) === delta && runs.user(run) === this.#users.numberOf(user)) {
       this.#writer.setU32(runs.offset(run) + runCountOffset, runs.raise(run));
       return runs.command(run);
     }
@@ -61,7 +65,7 @@ export class RecordBuilder {
     this.#writer.u8(opcodeRun);
     writeRun(this.#writer, database, 1, delta, bytes, start, end);
     const command = this.#commandCount++;
-    runs.open(delta, offset, command);
+    runs.open(delta, offset, command, this.#users.note(command, user));
     return command;
   }
 
@@ -69,7 +73,7 @@ export class RecordBuilder {
    * Adds any other command, and ends all open runs. That is more than necessary, but other commands are rare. Returns
    * its index in the record, or -1 if its encoding has more than `bytesMax` bytes; then the record does not contain it.
    */
-  command(command: Command, bytesMax: number = Infinity): number {
+  command(command: Command, bytesMax: number = Infinity, user?: string): number {
     this.#runs.end();
     const start = this.#writer.length;
     writeCommand(this.#writer, command);
@@ -78,6 +82,7 @@ export class RecordBuilder {
       return -1;
     }
     this.#featureLevel = Math.max(this.#featureLevel, featureLevelOf(command));
+    this.#users.note(this.#commandCount, user);
     return this.#commandCount++;
   }
 
@@ -93,11 +98,13 @@ export class RecordBuilder {
     start: number,
     end: number,
     delta: Int64,
+    user?: string,
   ): number {
     this.#runs.end();
     writeOnceHead(this.#writer, id, idStart, idEnd, retentionMs, bornAtMs, termForgetsRefusals);
     this.#writer.u8(opcodeRun);
     writeRun(this.#writer, database, 1, delta, bytes, start, end);
+    this.#users.note(this.#commandCount, user);
     return this.#commandCount++;
   }
 
@@ -119,6 +126,11 @@ export class RecordBuilder {
   ): Uint8Array {
     const commandCount = this.#commandCount;
     const featureLevel = Math.max(level, this.#featureLevel);
+    const usersBytes = this.#users.byteLength;
+    if (usersBytes > 0) {
+      this.#writer.raw(this.#users.bytes);
+      this.#writer.u32(usersBytes);
+    }
     if (clockMs > 0) this.#writer.f64(clockMs);
     const record = this.#writer.copy();
     this.reset();
@@ -133,6 +145,7 @@ export class RecordBuilder {
       clockMs,
       isClockHeard,
       commandCount,
+      usersBytes,
     };
     writeHeader(record, header);
     return record;

@@ -1,11 +1,11 @@
 /** A change of one key, and what the log says about who made it. */
 import type { Int64, Lsn } from "@quipu/core";
 import { compareBytes } from "../store-key.ts";
-import type { Command, SessionCommand } from "../command.ts";
+import { type Command, operationsOf, type SessionCommand } from "../command.ts";
 import { hashNameOf } from "../hashes/field-name.ts";
 import type { KeyName } from "../keys.ts";
 import { isStep } from "../opcodes.ts";
-import { eachKey, type Operation } from "../operations.ts";
+import { eachKey, isOnDatabase, isRead, type Operation } from "../operations.ts";
 import { transactionText } from "../transactions/age.ts";
 
 export interface HoldName {
@@ -17,6 +17,8 @@ export interface HoldName {
 export interface ChangeCause {
   /** The operation on the key. "end": a time has come, which was set before. "unknown": records are missing. */
   readonly type: Operation["type"] | "transaction" | "end" | "unknown";
+  /** Who sent the request. Null: no user did, or the log does not say. */
+  readonly user: string | null;
   /** The idempotency key of the request. */
   readonly request: Uint8Array | null;
   readonly session: Pick<SessionCommand, "session" | "number"> | null;
@@ -32,7 +34,7 @@ export interface KeyChange {
   /** The node that wrote the record. */
   readonly node: number;
   readonly cause: ChangeCause;
-  /** Equal additions without an idempotency key that came together. */
+  /** Equal additions of one user without an idempotency key that came together. */
   readonly requests: number;
   /** Null: the key did not exist. */
   readonly before: Int64 | Uint8Array | null;
@@ -41,14 +43,29 @@ export interface KeyChange {
   readonly held: bigint;
 }
 
-const nobody = { request: null, session: null, transaction: null, holds: [] } as const;
+const nobody = { user: null, request: null, session: null, transaction: null, holds: [] } as const;
 export const ofTime: ChangeCause = { type: "end", ...nobody };
 export const ofAddition: ChangeCause = { type: "add", ...nobody };
 export const ofGap: ChangeCause = { type: "unknown", ...nobody };
 
-/** Copies what it needs: the byte strings of commands are views. */
-export function causeOf(command: Command, name: KeyName): ChangeCause {
-  if (command.type === "once") return { ...causeOf(command.command, name), request: command.id.slice() };
+/**
+ * Copies what it needs: the byte strings of commands are views. `user` counts only if the command can change the key: the key may also expire
+ * during a command on other keys.
+ */
+export function causeOf(command: Command, name: KeyName, user: string | null): ChangeCause {
+  const isByUser = user !== null && operationsOf(command).some((operation) => mayChange(operation, name));
+  return { ...causeIn(command, name), user: isByUser ? user : null };
+}
+
+function mayChange(operation: Operation, name: KeyName): boolean {
+  if (isRead(operation)) return false;
+  // These do not name the counters that they change.
+  if (operation.type === "settle" || operation.type === "release" || isOnDatabase(operation)) return true;
+  return doesName(operation, name) || doesName(operation, hashNameOf(name));
+}
+
+function causeIn(command: Command, name: KeyName): ChangeCause {
+  if (command.type === "once") return { ...causeIn(command.command, name), request: command.id.slice() };
   if (command.type === "split") return ofTime;
   if (command.type === "session") {
     const { session, number, operations } = command;

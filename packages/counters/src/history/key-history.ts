@@ -7,11 +7,14 @@ import { keySlot } from "@quipu/routing";
 import { databaseCount, systemDatabase } from "../codec-fields.ts";
 import { readCommand } from "../codec.ts";
 import { type Command, operationsOf } from "../command.ts";
+import { hashNameOf } from "../hashes/field-name.ts";
 import { hashValue } from "../hashes/hash-value.ts";
 import { idOf } from "../holds/known-hold.ts";
 import type { KeyName } from "../keys.ts";
 import { commandWaits, type CounterMachine } from "../machine.ts";
+import { isStep } from "../opcodes.ts";
 import { RecordHeader } from "../record-header.ts";
+import { readUsers } from "../record-users.ts";
 import { opcodeRun, readRun } from "../run-layout.ts";
 import { type ChangeCause, causeOf, type HoldName, type KeyChange, ofAddition, ofTime } from "./key-change.ts";
 import { passAdditions } from "./pass-additions.ts";
@@ -35,6 +38,8 @@ export class KeyHistory {
   #machine: CounterMachine;
   readonly #reader = new ByteReader();
   readonly #header = new RecordHeader();
+  /** By command of the present record. Read when the first one is needed. */
+  #users: readonly (string | null)[] | undefined;
   #isTied = false;
   #position = 0 as Lsn;
   #value: Int64 | Uint8Array | null = null;
@@ -43,6 +48,8 @@ export class KeyHistory {
   #open: KeyChange | undefined;
   /** Commands that wait, and prepared transactions: what they will have done. */
   readonly #later = new Map<string, ChangeCause>();
+  /** The places of those waiting commands that prepare a transaction. */
+  readonly #waitingPrepares = new Set<string>();
   /** That have taken of the key, by their ids. */
   readonly #holds = new Map<string, HoldName>();
 
@@ -99,15 +106,14 @@ export class KeyHistory {
     if (machine.beginRecord(position, record) !== "apply") return;
     this.#reader.reset(record);
     this.#header.read(this.#reader, Infinity);
+    this.#users = undefined;
     this.#compare(ofTime);
     let isReadable = true;
     while (machine.remainingCommands > 0) {
       if (isReadable) isReadable = this.#applyNext();
       else machine.applyNext();
     }
-    for (let resumed = machine.resumeNext(); resumed !== undefined; resumed = machine.resumeNext()) {
-      this.#compareLater(`${resumed.lsn}/${resumed.command}`);
-    }
+    while (this.#resumeNext());
     machine.endRecord();
     this.#flush();
   }
@@ -148,17 +154,16 @@ export class KeyHistory {
     if (!this.#options.isWhole && database !== systemDatabase && keySlot(reader.source, start, end) !== this.#slot) {
       return this.#machine.pass(reader.position, 1, count);
     }
-    const place = this.#place();
     const result = this.#machine.applyNext();
     if (!this.#isKey(database, reader.source, start, end)) return;
-    if (result === commandWaits) this.#later.set(place, ofAddition);
-    else this.#compare(ofAddition, this.#machine.run.admitted);
+    const cause = { ...ofAddition, user: this.#user() };
+    if (result === commandWaits) this.#later.set(this.#place(), cause);
+    else this.#compare(cause, this.#machine.run.admitted);
   }
 
   #applyCommand(command: Command): void {
     const machine = this.#machine;
-    const { isWhole, name } = this.#options;
-    const relation = isWhole ? "concerns" : relationTo(this.#slot, command);
+    const relation = this.#options.isWhole ? "concerns" : relationTo(this.#slot, command);
     if (relation === "none") {
       const batch = command.type === "session" ? command : undefined;
       machine.learnScripts(command);
@@ -166,29 +171,79 @@ export class KeyHistory {
     }
     // The record is applied to its end, as the machine wants it, but nothing of it counts.
     if (relation === "tied") this.#isTied = true;
-    const place = this.#place();
-    const result = machine.applyNext();
-    if (result === commandWaits) this.#later.set(place, causeOf(command, name));
-    else if (command.type === "prepare") this.#notePrepared(command);
-    else if (command.type === "finish") this.#compareLater(causeOf(command, name).transaction ?? "");
-    else if (this.#hasChanged()) this.#compare(causeOf(command, name));
+    // Only steps of transactions move log time within a record.
+    const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
+    if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
+    else if (command.type === "prepare") this.#notePrepared(this.#causeOf(command));
+    else if (command.type === "finish") {
+      // An aborted transaction changes nothing, but what it has reserved may end now.
+      const cause = this.#takeLater(this.#causeOf(command).transaction ?? "");
+      this.#compareNearExpiry(command.commit ? cause : { ...cause, user: null }, expiresAtMs);
+    } else if (this.#hasChanged()) this.#compareNearExpiry(this.#causeOf(command), expiresAtMs);
   }
 
-  #notePrepared(command: Command): void {
-    const cause = causeOf(command, this.#options.name);
-    if (this.#hasChanged()) this.#compare(cause);
+  #noteWaiting(command: Command): void {
+    this.#later.set(this.#place(), this.#causeOf(command));
+    if (command.type === "prepare") this.#waitingPrepares.add(this.#place());
+    // A step may move log time before it waits.
+    if (isStep(command)) this.#compare(ofTime);
+  }
+
+  #notePrepared(cause: ChangeCause): void {
+    // It only reserves, so the user has changed nothing yet.
+    this.#compare({ ...cause, user: null });
     if (cause.transaction !== null) this.#later.set(cause.transaction, cause);
   }
 
-  /** Of the next command, as the machine names it when it resumes it. */
-  #place(): string {
-    return `${this.#position}/${this.#header.commandCount - this.#machine.remainingCommands}`;
+  /** False: no waiting command may run. */
+  #resumeNext(): boolean {
+    const expiresAtMs = this.#later.size > 0 ? this.#expiresAtMs() : Infinity;
+    const resumed = this.#machine.resumeNext();
+    if (resumed === undefined) return false;
+    const place = `${resumed.lsn}/${resumed.command}`;
+    const cause = this.#takeLater(place);
+    if (this.#waitingPrepares.delete(place)) this.#notePrepared(cause);
+    else this.#compareNearExpiry(cause, expiresAtMs);
+    return true;
   }
 
-  #compareLater(place: string): void {
+  /** Of the command that was just applied. */
+  get #index(): number {
+    return this.#header.commandCount - this.#machine.remainingCommands - 1;
+  }
+
+  /** Of the same, as the machine names it when it resumes it. */
+  #place(): string {
+    return `${this.#position}/${this.#index}`;
+  }
+
+  #causeOf(command: Command): ChangeCause {
+    return causeOf(command, this.#options.name, this.#user());
+  }
+
+  #user(): string | null {
+    const { usersBytes, commandCount } = this.#header;
+    if (usersBytes === 0) return null;
+    const { source, end } = this.#reader;
+    this.#users ??= readUsers(source.subarray(end, end + usersBytes), commandCount);
+    return this.#users[this.#index] ?? null;
+  }
+
+  #takeLater(place: string): ChangeCause {
     const cause = this.#later.get(place);
     this.#later.delete(place);
-    if (this.#hasChanged()) this.#compare(cause ?? { ...ofTime, type: "transaction", transaction: place });
+    return cause ?? { ...ofTime, type: "transaction", transaction: place };
+  }
+
+  /** A field expires with its hash. */
+  #expiresAtMs(): number {
+    const { name } = this.#options;
+    return Math.min(this.#machine.expiresAtMsOf(name), this.#machine.expiresAtMsOf(hashNameOf(name)));
+  }
+
+  /** `expiresAtMs`: of the key before the command. If that time has come, the expiry may be a part of the change, so it has no user. */
+  #compareNearExpiry(cause: ChangeCause, expiresAtMs: number): void {
+    this.#compare(expiresAtMs <= this.#machine.logTimeMs ? { ...cause, user: null } : cause);
   }
 
   #find(): Int64 | Uint8Array | null {
@@ -302,9 +357,10 @@ export class KeyHistory {
   }
 }
 
-/** Additions without a name of their own, in one record and in one direction, are one change. */
+/** Additions without a name of their own, of one user, in one record and in one direction, are one change. */
 function joinedTo(open: KeyChange | undefined, next: KeyChange): KeyChange | undefined {
   if (open === undefined || open.cause.type !== "add" || next.cause.type !== "add") return undefined;
+  if (open.cause.user !== next.cause.user) return undefined;
   for (const { request, session, transaction } of [open.cause, next.cause]) {
     if (request !== null || session !== null || transaction !== null) return undefined;
   }
