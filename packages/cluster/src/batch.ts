@@ -120,13 +120,25 @@ export class Batch {
     const { database, bytes, start, end, delta } = add;
     const { builder } = this;
     const { bytes: name, start: from, end: to } = id;
-    const place = builder.onceAdd(name, from, to, retentionMs, bornAtMs, database, bytes, start, end, delta);
+    const place = builder.onceAdd(
+      name,
+      from,
+      to,
+      retentionMs,
+      bornAtMs,
+      database,
+      bytes,
+      start,
+      end,
+      delta,
+      caller.user,
+    );
     this.push(caller, tag, place);
   }
 
   /** Any command; one whose encoding takes more than `bytesMax` is refused at its place. */
   pushCommand(caller: Caller, tag: number, command: Command, bytesMax: number): void {
-    const place = this.builder.command(command, bytesMax);
+    const place = this.builder.command(command, bytesMax, caller.user);
     if (place < 0) return this.pushFailure(caller, tag, tooLarge(bytesMax));
     if (isStep(command)) this.#steps.add(place);
     this.push(caller, tag, place);

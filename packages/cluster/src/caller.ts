@@ -13,6 +13,11 @@ import type { RecordTimes } from "./write-times.ts";
 
 /** A connection, an HTTP request, an embedded call. `tag` is the caller's own 32-bit integer: it comes back unchanged. */
 export interface Caller {
+  /**
+   * The name of the user whose requests these are, for the log (decision 0047). A request may be written long after it was submitted, so
+   * the name must not change while one is in progress.
+   */
+  user?: string | undefined;
   /** What the router keeps about this caller; only the router reads it. */
   routing?: object | undefined;
   /**

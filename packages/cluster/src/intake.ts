@@ -110,7 +110,7 @@ export class Intake {
     switch (request.type) {
       case "add": {
         const { database, bytes, start, end, delta } = request;
-        batch.push(caller, tag, batch.builder.add(database, bytes, start, end, delta));
+        batch.push(caller, tag, batch.builder.add(database, bytes, start, end, delta, caller.user));
         return;
       }
       case "onceAdd":

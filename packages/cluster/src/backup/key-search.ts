@@ -199,7 +199,8 @@ class KeySearch {
     }
     const last = this.#changes.at(-1);
     if (last !== undefined && this.#isSameStep(last, change)) {
-      this.#changes[this.#changes.length - 1] = { ...change, before: last.before };
+      const cause = last.cause.user === change.cause.user ? change.cause : { ...change.cause, user: null };
+      this.#changes[this.#changes.length - 1] = { ...change, cause, before: last.before };
       return;
     }
     this.#count++;

@@ -70,9 +70,9 @@ export class CellDoor {
     const { gate } = this.#options;
     if (gate === undefined) return transactions;
     return {
-      run(command, answer, fail) {
+      run(command, answer, fail, user) {
         const refusal = gate.refusalOf({ type: "write", command });
-        if (refusal === undefined) transactions.run(command, answer, fail);
+        if (refusal === undefined) transactions.run(command, answer, fail, user);
         else queueMicrotask(() => fail(refusal));
       },
     };

@@ -19,19 +19,21 @@ export interface AskingAgainOptions {
   readonly map: () => ShardMap;
   readonly submit: (shard: number, from: Caller, request: DoorRequest<Lsn>) => void;
   readonly transactions: TransactionRunner;
+  /** Who sent the command. */
+  readonly user: string | undefined;
 }
 
 /** When its turn comes among the caller's commands that were sent back. */
 export type InTurn = (ask: () => void) => void;
 
-export function askingAgain({ map, submit, transactions }: AskingAgainOptions, inTurn: InTurn): AskAgain {
+export function askingAgain({ map, submit, transactions, user }: AskingAgainOptions, inTurn: InTurn): AskAgain {
   const ask = <Part extends Request>(
     requests: readonly { readonly shard: number; readonly request: Part }[],
     join: (answers: readonly ShardAnswer[]) => OutcomeValue | QuipuError,
     answered: Answered,
   ): void => {
     const finish = (answers: readonly ShardAnswer[]): void => answered(join(answers));
-    new Gathering(requests, finish, () => undefined, again).ask((shard, from, part) => {
+    new Gathering(requests, finish, () => undefined, again).ask(user, (shard, from, part) => {
       submit(shard, from, requestOf(part));
     });
   };
@@ -59,7 +61,7 @@ export function askingAgain({ map, submit, transactions }: AskingAgainOptions, i
       const shares = sessionShares(map(), command);
       if (shares === undefined) return false;
       ask(shares, (answers) => joinShares(shares, answers), answered);
-    } else transactions.run(command, answered, answered);
+    } else transactions.run(command, answered, answered, user);
     return true;
   };
   return again;

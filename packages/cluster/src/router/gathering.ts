@@ -38,9 +38,9 @@ export class Gathering<Request> {
     this.#flush = flush;
   }
 
-  /** Calls `submit` for each request, with a caller that takes the shard's answer. */
-  ask(submit: (shard: number, from: Caller, request: Request) => void): void {
-    this.#requests.forEach(({ shard, request }, index) => submit(shard, new ShardCaller(this, index), request));
+  /** Calls `submit` for each request, with a caller that takes the shard's answer for `user`. */
+  ask(user: string | undefined, submit: (shard: number, from: Caller, request: Request) => void): void {
+    this.#requests.forEach(({ shard, request }, index) => submit(shard, new ShardCaller(this, index, user), request));
   }
 
   answered(index: number, outcome: OutcomeValue | QuipuError): void {
@@ -80,10 +80,16 @@ export type AskAgain = (
 
 /** Takes the answer of one shard. */
 class ShardCaller implements Caller {
+  readonly user: string | undefined;
   readonly #gathering: Pick<Gathering<unknown>, "answered" | "flush" | "sentBack">;
   readonly #index: number;
 
-  constructor(gathering: Pick<Gathering<unknown>, "answered" | "flush" | "sentBack">, index: number) {
+  constructor(
+    gathering: Pick<Gathering<unknown>, "answered" | "flush" | "sentBack">,
+    index: number,
+    user: string | undefined,
+  ) {
+    this.user = user;
     this.#gathering = gathering;
     this.#index = index;
   }

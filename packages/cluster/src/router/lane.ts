@@ -57,6 +57,10 @@ export class Lane implements Caller {
     this.#owner = owner;
   }
 
+  get user(): string | undefined {
+    return this.#caller.user;
+  }
+
   get owner(): LaneOwner {
     return this.#owner;
   }

@@ -291,6 +291,7 @@ export class Router implements CounterDoor, LaneOwner {
       submit: (shard: number, from: Caller, request: DoorRequest<Lsn>) =>
         this.#presentDoor(shard).submit(from, 0, request),
       transactions: this.#transactions,
+      user: lane.user,
     };
     return askingAgain(options, (ask) => lane.sendInTurn(place, ask));
   }
@@ -414,6 +415,7 @@ export class Router implements CounterDoor, LaneOwner {
         lane.fail(place, error);
         lane.flush();
       },
+      lane.user,
     );
   }
 
@@ -492,6 +494,6 @@ export class Router implements CounterDoor, LaneOwner {
       if (joined instanceof QuipuError) lane.fail(place, joined);
       else lane.deliver(place, joined);
     };
-    new Gathering(requests, finish, () => lane.flush(), this.#askAgain(lane, place)).ask(submit);
+    new Gathering(requests, finish, () => lane.flush(), this.#askAgain(lane, place)).ask(lane.user, submit);
   }
 }

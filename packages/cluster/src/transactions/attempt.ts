@@ -9,6 +9,7 @@ import type {
   FinishCommand,
   OutcomeValue,
   PlacedOutcome,
+  PrepareCommand,
   StepAnswer,
   TransactionId,
   TransactionOnce,
@@ -50,6 +51,8 @@ export interface AttemptOptions {
   /** Monotonic time. After it no step is repeated for the caller. */
   readonly untilMs: number;
   readonly once: TransactionOnce | null;
+  /** Who sent the command. The steps with its work carry the name to the logs. */
+  readonly user: string | undefined;
   /**
    * Called when all participants have voted yes, with the outcomes by place. Outcomes of additions are still undefined.
    * Returns a reason to stop.
@@ -109,9 +112,9 @@ export class Attempt {
   }
 
   async #prepareOne(branch: Branch): Promise<No | undefined> {
-    const { steps, protocol, transaction, startedAtMs, deadlineMs, once } = this.options;
+    const { steps, protocol, transaction, startedAtMs, deadlineMs, once, user } = this.options;
     const isAnchor = branch.slot === transaction.anchorSlot;
-    const result = await steps.sendWork(branch.slots, {
+    const step: PrepareCommand = {
       type: "prepare",
       transaction,
       startedAtMs,
@@ -121,7 +124,8 @@ export class Attempt {
       participants: this.participants,
       remembers: once !== null || protocol === "three",
       once: isAnchor ? once : null,
-    });
+    };
+    const result = await steps.sendWork(branch.slots, step, user);
     if (result.type === "prepared") {
       this.take(result.outcomes);
       return undefined;

@@ -85,9 +85,10 @@ export class Coordinator implements TransactionRunner {
     command: Operation | TransactionCommand | OnceCommand,
     answer: (outcome: OutcomeValue) => void,
     fail: (error: QuipuError) => void,
+    user?: string,
   ): void {
     try {
-      this.#begin(command, answer, fail);
+      this.#begin(command, answer, fail, user);
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       if (command.type === "once" && error.code === "INVALID_ARGUMENT") void this.#refuse(command, error, answer, fail);
@@ -114,6 +115,7 @@ export class Coordinator implements TransactionRunner {
     command: Operation | TransactionCommand | OnceCommand,
     answer: (outcome: OutcomeValue) => void,
     fail: (error: QuipuError) => void,
+    user: string | undefined,
   ): void {
     if (this.#closedBecause !== undefined) throw this.#closedBecause;
     if (this.#requests.size >= this.#limits.inFlightMax || this.#bytes >= this.#limits.inFlightBytesMax) {
@@ -133,6 +135,7 @@ export class Coordinator implements TransactionRunner {
       protocol: (inner.type === "transaction" ? inner.protocol : undefined) ?? protocol,
       once: command.type === "once" ? onceOf(command) : null,
       command: inner,
+      user,
       nextId: (anchorSlot) => ({ anchorSlot, ...identity, number: ++this.#lastNumber }),
       answer,
       fail,

@@ -32,6 +32,7 @@ export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" |
   readonly once: TransactionOnce | null;
   /** The request copies what it keeps. */
   readonly command: Operation | TransactionCommand;
+  readonly user: string | undefined;
   readonly nextId: (anchorSlot: number) => TransactionId;
   readonly answer: (outcome: OutcomeValue) => void;
   readonly fail: (error: QuipuError) => void;
@@ -150,6 +151,7 @@ export class Request {
       deadlineMs: nowMs + attemptMs,
       untilMs: this.untilMs,
       once,
+      user: this.#options.user,
       objection: (outcomes) => (isJoint ? this.#objection(flat, outcomes) : undefined),
     });
     const { isReadOnly } = this.#attempt;

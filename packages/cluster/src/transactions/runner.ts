@@ -10,10 +10,13 @@ export interface TransactionRunner {
    *
    * The caller's later commands on the same keys have to wait for the answer. The anchor reserves nothing before the
    * decision, so a later command could overtake this one.
+   *
+   * `user`: who sent the command, for the logs.
    */
   run(
     command: Operation | TransactionCommand | OnceCommand,
     answer: (outcome: OutcomeValue) => void,
     fail: (error: QuipuError) => void,
+    user?: string,
   ): void;
 }

@@ -29,10 +29,12 @@ export function isSentBack(result: StepResult): boolean {
 
 /** Takes the answer to one step. Outcomes never change, so the answer may be kept. */
 class StepCaller implements Caller {
+  readonly user: string | undefined;
   readonly #answered: (outcome: OutcomeValue) => void;
   readonly #failed: (error: QuipuError) => void;
 
-  constructor(answered: (outcome: OutcomeValue) => void, failed: (error: QuipuError) => void) {
+  constructor(answered: (outcome: OutcomeValue) => void, failed: (error: QuipuError) => void, user?: string) {
+    this.user = user;
     this.#answered = answered;
     this.#failed = failed;
   }
@@ -99,12 +101,13 @@ export class Steps {
     return slots.some((slot) => this.#shards.isLeaderless?.(this.shardOf(slot)) === true);
   }
 
-  send(slot: number, step: TransactionStep): Promise<StepResult> {
+  send(slot: number, step: TransactionStep, user?: string): Promise<StepResult> {
     this.sent += 1;
     return new Promise((resolve) => {
       const caller = new StepCaller(
         (outcome) => resolve(decodeStepAnswer(outcome)),
         (error) => resolve({ type: "lost", error }),
+        user,
       );
       this.doorOf(slot).submit(caller, 0, { type: "write", command: step });
     });
@@ -114,10 +117,10 @@ export class Steps {
    * Sends a step with the work of a branch. If its slots are on several shards by now, no single one can do the work: it comes
    * back as if the shard had been split on the way.
    */
-  sendWork(slots: readonly number[], step: TransactionStep): Promise<StepResult> {
+  sendWork(slots: readonly number[], step: TransactionStep, user: string | undefined): Promise<StepResult> {
     const [slot] = slots;
     const isWhole = slot !== undefined && slots.every((other) => this.shardOf(other) === this.shardOf(slot));
-    return isWhole ? this.send(slot, step) : Promise.resolve({ type: "lost", error: new SentBack() });
+    return isWhole ? this.send(slot, step, user) : Promise.resolve({ type: "lost", error: new SentBack() });
   }
 
   /** Sends a command to one shard. Undefined: no answer. */

@@ -28,10 +28,10 @@ export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
 
 /** Undefined: the decision is not known. */
 async function decide(attempt: Attempt, { slot, slots, work }: Branch): Promise<StepResult | undefined> {
-  const { steps, transaction, startedAtMs, deadlineMs, once, untilMs } = attempt.options;
+  const { steps, transaction, startedAtMs, deadlineMs, once, untilMs, user } = attempt.options;
   const { participants } = attempt;
   const times = { startedAtMs, deadlineMs, preparedAtMs: steps.logTimeMs(participants.slice(1)) };
-  const first = await steps.sendWork(slots, { type: "decide", transaction, ...times, work, participants, once });
+  const first = await steps.sendWork(slots, { type: "decide", transaction, ...times, work, participants, once }, user);
   if (first.type !== "lost" || first.error.outcome === "definite") return first;
   // The decide may be in the log, or still arrive. The resolve makes the anchor abort what it has not decided.
   const settled = await steps.insist(slot, { type: "resolve", transaction, deadlineMs }, untilMs);
