@@ -65,6 +65,7 @@ function changeOf(reply: ReplyValue): CounterChange {
 function authorOf(reply: ReplyValue): ChangeAuthor {
   const holds = field(reply, "holds");
   return {
+    user: textIn(reply, "user"),
     idempotencyKey: textIn(reply, "idempotency-key"),
     session: textIn(reply, "session"),
     transaction: textIn(reply, "transaction"),

@@ -132,6 +132,8 @@ export class CounterInfo extends Result {
 }
 
 export interface ChangeAuthor {
+  /** Who sent the request. Null: no user did, or it is not known. */
+  readonly user: string | null;
   readonly idempotencyKey: string | null;
   /** Of a client that uses this SDK. */
   readonly session: string | null;

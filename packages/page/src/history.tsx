@@ -11,6 +11,7 @@ interface Change {
   readonly value: string | null;
   readonly operation: string;
   readonly requests: number;
+  readonly user: string | null;
   readonly idempotencyKey: string | null;
   readonly holds: readonly { readonly id: string; readonly owner: string | null }[];
   readonly position: string;
@@ -56,7 +57,17 @@ export function History({ database, name }: { readonly database: number; readonl
   );
 }
 
-function changeRow({ at, change, value, operation, requests, idempotencyKey, holds, position }: Change): JSX.Element {
+function changeRow({
+  at,
+  change,
+  value,
+  operation,
+  requests,
+  user,
+  idempotencyKey,
+  holds,
+  position,
+}: Change): JSX.Element {
   const who = idempotencyKey ?? holds.map(({ id, owner }) => (owner === null ? id : `${id} of ${owner}`)).join(", ");
   return (
     <tr key={`${position}:${at}:${value}`}>
@@ -71,6 +82,7 @@ function changeRow({ at, change, value, operation, requests, idempotencyKey, hol
             <Name text={who} />
           </span>
         )}
+        {user !== null && <span class="note"> by {user}</span>}
       </td>
     </tr>
   );

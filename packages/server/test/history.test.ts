@@ -25,6 +25,8 @@ class Shard {
   #number = 0;
   #pending: (readonly [position: number, record: Uint8Array])[] = [];
   #archived: number;
+  /** Who sends the next commands. */
+  user: string | undefined;
 
   constructor(place: Place, shard: number = 0, machine: CounterMachine = new CounterMachine()) {
     this.#place = place;
@@ -35,7 +37,7 @@ class Shard {
 
   write(minute: number, ...commands: readonly Command[]): void {
     const builder = new RecordBuilder();
-    for (const command of commands) builder.command(command);
+    for (const command of commands) builder.command(command, Infinity, this.user);
     const origin = { node: 1, incarnation: 1, number: ++this.#number, epoch: this.machine.epoch };
     const record = builder.finish(origin, startMs + minute * 60_000);
     const position = lsn(this.machine.appliedLsn + 1);
@@ -146,6 +148,25 @@ test("for a chart, a history has the last change of each step, and each gap", as
   const found = await readHistory(place, { ...query, stepMs: 600_000 });
   expect(steps(found)).toEqual(["add null -> 3", "unknown 3 -> 6", "add 6 -> 8", "add 8 -> 9"]);
   expect(found.omitted).toBe(0);
+});
+
+test("a line names its user, and a step with changes of several users names none", async () => {
+  const place = placeOf("users");
+  const shard = new Shard(place);
+  for (const [minute, user] of [
+    [1, "ann"],
+    [2, "bob"],
+    [11, "bob"],
+    [12, "bob"],
+  ] as const) {
+    shard.user = user;
+    shard.write(minute, add(1));
+  }
+  await shard.archive();
+  const table = historyTable(historyDocument({ text: "stock:7", database: 0 }, await read(place)));
+  expect(table).toContain("2026-12-24T18:01:00.000Z      +1      1     0  add user ann");
+  const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 50, stepMs: 600_000 };
+  expect((await readHistory(place, query)).changes.map(({ cause }) => cause.user)).toEqual([null, "bob"]);
 });
 
 test("a history begins with the last backup before it, and goes on after a gap with the next one", async () => {

@@ -6,7 +6,7 @@ import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";
 import { afterTest, openTestDoor, type TestDoor } from "./resp-door.ts";
 
-const noAuthor = { idempotencyKey: null, session: null, transaction: null, holds: [] };
+const noAuthor = { user: null, idempotencyKey: null, session: null, transaction: null, holds: [] };
 const stock: HistoryDocument = {
   ...{ key: "stock:7", database: 0, from: "1970-01-01T00:00:01.000Z", until: "1970-01-01T00:00:09.000Z" },
   ...{ before: null, value: "12", held: "3", omitted: 4 },
@@ -17,7 +17,7 @@ const stock: HistoryDocument = {
     },
     {
       ...{ at: "1970-01-01T00:00:03.000Z", change: "-8", value: "12", held: "3", operation: "hold", requests: 1 },
-      ...{ ...noAuthor, idempotencyKey: "order-1", holds: [{ id: "cart", owner: "ann" }], position: "8" },
+      ...{ ...noAuthor, user: "shop", idempotencyKey: "order-1", holds: [{ id: "cart", owner: "ann" }], position: "8" },
     },
   ],
 };
@@ -65,10 +65,10 @@ test("the reply is a map, in RESP2 a flat array; what a change does not have is 
     `value :12 held :3 before ${none} from-ms :1000 until-ms :9000 omitted :4 changes *2`;
   const set = "at-ms :2000 change :20 value :20 held :0 operation set requests :1 position :7";
   const hold = "at-ms :3000 change :-8 value :12 held :3 operation hold requests :1";
-  const author = "idempotency-key order-1 holds *1 *2 cart ann position :8 ";
-  expect(await ask()).toBe(`*14 ${counter("$-1")} *14 ${set} *18 ${hold} ${author}`);
+  const author = "user shop idempotency-key order-1 holds *1 *2 cart ann position :8 ";
+  expect(await ask()).toBe(`*14 ${counter("$-1")} *14 ${set} *20 ${hold} ${author}`);
   await client.ask("HELLO 3");
-  expect(await ask()).toBe(`%7 ${counter("_")} %7 ${set} %9 ${hold} ${author}`);
+  expect(await ask()).toBe(`%7 ${counter("_")} %7 ${set} %10 ${hold} ${author}`);
 });
 
 test("later commands of the connection wait for it, and other clients do not", async () => {
@@ -155,7 +155,7 @@ test("the SDK asks on a connection of its own, so that its other calls do not wa
     { atMs: 2000, change: 20n, value: 20n, held: 0n, operation: "set", requests: 1, by: noAuthor },
     {
       ...{ atMs: 3000, change: -8n, value: 12n, held: 3n, operation: "hold" },
-      by: { idempotencyKey: "order-1", holds: [{ id: "cart", owner: "ann" }] },
+      by: { user: "shop", idempotencyKey: "order-1", holds: [{ id: "cart", owner: "ann" }] },
     },
   ]);
   expect(JSON.parse(JSON.stringify(history))).toMatchObject({ value: "12", changes: [{ change: "20" }, {}] });

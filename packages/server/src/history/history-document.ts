@@ -12,6 +12,7 @@ export interface ListedChange {
   readonly held: string;
   readonly operation: string;
   readonly requests: number;
+  readonly user: string | null;
   readonly idempotencyKey: string | null;
   readonly session: { readonly id: string; readonly batch: number } | null;
   readonly transaction: string | null;
@@ -45,7 +46,8 @@ const listedChange: z.ZodType<ListedChange> = z.object({
   value: value.describe("The value after it"),
   held: text.describe("Of this value, what open holds have taken"),
   operation: text.describe(operation),
-  requests: z.number().int().describe("Equal requests without an idempotency key that came together"),
+  requests: z.number().int().describe("Equal requests of one user without an idempotency key that came together"),
+  user: text.nullable().describe("Who sent the request; null: no user did, or it is not known"),
   idempotencyKey: text.nullable(),
   session: z.object({ id: text, batch: z.number().int() }).nullable().describe("Of an SDK"),
   transaction: text.nullable().describe("Its id, if it was over several shards"),
@@ -86,7 +88,7 @@ export function historyDocument(
 }
 
 function listed({ position, atMs, cause, requests, before, after, held }: KeyChange): ListedChange {
-  const { type, request, session, transaction, holds } = cause;
+  const { type, user, request, session, transaction, holds } = cause;
   return {
     at: timeText(atMs),
     change: difference(before, after),
@@ -94,6 +96,7 @@ function listed({ position, atMs, cause, requests, before, after, held }: KeyCha
     held: String(held),
     operation: type,
     requests,
+    user,
     idempotencyKey: request === null ? null : bytesText(request),
     session: session === null ? null : { id: Buffer.from(session.session).toString("hex"), batch: session.number },
     transaction,
@@ -156,6 +159,7 @@ const texts: Readonly<Partial<Record<string, string>>> = {
 function byText({
   operation,
   requests,
+  user,
   idempotencyKey,
   session,
   transaction,
@@ -170,5 +174,6 @@ function byText({
     ...(idempotencyKey === null ? [] : [`request ${idempotencyKey}`]),
     ...(session === null ? [] : [`session ${session.id.slice(0, 8)}, batch ${session.batch}`]),
     ...(transaction === null ? [] : [`transaction ${transaction}`]),
+    ...(user === null ? [] : [`user ${user}`]),
   ].join(" ");
 }

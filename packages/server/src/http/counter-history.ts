@@ -39,7 +39,7 @@ export function registerCounterHistory(
     method: "GET",
     url: "/v1/counters/:key/history",
     schema: {
-      summary: "The last changes of a counter, from the archive: when, by how much, and by which request",
+      summary: "The last changes of a counter, from the archive: when, by how much, by which request and user",
       operationId: "getCounterHistory",
       tags: ["counters"],
       params: keyParameters,

@@ -3,6 +3,7 @@ import type { CounterDoor } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
 import type { FastifyRequest } from "fastify";
 import { guardedDoor } from "../users/guarded-door.ts";
+import { namedDoor } from "../users/named-door.ts";
 import { everyone, type User } from "../users/rights.ts";
 import type { Users } from "../users/users.ts";
 import { tracedDoor } from "./traces.ts";
@@ -43,7 +44,8 @@ export function userOf(request: FastifyRequest): User {
 
 /** The door through which the user of `request` reaches the counters. */
 export function doorOf(request: FastifyRequest, door: CounterDoor): CounterDoor {
-  return tracedDoor(guardedDoor(door, userOf(request)), request);
+  const user = userOf(request);
+  return tracedDoor(namedDoor(guardedDoor(door, user), user), request);
 }
 
 /** Finds the user of a request. Returns why the request is refused: no valid token, or the user may not ask this. */

@@ -18,6 +18,7 @@ import type { Plan, ReplyContext } from "./plan.ts";
 import { dispatch } from "./dispatch.ts";
 import { Fifo } from "./fifo.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
+import { bytesPerCommand, connectionBytes } from "./limits.ts";
 import { newClient } from "./new-client.ts";
 import { isWalk, Reading } from "./reading.ts";
 import { evictedText } from "./refusal.ts";
@@ -36,12 +37,6 @@ export interface ConnectionOwner extends DoorServices {
   connectionStalled(connection: Connection): void;
 }
 
-/** Memory of an idle connection: its objects and first buffers. */
-const connectionBytes = 16 * 1024;
-
-/** This many bytes count as one more command when connections take turns. */
-const bytesPerCommand = 32;
-
 export class Connection implements RespConnection, HotConnection, Caller, MemoryHolder, TurnTaker {
   readonly client: ClientState;
   readonly door: ConnectionOwner;
@@ -52,6 +47,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   replyMode: ReplyMode = "on";
   /** Only the router uses it. */
   routing: Caller["routing"];
+  user: Caller["user"];
 
   #replica: CounterDoor;
   readonly #socket: ClientStream;
@@ -131,6 +127,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   login(user: User | undefined): void {
     this.client.user = user;
+    // AUTH and HELLO wait for earlier commands. A removed user may have some in progress, and they keep the name.
+    if (user !== undefined) this.user = user.loggedName;
     this.#parser.authenticated = user !== undefined;
     this.replicaChanged();
   }

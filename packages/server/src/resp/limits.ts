@@ -92,3 +92,9 @@ export const clocksDifferMsMax = 60_000;
 
 /** Number of databases, as in Redis by default. */
 export const databaseCount = 16;
+
+/** Memory of an idle connection: its objects and first buffers. */
+export const connectionBytes: number = 16 * 1024;
+
+/** This many bytes count as one more command when connections take turns. */
+export const bytesPerCommand = 32;

@@ -27,6 +27,11 @@ export class User {
     this.#read = [...rights.read.map(encodeUtf8), ...this.#write];
   }
 
+  /** The name that the log has beside the changes of this user. Undefined: the server has no users. */
+  get loggedName(): string | undefined {
+    return this.tokenHash === undefined ? undefined : this.name;
+  }
+
   get isAdmin(): boolean {
     return this.rights.isAdmin;
   }

@@ -177,7 +177,8 @@ export const connectionCommands: readonly CommandEntry[] = [
     since: "1.0.0",
     summary: "Authenticate to the server with a token",
     complexity: "O(N) where N is the number of tokens",
-    action: { type: "local", run: auth },
+    // Earlier commands may not be in the log yet, and must get there under the name of their own user.
+    action: { type: "local", isBarrier: true, run: auth },
   },
   {
     name: "select",

@@ -90,8 +90,8 @@ function writeHistory(reply: RespWriter, document: HistoryDocument): void {
 }
 
 function writeChange(reply: RespWriter, listed: ListedChange): void {
-  const { at, change, value, held, operation, requests, idempotencyKey, session, transaction, holds, position } =
-    listed;
+  const { at, change, value, held, operation, requests, position } = listed;
+  const { user, idempotencyKey, session, transaction, holds } = listed;
   writeMap(reply, [
     ["at-ms", timeOf(at)],
     change === null ? undefined : ["change", valueOf(change.replace("+", ""))],
@@ -99,6 +99,7 @@ function writeChange(reply: RespWriter, listed: ListedChange): void {
     ["held", valueOf(held)],
     ["operation", textOf(operation)],
     ["requests", (to) => to.integer(requests)],
+    user === null ? undefined : ["user", textOf(user)],
     idempotencyKey === null ? undefined : ["idempotency-key", textOf(idempotencyKey)],
     session === null ? undefined : ["session", textOf(session.id)],
     session === null ? undefined : ["batch", (to) => to.integer(session.batch)],
