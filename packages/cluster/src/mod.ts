@@ -132,6 +132,7 @@ export {
   type BackupSource,
   type FollowedCell,
   type Chunks,
+  type LaterBackup,
   logName,
   logPieces,
   type OpenedState,

@@ -48,7 +48,7 @@ export {
   withoutCommands,
 } from "./record-header.ts";
 export { removalPlace } from "./removals.ts";
-export { lateFinishesOf } from "./restore/cut.ts";
+export { readBehindCut } from "./restore/cut.ts";
 export { type Breach, BreachSearch } from "./rules/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./watch/least-left.ts";
 export { type OldHold, OldestHoldsSearch } from "./watch/oldest-holds.ts";

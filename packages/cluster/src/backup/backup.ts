@@ -67,6 +67,12 @@ export interface StoredBackup {
   beginsAfter?(shard: number): number | undefined;
 }
 
+/** A state from after the restored moment. A restore reads only its counters with the rule ONLYUP. */
+export interface LaterBackup extends StoredBackup {
+  /** The restore fails with this error, because it cannot read this backup. */
+  onFailure?(error: unknown): void;
+}
+
 export function stateName(shard: number): string {
   return `shard-${shard}/state`;
 }

@@ -16,9 +16,9 @@ import { ShardStores } from "../shard-stores.ts";
 import { putLogStart } from "../snapshot/log-start.ts";
 import { putStateHash } from "../state-keys.ts";
 import { hasState } from "../state-store.ts";
-import type { StoredBackup } from "./backup.ts";
+import type { LaterBackup, StoredBackup } from "./backup.ts";
 import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
-import { LaterNumbers, restoreMachines, type Skipped } from "./restored-machine.ts";
+import { laterNumbers, restoreMachines, type Skipped } from "./restored-machine.ts";
 
 /** Entries in one batch: some megabytes. */
 const batchEntries = 20_000;
@@ -36,7 +36,7 @@ export interface RestoreBackupOptions {
   /** How far counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
   /** Later states, of this cell or of those that were restored from it: the numbers that they have given out are not given out again. */
-  readonly later?: readonly StoredBackup[];
+  readonly later?: readonly LaterBackup[];
   /** Keys of the old cell that the new one must not have. */
   readonly forgotten: readonly KeyName[];
   /** How many shards the new cell has, at least as many as the old one. Default: as many. */
@@ -65,7 +65,8 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const ageMs = Math.max(0, clock.wallMs() - cutMs);
   const positions = new Map<number, Lsn>();
   const skipped: Skipped[] = [];
-  const later = options.later && new LaterNumbers(options.later, clock);
+  // Also if the backup has no rule ONLYUP: it may have come later.
+  const later = await laterNumbers(skip > 0 ? (options.later ?? []) : [], clock);
   let keys = 0;
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
     await writeState(stores.of(shard), machine, shard, founder);

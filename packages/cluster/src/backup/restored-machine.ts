@@ -4,9 +4,9 @@ import {
   CounterMachine,
   type FinishCommand,
   type KeyName,
-  lateFinishesOf,
   type OnlyUpCounter,
   OnlyUpSearch,
+  readBehindCut,
   readRecordId,
 } from "@quipu/counters";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
@@ -14,7 +14,15 @@ import { fromStoredMap } from "../cell/stored-map.ts";
 import { recordNotUnderstood } from "../log-errors.ts";
 import { divideState } from "../taken-back.ts";
 import type { BackupMutation } from "../mutation.ts";
-import { type BackupShard, type Chunks, logName, logPieces, stateName, type StoredBackup } from "./backup.ts";
+import {
+  type BackupShard,
+  type Chunks,
+  type LaterBackup,
+  logName,
+  logPieces,
+  stateName,
+  type StoredBackup,
+} from "./backup.ts";
 import { entriesOf, recordsOf } from "./content.ts";
 import { RestoreWriter } from "./restore-writer.ts";
 
@@ -25,7 +33,12 @@ const hashSlice = 10_000;
 export interface Skipped extends KeyName {
   readonly from: string;
   readonly to: string;
+  /** False: it got the rule ONLYUP after the cut, so the restored state lets it go down. */
+  readonly hasRule: boolean;
 }
+
+/** Counters that may only grow, by database and key, with the highest value that they have had. */
+type Numbers = ReadonlyMap<string, OnlyUpCounter>;
 
 export interface RestoredMachinesOptions {
   readonly backup: StoredBackup;
@@ -38,7 +51,7 @@ export interface RestoredMachinesOptions {
   /** How far counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
   /** Numbers that were given out after this backup, by the same cell or later ones. */
-  readonly later?: LaterNumbers | undefined;
+  readonly later?: Numbers;
   /** Keys of the old cell that the new one must not have. */
   readonly forgotten: readonly KeyName[];
   /** Tests only. */
@@ -63,8 +76,8 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   const { backup, founder, ageMs, skip, forgotten } = options;
   const { cutMs } = backup.description;
   const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
-  let given: ReadonlyMap<string, OnlyUpCounter> | undefined;
-  for await (const { shard, split, machine, late, isCut } of replayed(options, upToMs)) {
+  let withOwnLog: Numbers | undefined;
+  for await (const { shard, split, machine, late, mayHaveLateNumbers } of replayed(options, upToMs)) {
     const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
     if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
@@ -72,24 +85,18 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const own = split === undefined ? forgotten : [];
     if (own.length > 0) writer.write(own.map(({ database, key }) => ({ type: "delete", database, keys: [key] })));
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
-    const hasNumbers = skip > 0 && machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
-    if (hasNumbers) given ??= await numbersGiven(options, isCut);
+    if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
+    const given = withOwnLog ?? options.later ?? new Map();
     const slots = machine.slots ?? fromStoredMap(backup.description.map).slotsOf(shard);
-    const skipped = hasNumbers ? skipAhead(machine, writer, skip, { given: given ?? new Map(), slots }) : [];
+    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots }) : [];
     yield { shard, machine, writer, skipped, split };
   }
 }
 
-/**
- * The counters that may only grow, with the highest value that they have had anywhere: numbers that were given out must not be given out again.
- * `isCut`: the log goes on after the cut.
- */
-async function numbersGiven(
-  options: RestoredMachinesOptions,
-  isCut: boolean,
-): Promise<ReadonlyMap<string, OnlyUpCounter>> {
-  const numbers = new Map(await options.later?.read());
-  if (isCut) await noteNumbers(numbers, options);
+/** The later numbers, and those at the end of the log of this shard. It replays the shard a second time. */
+async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
+  const numbers = new Map(options.later);
+  await noteNumbers(numbers, options);
   return numbers;
 }
 
@@ -103,28 +110,18 @@ async function noteNumbers(numbers: Map<string, OnlyUpCounter>, shard: Parameter
   }
 }
 
-/** Read only if a rule needs them, and once for all shards. */
-export class LaterNumbers {
-  readonly #backups: readonly StoredBackup[];
-  readonly #clock: Pick<Clock, "endOfTurn">;
-  #numbers: Promise<ReadonlyMap<string, OnlyUpCounter>> | undefined;
-
-  constructor(backups: readonly StoredBackup[], clock: Pick<Clock, "endOfTurn">) {
-    this.#backups = backups;
-    this.#clock = clock;
-  }
-
-  read(): Promise<ReadonlyMap<string, OnlyUpCounter>> {
-    return (this.#numbers ??= this.#read());
-  }
-
-  async #read(): Promise<ReadonlyMap<string, OnlyUpCounter>> {
-    const numbers = new Map<string, OnlyUpCounter>();
-    for (const backup of this.#backups) {
-      for (const shard of backup.description.shards) await noteNumbers(numbers, { backup, shard, clock: this.#clock });
+/** The numbers that these states have given out. They must not be given out again. */
+export async function laterNumbers(backups: readonly LaterBackup[], clock: Pick<Clock, "endOfTurn">): Promise<Numbers> {
+  const numbers = new Map<string, OnlyUpCounter>();
+  for (const backup of backups) {
+    try {
+      for (const shard of backup.description.shards) await noteNumbers(numbers, { backup, shard, clock });
+    } catch (error) {
+      backup.onFailure?.(error);
+      throw error;
     }
-    return numbers;
   }
+  return numbers;
 }
 
 export interface Born {
@@ -192,8 +189,8 @@ async function loadState(
 interface Replayed {
   /** What finishes transactions within the cut later. */
   readonly late: readonly FinishCommand[];
-  /** The log goes on after the cut. */
-  readonly isCut: boolean;
+  /** The log goes on after the cut, and a rule ONLYUP may hold there. */
+  readonly mayHaveLateNumbers: boolean;
 }
 
 /** Applies the log up to the cut. `born` gets the shards that are split from this one. */
@@ -206,6 +203,7 @@ async function replay(
 ): Promise<Replayed> {
   const late: FinishCommand[] = [];
   let isBefore = true;
+  let hasLateRule = false;
   let next = machine.appliedLsn + 1;
   for (let piece = 0; piece < logPieces; piece++) {
     for await (const chunk of backup.read(logName(shard, piece))) {
@@ -215,12 +213,18 @@ async function replay(
         next = position + 1;
         understoodHeader(position, record, machine);
         if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
-        if (!isBefore) late.push(...lateFinishesOf(record.slice(), cutMs));
+        if (!isBefore) {
+          const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
+          late.push(...finishes);
+          hasLateRule ||= bringsOnlyUp;
+        }
         if (machine.division !== undefined) born.push(await divided(shard, machine, clock));
       }
     }
   }
-  return { late, isCut: !isBefore };
+  const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
+  // A list of rules may be among the commands that wait for a transaction.
+  return { late, mayHaveLateNumbers: !isBefore && (hasRule || hasLateRule || machine.hasWaiting) };
 }
 
 /** The new shard, after a split. */
@@ -246,7 +250,7 @@ function skipAhead(
   machine: CounterMachine,
   writer: RestoreWriter,
   skip: number,
-  { given, slots }: { readonly given: ReadonlyMap<string, OnlyUpCounter>; readonly slots: SlotSet },
+  { given, slots }: { readonly given: Numbers; readonly slots: SlotSet },
 ): readonly Skipped[] {
   const counters = [...onlyUpCounters(machine)];
   const names = new Set(counters.map(nameOf));
@@ -268,9 +272,12 @@ function skipAhead(
       return { type: "add", database, key, delta };
     }),
   );
+  // The counters that began after the cut exist only now.
+  const ruled = counters.length === names.size ? names : new Set([...onlyUpCounters(machine)].map(nameOf));
   return counters.map(({ database, key, value }) => {
     const now = machine.read({ type: "get", database, key });
-    return { database, key, from: String(value), to: String(now.type === "integer" ? now.value : value) };
+    const to = String(now.type === "integer" ? now.value : value);
+    return { database, key, from: String(value), to, hasRule: ruled.has(nameOf({ database, key })) };
   });
 }
 

@@ -3,6 +3,7 @@
  * over several shards brings along the time of another shard.
  */
 import { type ByteReader, DecodeError } from "@quipu/core";
+import { type Command, operationsOf } from "../command.ts";
 import { opcodes } from "../opcodes.ts";
 import { commandsOf } from "../sent-commands.ts";
 import { readStep } from "../transactions/codec-steps.ts";
@@ -25,16 +26,34 @@ export function timeBroughtBy(reader: ByteReader): number {
   }
 }
 
-/**
- * Commands of a record behind the cut that finish transactions whose decision is within it. The anchor may have forgotten
- * the decision by the cut, so without them half of the transaction would be missing.
- */
-export function lateFinishesOf(record: Uint8Array, cutMs: number): readonly FinishCommand[] {
+/** What a restore needs to know of a record behind the cut. */
+export interface BehindCut {
+  /**
+   * Commands that finish transactions whose decision is within the cut. The anchor may have forgotten the decision by the
+   * cut, so without them half of the transaction would be missing.
+   */
+  readonly finishes: readonly FinishCommand[];
+  /** It has a list of rules with ONLYUP. */
+  readonly bringsOnlyUp: boolean;
+}
+
+export function readBehindCut(record: Uint8Array, cutMs: number): BehindCut {
+  const commands = readableCommandsOf(record);
+  const finishes = commands.filter(
+    (command): command is FinishCommand => command.type === "finish" && command.commit && command.decidedAtMs <= cutMs,
+  );
+  return { finishes, bringsOnlyUp: commands.some(hasOnlyUpRule) };
+}
+
+function hasOnlyUpRule(command: Command): boolean {
+  return operationsOf(command).some(
+    (operation) => operation.type === "adoptRules" && operation.list.rules.some(({ onlyUp }) => onlyUp === true),
+  );
+}
+
+function readableCommandsOf(record: Uint8Array): readonly Command[] {
   try {
-    return commandsOf(record).filter(
-      (command): command is FinishCommand =>
-        command.type === "finish" && command.commit && command.decidedAtMs <= cutMs,
-    );
+    return commandsOf(record);
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     return [];

@@ -2,7 +2,7 @@
  * Chooses what a restore reads: a backup, and what was archived after it. If that turns out to be damaged, it chooses again without the damaged
  * files. It never gives up changes without being told: then the operator has to name the moment or the backup.
  */
-import type { StoredBackup } from "@quipu/cluster";
+import type { LaterBackup, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, isUnreadable, timeOf } from "./backup-files.ts";
@@ -22,7 +22,7 @@ export interface Chosen {
   readonly moment: string;
   readonly backup: StoredBackup;
   /** The last states of the same cell and of later ones, if the backup does not have them: they may have given out more numbers. */
-  readonly later: readonly StoredBackup[];
+  readonly later: readonly LaterBackup[];
   /** What the operator should know of it. */
   readonly notes: readonly string[];
 }
@@ -57,9 +57,8 @@ export class RestoreChoice {
       try {
         return await action({ ...chosen, later, notes: [...chosen.notes, ...unread] });
       } catch (error) {
-        if (!isDamage(error)) throw error;
-        if (this.#damageCount > damageCount) continue;
-        if (this.#wish.backup !== undefined) throw error;
+        if (isUnreadable(error) && this.#damageCount > damageCount) continue;
+        if (!isDamage(error) || this.#wish.backup !== undefined) throw error;
         this.#damaged.set(chosen.id, error);
       }
     }
@@ -73,12 +72,12 @@ export class RestoreChoice {
   async #laterThan(
     { id, backup }: Pick<Chosen, "id" | "backup">,
     hasArchive: boolean,
-  ): Promise<readonly StoredBackup[]> {
+  ): Promise<readonly LaterBackup[]> {
     const { cell } = backup.description;
     // The restore reads the archive to its end, also beyond the moment. But later backups may be from a time when nothing was archived any more.
     const archived = hasArchive ? (await this.#archiveOf(backup).since(backup, Infinity)).later : undefined;
     const archivedMs = hasArchive ? (archived ?? backup).description.cutMs : 0;
-    const cells = new Map<string | null, StoredBackup | undefined>();
+    const cells = new Map<string | null, LaterBackup | undefined>();
     for (const each of (await this.#files.ids()).filter((other) => other >= id).toReversed()) {
       if (this.#unread.has(each) || this.#damaged.has(each)) continue;
       try {
@@ -95,18 +94,12 @@ export class RestoreChoice {
     return [...cells.values()].filter((found) => found !== undefined);
   }
 
-  /** The same. If it turns out to be damaged, the restore can do without it. */
-  #noting(id: string, backup: StoredBackup): StoredBackup {
-    const unread = this.#unread;
+  /** The same. If it turns out to be damaged, or a later version of Quipu has written it, the restore can do without it. */
+  #noting(id: string, backup: StoredBackup): LaterBackup {
     return {
       ...backup,
-      async *read(name) {
-        try {
-          yield* backup.read(name);
-        } catch (error) {
-          if (isDamage(error)) unread.set(id, error);
-          throw error;
-        }
+      onFailure: (error) => {
+        if (isUnreadable(error)) this.#unread.set(id, error);
       },
     };
   }

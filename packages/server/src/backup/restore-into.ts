@@ -1,5 +1,5 @@
 /** Restores a backup into an empty data directory. */
-import { restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/cluster";
+import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/cluster";
 import { rosterName } from "../cell/roster.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory.ts";
 import { CryptoRandom } from "../ports/crypto-random.ts";
@@ -17,7 +17,7 @@ export interface RestoreIntoOptions {
 export async function restoreInto(
   { data, skip, shards: shardCount }: RestoreIntoOptions,
   backup: StoredBackup,
-  later: readonly StoredBackup[] = [],
+  later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
   const ports = nodePorts(() => undefined);
   const directory = await holdDataDirectory(data);

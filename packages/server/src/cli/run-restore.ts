@@ -50,7 +50,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     keys: report.keys,
     shards: report.shards,
     skipped,
-    notes,
+    notes: [...notes, ...missingRuleNotes(skipped)],
   };
   printResult(output, result, () => textOf(result));
 }
@@ -82,10 +82,21 @@ interface SkippedTexts {
   readonly database: number;
   readonly from: string;
   readonly to: string;
+  readonly hasRule: boolean;
 }
 
-function textsOf({ database, key, from, to }: Skipped): SkippedTexts {
-  return { key: Buffer.from(key).toString(), database, from, to };
+function textsOf({ database, key, from, to, hasRule }: Skipped): SkippedTexts {
+  return { key: Buffer.from(key).toString(), database, from, to, hasRule };
+}
+
+/** A restore does not bring back later rules: the operator may go back because of them. */
+function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
+  const count = skipped.filter(({ hasRule }) => !hasRule).length;
+  if (count === 0) return [];
+  return [
+    `The rule ONLYUP of ${countOf(count, "counter")} came after this moment, so the restored cell does not have it. ` +
+      "Set it again before clients connect: quipu rules apply, or Q.RULE SET prefix ONLYUP.",
+  ];
 }
 
 function textOf({ backup, moment, data, keys, shards, skipped, notes }: Result): string {
@@ -98,8 +109,11 @@ function textOf({ backup, moment, data, keys, shards, skipped, notes }: Result):
       { title: "key" },
       { title: "was", align: "right" },
       { title: "goes on after", align: "right" },
+      { title: "rule ONLYUP" },
     ] as const;
-    const rows = skipped.slice(0, skippedShownMax).map(({ key, from, to }) => [key, from, to]);
+    const rows = skipped
+      .slice(0, skippedShownMax)
+      .map(({ key, from, to, hasRule }) => [key, from, to, hasRule ? "restored" : "missing"]);
     lines.push("", "These counters may only grow, and jumped ahead. The numbers between are not used:", "");
     lines.push(formatTable(columns, rows));
     const more = skipped.length - rows.length;
