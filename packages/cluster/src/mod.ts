@@ -146,7 +146,7 @@ export {
   LogArchiver,
   type LogArchiverOptions,
 } from "./backup/archiver.ts";
-export { ChunkBuilder, lastPositionOf, recordsOf } from "./backup/content.ts";
+export { ChunkBuilder, entriesOf, lastPositionOf, recordsOf } from "./backup/content.ts";
 export { createBackup } from "./backup/create.ts";
 export { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "./backup/key-search.ts";
 export { NodeBackupSource } from "./backup/node-source.ts";

@@ -42,7 +42,12 @@ test("a server goes on from a backup, with more shards; invoice numbers jump ahe
   await client.setRule("invoice:", { onlyUp: true });
   await client.counter("invoice:2026").add(41n);
   const writer = files.create("1.0.0", new Date());
-  await createBackup(new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {}), writer);
+  const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
+  await createBackup(source, writer);
+  // The total of the progress bar: the keys, and what the session of the client has left.
+  const { entries, chunks } = await source.openState(0);
+  for await (const chunk of chunks) expect(chunk.length).toBeGreaterThan(0);
+  expect(entries).toBeGreaterThanOrEqual(51);
   await client.close();
   await node.close();
 

@@ -1,5 +1,5 @@
 /** A cell of one shard without a server: a test writes its records, at the log times that it names, and stores its backups and its archive. */
-import { ChunkBuilder, type Chunks, stateName } from "@quipu/cluster";
+import { ChunkBuilder, stateName } from "@quipu/cluster";
 import { lsn } from "@quipu/core";
 import { type Command, CounterMachine, RecordBuilder } from "@quipu/counters";
 import { vi } from "vitest";
@@ -19,7 +19,7 @@ export const add = (key: string, delta: number): Command => ({
   delta,
 });
 
-export async function* chunksOf(...chunks: readonly Uint8Array[]): Chunks {
+export async function* chunksOf(...chunks: readonly Uint8Array[]): AsyncGenerator<Uint8Array, void> {
   yield* chunks;
 }
 

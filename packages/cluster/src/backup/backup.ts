@@ -25,6 +25,8 @@ export type Chunks = AsyncIterable<Uint8Array>;
 export interface OpenedState extends Omit<BackupShard, "shard"> {
   /** Log time when the state was opened: not earlier than that of the state. */
   readonly logTimeMs: number;
+  /** About so many entries are in the chunks, for progress bars. Absent: the node does not say it. */
+  readonly entries?: number;
   /** To be read to the end, or to be closed. */
   readonly chunks: AsyncIterableIterator<Uint8Array>;
 }
@@ -58,9 +60,17 @@ export interface BackupSink {
   finish(description: BackupDescription): Promise<void>;
 }
 
+export interface StoredFile {
+  readonly name: string;
+  /** Absent: not known before it is read. */
+  readonly bytes?: number;
+}
+
 /** A complete backup. */
 export interface StoredBackup {
   readonly description: BackupDescription;
+  /** The files that have its chunks, for progress bars. */
+  readonly files?: readonly StoredFile[];
   /** The chunks that were stored under this name. */
   read(name: string): Chunks;
   /** Of a shard that was split from another one since: the archive has its log from above this position on. */

@@ -65,7 +65,11 @@ export class NodeBackupSource implements FollowedCell {
     try {
       const { position, stateHash, pages } = await checkpointer.openState(() => pace.pageLength);
       const chunks = chunksOf(pages, pace, release);
-      return { position, stateHash, logTimeMs: replica.machine.logTimeMs, chunks };
+      const { logTimeMs, statistics } = replica.machine;
+      // The other tables are small.
+      const entries =
+        statistics.keys + statistics.idempotencyEntries + statistics.sessions + statistics.openHolds + statistics.locks;
+      return { position, stateHash, logTimeMs, entries, chunks };
     } catch (error) {
       release();
       throw error;

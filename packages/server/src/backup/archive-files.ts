@@ -9,7 +9,7 @@ import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
 import { chainFrom, followed, lastStampMs, type StoredPiece } from "./archive-chain.ts";
-import { type BackupKey, chunksOfPart, damaged, isEncrypted, PartWriter } from "./part-format.ts";
+import { type BackupKey, chunksOfPart, damaged, isEncrypted, type OnRead, PartWriter } from "./part-format.ts";
 
 /** Positions in names have so many digits, so names are in their order. */
 const positionDigits = 16;
@@ -38,6 +38,8 @@ export interface ArchiveFilesOptions {
   readonly key: BackupKey | undefined;
   /** Id of the cell. Null: of servers in front of a service. */
   readonly cell: string | null;
+  /** Hears how far each file is read. */
+  readonly onRead?: OnRead;
 }
 
 export interface ArchivedSince {
@@ -104,8 +106,9 @@ export class ArchiveFiles {
   *#chunksOf(name: string, bytes: Uint8Array | undefined): Generator<Uint8Array, void> {
     try {
       if (bytes === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
+      const { key, onRead } = this.#options;
       // Servers may have been started without the key of the backups.
-      yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? this.#options.key : undefined);
+      yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? key : undefined, { onRead });
     } catch (error) {
       if (error instanceof QuipuError && error.code === "BACKUP_CORRUPT") this.#damages.set(name, error.message);
       throw error;
@@ -195,7 +198,8 @@ export class ArchiveFiles {
     if (cutMs <= description.cutMs) return { later: undefined, problems };
     const read = (name: string): Chunks => this.#readWith(backup, chains, name);
     const beginsAfter = (shard: number): number | undefined => chains.get(shard)?.[0]?.after;
-    return { later: { description: { ...description, cutMs }, read, beginsAfter }, problems };
+    const files = [...(backup.files ?? []), ...[...chains.values()].flat()];
+    return { later: { description: { ...description, cutMs }, files, read, beginsAfter }, problems };
   }
 
   /** Of the last piece that can be read. The later ones may have another key. */

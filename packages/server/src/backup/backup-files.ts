@@ -11,7 +11,7 @@ import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "@quipu
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
-import { type BackupKey, chunksOfPart, damaged, PartWriter } from "./part-format.ts";
+import { type BackupKey, chunksOfPart, damaged, type OnRead, PartWriter } from "./part-format.ts";
 
 /** A part is in memory while it is written or read. */
 const partBytesMax = 16 * 1024 * 1024;
@@ -65,8 +65,8 @@ export function isUnreadable(error: unknown): error is QuipuError {
 export interface BackupFilesOptions {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Gets the number of bytes that were stored or read. */
-  readonly onBytes?: (bytes: number) => void;
+  /** Hears how far each part is read. */
+  readonly onRead?: OnRead;
 }
 
 export class BackupFiles {
@@ -112,17 +112,16 @@ export class BackupFiles {
       const prefix = `${partsOf(id, name)}/`;
       return this.#read(parts.filter((part) => part.name.startsWith(prefix)));
     };
-    return { createdAt, description, read };
+    return { createdAt, description, files: parts, read };
   }
 
   async *#read(parts: readonly Part[]): Chunks {
-    const { blobs, key, onBytes } = this.#options;
+    const { blobs, key, onRead } = this.#options;
     for (const { name, bytes } of parts) {
       const part = await blobs.get(name);
       if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
       if (part.length !== bytes) throw damaged(name, `it has ${part.length} bytes instead of ${bytes}`);
-      yield* chunksOfPart(name, part, key);
-      onBytes?.(bytes);
+      yield* chunksOfPart(name, part, key, { onRead });
     }
   }
 
@@ -202,7 +201,6 @@ export class BackupWriter implements BackupSink {
     const bytes = await part.finish();
     await this.#options.blobs.put(part.name, bytes);
     this.#parts.push({ name: part.name, bytes: bytes.length });
-    this.#options.onBytes?.(bytes.length);
   }
 
   async finish(description: BackupDescription): Promise<void> {

@@ -130,6 +130,13 @@ export class PartWriter {
   }
 }
 
+export interface PartReading {
+  /** Called after each chunk, with the number of bytes of the part that are read by then. */
+  readonly onRead?: OnRead | undefined;
+}
+
+export type OnRead = (name: string, offset: number) => void;
+
 /**
  * The chunks of a part. Throws BACKUP_CORRUPT, which names the part, and INVALID_CONFIGURATION if a key is missing.
  *
@@ -140,6 +147,7 @@ export function* chunksOfPart(
   name: string,
   bytes: Uint8Array,
   key: BackupKey | undefined,
+  { onRead }: PartReading = {},
 ): Generator<Uint8Array, void> {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const seal = sealOf(name, file, key);
@@ -161,6 +169,7 @@ export function* chunksOfPart(
     // In one buffer: by default, Node.js joins pieces of 16 KiB. A full buffer would make it allocate the next one.
     const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
     yield inflateRawSync(body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
+    onRead?.(name, at);
   }
 }
 

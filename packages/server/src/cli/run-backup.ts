@@ -15,9 +15,9 @@ import { openPlace, readKey } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { NodeClock } from "../ports/node-clock.ts";
 import { version } from "../version.ts";
+import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { type OutputForm, printResult } from "./output.ts";
-import { Progress } from "./terminal/progress.ts";
 import { formatCount, formatTable } from "./terminal/table.ts";
 
 export interface PlaceOptions {
@@ -41,10 +41,11 @@ const splitLookMs = 200;
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   // A server on the same machine comes first.
   setPriority(niceness);
-  const progress = bytesProgress("stored");
-  const files = new BackupFiles({ blobs: await openPlace(to), key: readKey(keyFile), onBytes: progress.add });
+  const progress = new CreateProgress();
+  const files = new BackupFiles({ blobs: await openPlace(to), key: readKey(keyFile) });
+  const source = progress.counting(new RemoteSource([endpoint], process.env));
   const startMs = performance.now();
-  const { id, createdAt, byteLength: bytes, shards } = await create(files, new RemoteSource([endpoint], process.env));
+  const { id, createdAt, byteLength: bytes, shards } = await create(files, source);
   progress.finish();
   const seconds = Math.round((performance.now() - startMs) / 100) / 10;
   const result = { id, createdAt, shards, bytes, seconds };
@@ -135,11 +136,14 @@ async function summaryOf(files: BackupFiles, id: string): Promise<Summary> {
 }
 
 export async function runVerify(given: string | undefined, { from, keyFile, output }: PlaceOptions): Promise<void> {
-  const progress = bytesProgress("read");
-  const place = { blobs: await openPlace(from), key: readKey(keyFile), onBytes: progress.add };
+  const progress = new ReadProgress();
+  const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
   const files = new BackupFiles(place);
   const id = given ?? (await newestOf(files, from));
-  const result = given === undefined ? await loadedWithArchive(files, place, id) : await loaded(files, id, undefined);
+  const result =
+    given === undefined
+      ? await loadedWithArchive(files, place, id, progress)
+      : await loaded(files, id, await files.open(id), progress);
   progress.finish();
   const { keys, shards, moment } = result;
   const what = moment === undefined ? "is sound" : `and the archive after it, up to ${moment}, are sound`;
@@ -155,7 +159,12 @@ interface Loaded {
 }
 
 /** Reads what a restore to the latest moment reads. Rejects with BACKUP_CORRUPT if something is missing in the archive. */
-async function loadedWithArchive(files: BackupFiles, place: BackupFilesOptions, id: string): Promise<Loaded> {
+async function loadedWithArchive(
+  files: BackupFiles,
+  place: BackupFilesOptions,
+  id: string,
+  progress: ReadProgress,
+): Promise<Loaded> {
   const backup = await files.open(id);
   const archive = new ArchiveFiles({ ...place, cell: backup.description.cell });
   for (;;) {
@@ -163,7 +172,7 @@ async function loadedWithArchive(files: BackupFiles, place: BackupFilesOptions, 
     const { later, problems } = await archive.since(backup, Infinity);
     const moment = later && new Date(later.description.cutMs).toISOString();
     try {
-      const found = await loaded(files, id, later);
+      const found = await loaded(files, id, later ?? backup, progress);
       if (problems.length === 0) return { ...found, ...(moment === undefined ? {} : { moment }) };
     } catch (error) {
       // Once more without it, to find what else is damaged.
@@ -177,8 +186,8 @@ async function loadedWithArchive(files: BackupFiles, place: BackupFilesOptions, 
 }
 
 /** Does all that a restore does, but writes nothing. If something is damaged, names all damaged files. */
-async function loaded(files: BackupFiles, id: string, later: StoredBackup | undefined): Promise<Loaded> {
-  const backup = later ?? (await files.open(id));
+async function loaded(files: BackupFiles, id: string, backup: StoredBackup, progress: ReadProgress): Promise<Loaded> {
+  progress.begin([backup]);
   const { shards } = backup.description;
   const clock = new NodeClock();
   let keys = 0;
@@ -204,21 +213,6 @@ export async function newestOf(files: BackupFiles, place: string): Promise<strin
   const newest = (await files.ids()).at(-1);
   if (newest === undefined) throw new QuipuError("NOT_FOUND", `there is no complete backup in ${place}`);
   return newest;
-}
-
-export function bytesProgress(what: string): { readonly add: (bytes: number) => void; readonly finish: () => void } {
-  const progress = new Progress({ label: `MiB ${what}`, output: process.stderr, nowMs: () => performance.now() });
-  let bytes = 0;
-  const mebibytes = (): number => Math.round(bytes / 2 ** 20);
-  return {
-    add: (more) => {
-      bytes += more;
-      progress.update(mebibytes());
-    },
-    finish: () => {
-      if (process.stderr.isTTY) progress.finish(mebibytes());
-    },
-  };
 }
 
 export function countOf(count: number, what: string): string {

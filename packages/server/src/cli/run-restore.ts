@@ -6,9 +6,10 @@ import { QuipuError } from "@quipu/core";
 import { openPlace, readKey } from "../backup/place.ts";
 import { RestoreChoice } from "../backup/restore-choice.ts";
 import { restoreInto } from "../backup/restore-into.ts";
+import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { printResult } from "./output.ts";
-import { bytesProgress, countOf, type PlaceOptions } from "./run-backup.ts";
+import { countOf, type PlaceOptions } from "./run-backup.ts";
 import { formatCount, formatTable } from "./terminal/table.ts";
 
 interface RestoreOptions extends PlaceOptions {
@@ -26,11 +27,12 @@ const skippedShownMax = 20;
 export async function runRestore(options: RestoreOptions): Promise<void> {
   const { from, keyFile, data, output } = options;
   requireEmpty(data);
-  const progress = bytesProgress("read");
-  const place = { blobs: await openPlace(from), key: readKey(keyFile), onBytes: progress.add };
+  const progress = new ReadProgress();
+  const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
   const wasThere = existsSync(data);
   const choice = new RestoreChoice(place, options);
   const { report, id, moment, notes } = await choice.use(async ({ backup, later, ...chosen }) => {
+    progress.begin(options.skip > 0 ? [backup, ...later] : [backup]);
     // No server would start on what is left of a failed restore.
     const restored = await undoneIfInterrupted(
       () => restoreInto(options, backup, later),

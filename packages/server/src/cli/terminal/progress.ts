@@ -13,7 +13,9 @@ export interface ProgressOptions {
   /** Undefined if unknown; then only the count is shown. */
   readonly total?: number;
   /** The fraction done, 0 to 1, if something other than the count tells it. */
-  readonly share?: () => number;
+  readonly share?: () => number | undefined;
+  /** Shows the fraction as a number too, also without a terminal. */
+  readonly hasPercent?: boolean;
   readonly output: ProgressOutput;
   readonly nowMs: () => number;
 }
@@ -70,12 +72,13 @@ export class Progress {
   }
 
   #draw(nowMs: number): void {
-    const { label, output } = this.#options;
+    const { label, output, hasPercent } = this.#options;
     const total = this.#total;
     const share = this.#share();
     const seconds = Math.max((nowMs - this.#startMs) / 1000, 0.001);
     const rate = `${formatCount(Math.round(this.#done / seconds))}/s`;
-    const count = total === undefined ? formatCount(this.#done) : `${formatCount(this.#done)} of ${formatCount(total)}`;
+    const percent = hasPercent === true && share !== undefined ? ` (${Math.floor(share * 100)}%)` : "";
+    const count = `${formatCount(this.#done)}${total === undefined ? "" : ` of ${formatCount(total)}`}${percent}`;
     if (!this.#isTerminal) {
       output.write(`${label}: ${count}, ${rate}\n`);
       return;
