@@ -3,11 +3,15 @@ import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { BackupDescription } from "@quipu/cluster";
+import type { QuipuError } from "@quipu/core";
+import type { BlobStore } from "@quipu/log";
 import { describe, expect, test } from "vitest";
+import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { chunksOfPart, PartWriter } from "../src/backup/part-format.ts";
 import { temporaryDirectory } from "./temporary.ts";
+import { chunksOf } from "./written-cell.ts";
 
 const root = temporaryDirectory();
 const key = Buffer.from("a key of more than thirty-two characters");
@@ -39,7 +43,7 @@ describe.each([
       const changed = Buffer.from(part);
       changed[at] = (changed[at] as number) ^ (1 << (at % 8));
       await expect(read("shard-0/state/000000", changed, withKey), `byte ${at}`).rejects.toThrow(
-        at === 8 ? "has format" : "shard-0/state/000000 is damaged",
+        "shard-0/state/000000 is damaged",
       );
       const cut = read("shard-0/state/000000", part.subarray(0, at), withKey);
       await expect(cut, `${at} bytes`).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
@@ -71,14 +75,64 @@ test("an encrypted part shows nothing of its content, and only its own key opens
   await expect(read("a", bytes, undefined)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
 });
 
-describe("a directory of backups", () => {
-  const description: BackupDescription = {
-    cell: "7",
-    cutMs: 1_700_000_000_000,
-    map: { epoch: 1, ranges: [[0, 0, 16_383]] },
-    shards: [{ shard: 0, position: 9, stateHash: "0" }],
-  };
+test("a sound part is not called damaged if it has no key, or a later format", async () => {
+  const plain = Buffer.from(await partOf("a", undefined));
+  await expect(read("a", plain, key)).rejects.toThrow("a is not encrypted: leave out --key-file");
+  // A later format has other tags.
+  plain.fill(2, 8);
+  await expect(read("a", plain, undefined)).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
+});
 
+const description: BackupDescription = {
+  cell: "7",
+  cutMs: 1_700_000_000_000,
+  map: { epoch: 1, ranges: [[0, 0, 16_383]] },
+  shards: [{ shard: 0, position: 9, stateHash: "0" }],
+};
+
+describe.each([
+  ["without a key", undefined],
+  ["with a key", key],
+])("a flipped bit in a head %s", (_, withKey) => {
+  /** The head of the file, and that of its first chunk. */
+  const headsBytes = 26 + 8;
+
+  test.each(["backups/", "parts/", "log/"])("is named as damage in %s", async (folder) => {
+    const contents = new Map<string, Uint8Array>();
+    const blobs: BlobStore = {
+      put: (name, bytes) => Promise.resolve(void contents.set(name, bytes)),
+      get: (name) => Promise.resolve(contents.get(name)),
+      remove: (name) => Promise.resolve(void contents.delete(name)),
+      list: (prefix) => Promise.resolve([...contents.keys()].filter((name) => name.startsWith(prefix))),
+    };
+    const place = { blobs, key: withKey, cell: "7" };
+    const writer = new BackupFiles(place).create("1.0.0", new Date(0));
+    await writer.write("state", chunksOf(...chunks));
+    await writer.finish(description);
+    await new ArchiveFiles(place).sink(1).write(0, { after: 9, end: 10 }, chunks);
+    const readAll = async (): Promise<string> => {
+      const backup = await new BackupFiles(place).open(writer.id);
+      for (const file of [backup.read("state"), new ArchiveFiles(place).logAfter(0, 9)]) {
+        for await (const chunk of file) expect(chunk.length).toBeGreaterThan(0);
+      }
+      return "sound";
+    };
+    expect(await readAll()).toBe("sound");
+    const [name = ""] = await blobs.list(folder);
+    const sound = contents.get(name) as Uint8Array;
+    for (let bit = 0; bit < headsBytes * 8; bit++) {
+      const at = bit >> 3;
+      contents.set(name, sound.with(at, (sound[at] as number) ^ (1 << (bit % 8))));
+      const said = await readAll().catch((error: QuipuError) => `${error.code} ${error.message}`);
+      expect(said, `bit ${bit}`).toContain(`BACKUP_CORRUPT ${name} is damaged: `);
+      // A wrong salt or length looks like a wrong key, unless the key has opened the manifest.
+      const isLikeWrongKey = withKey !== undefined && folder !== "parts/" && at >= 10;
+      if (!isLikeWrongKey) expect(said, `bit ${bit}`).not.toContain("key");
+    }
+  });
+});
+
+describe("a directory of backups", () => {
   /** Enough for two parts, even when it is compressed. */
   async function* large(): AsyncGenerator<Uint8Array, void> {
     for (let i = 0; i < 20; i++) yield randomBytes(1024 * 1024);

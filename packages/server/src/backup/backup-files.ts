@@ -121,7 +121,7 @@ export class BackupFiles {
       const part = await blobs.get(name);
       if (part === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
       if (part.length !== bytes) throw damaged(name, `it has ${part.length} bytes instead of ${bytes}`);
-      yield* chunksOfPart(name, part, key, { onRead });
+      yield* chunksOfPart(name, part, key, { isKeyRight: true, onRead });
     }
   }
 

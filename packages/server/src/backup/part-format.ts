@@ -131,6 +131,8 @@ export class PartWriter {
 }
 
 export interface PartReading {
+  /** The key, or the lack of one, has opened the manifest of this part. So if it does not fit, the part is damaged. */
+  readonly isKeyRight?: boolean;
   /** Called after each chunk, with the number of bytes of the part that are read by then. */
   readonly onRead?: OnRead | undefined;
 }
@@ -147,24 +149,22 @@ export function* chunksOfPart(
   name: string,
   bytes: Uint8Array,
   key: BackupKey | undefined,
-  { onRead }: PartReading = {},
+  { isKeyRight = false, onRead }: PartReading = {},
 ): Generator<Uint8Array, void> {
   const file = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  requireHead(name, file, key, isKeyRight);
   const seal = sealOf(name, file, key);
   for (let at = headBytes, index = 0, isLast = false; !isLast; index++) {
-    if (file.length < at + chunkHeadBytes + tagBytes) throw damaged(name, "its end is missing");
-    const head = file.subarray(at, at + chunkHeadBytes);
-    isLast = head.readUInt32LE() >= lastChunk;
-    const length = head.readUInt32LE() % lastChunk;
-    const fullLength = head.readUInt32LE(4);
-    const from = at + chunkHeadBytes;
-    at = from + length + tagBytes;
-    if (at > file.length) throw damaged(name, "its end is missing");
-    const body = seal.open(index, head, file.subarray(from, from + length), file.subarray(at - tagBytes, at));
+    const chunk = chunkAt(file, at);
+    if (chunk === undefined) throw damaged(name, `its end is missing, or the length at offset ${at} is wrong`);
+    const { fullLength } = chunk;
+    const body = seal.open(index, chunk.head, chunk.bytes, chunk.tag);
     if (body === undefined || fullLength > chunkBytesMax) {
-      const isKeyWrong = key !== undefined && index === 0;
-      throw damaged(name, isKeyWrong ? "the key is not that of the backup, or the file was changed" : changed(from));
+      const mayKeyBeWrong = key !== undefined && index === 0 && !isKeyRight;
+      throw damaged(name, mayKeyBeWrong ? "the key is not that of the backup, or the file was changed" : changed(at));
     }
+    at = chunk.end;
+    isLast = chunk.isLast;
     if (isLast && at < file.length) throw damaged(name, `${file.length - at} bytes follow after its end`);
     // In one buffer: by default, Node.js joins pieces of 16 KiB. A full buffer would make it allocate the next one.
     const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
@@ -178,13 +178,50 @@ export function isEncrypted(bytes: Uint8Array): boolean {
   return bytes[magic.length + 1] === encryptedFlag;
 }
 
+interface SealedChunk {
+  readonly head: Uint8Array;
+  readonly bytes: Uint8Array;
+  readonly tag: Uint8Array;
+  /** Before compression. */
+  readonly fullLength: number;
+  readonly isLast: boolean;
+  /** The offset after it. */
+  readonly end: number;
+}
+
+/** Undefined: the file ends too early. */
+function chunkAt(file: Buffer, at: number): SealedChunk | undefined {
+  const from = at + chunkHeadBytes;
+  if (from > file.length) return undefined;
+  const head = file.subarray(at, from);
+  const to = from + (head.readUInt32LE() % lastChunk);
+  const end = to + tagBytes;
+  if (end > file.length) return undefined;
+  const [bytes, tag] = [file.subarray(from, to), file.subarray(to, end)];
+  return { head, bytes, tag, fullLength: head.readUInt32LE(4), isLast: head.readUInt32LE() >= lastChunk, end };
+}
+
 function sealOf(name: string, file: Buffer, key: BackupKey | undefined): Seal {
+  return new Seal(name, file.subarray(headBytes - saltBytes, headBytes), key);
+}
+
+/** Whether the first chunk was written in our format, with this key or without one. */
+function opensWith(name: string, file: Buffer, key: BackupKey | undefined): boolean {
+  const chunk = chunkAt(file, headBytes);
+  return chunk !== undefined && sealOf(name, file, key).open(0, chunk.head, chunk.bytes, chunk.tag) !== undefined;
+}
+
+/** No tag covers the version and the flag. So if they are not as expected, the first chunk shows whether they are true. */
+function requireHead(name: string, file: Buffer, key: BackupKey | undefined, isKeyRight: boolean): void {
   if (file.length < headBytes || !file.subarray(0, magic.length).equals(magic)) {
-    throw damaged(name, "it is not a file of a backup");
+    throw damaged(name, "it does not begin like a file of a backup");
   }
   const version = file[magic.length];
   if (version === 0) throw damaged(name, "it has format 0, which does not exist");
   if (version !== formatVersion) {
+    if (opensWith(name, file, key) || opensWith(name, file, undefined)) {
+      throw damaged(name, `its head says format ${version}, but its content has format ${formatVersion}`);
+    }
     throw new QuipuError(
       "VERSION_TOO_OLD",
       `${name} has format ${version}; this version of Quipu reads ${formatVersion}. A later version has written it, or it is damaged`,
@@ -192,17 +229,20 @@ function sealOf(name: string, file: Buffer, key: BackupKey | undefined): Seal {
   }
   const flags = file[magic.length + 1] as number;
   if (flags > encryptedFlag) throw damaged(name, `it has unknown flags, ${flags}`);
-  const isEncrypted = flags === encryptedFlag;
-  if (isEncrypted && key === undefined) {
+  if (flags === encryptedFlag) {
+    if (opensWith(name, file, undefined)) throw damaged(name, "its head says that it is encrypted, but it is not");
+    if (key !== undefined) return;
+    if (isKeyRight) throw damaged(name, "its head says that it is encrypted, but its manifest is not");
     throw new QuipuError("INVALID_CONFIGURATION", "the backup is encrypted: set --key-file to the file with its key");
   }
-  if (!isEncrypted && key !== undefined) {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `${name} is not encrypted: leave out --key-file if that is as it should be`,
-    );
-  }
-  return new Seal(name, file.subarray(headBytes - saltBytes, headBytes), key);
+  if (key === undefined) return;
+  if (opensWith(name, file, key)) throw damaged(name, "its head says that it is not encrypted, but it is");
+  if (!opensWith(name, file, undefined)) throw damaged(name, changed(headBytes));
+  if (isKeyRight) throw damaged(name, "it is not encrypted, but its manifest is");
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `${name} is not encrypted: leave out --key-file if that is as it should be`,
+  );
 }
 
 function changed(offset: number): string {
