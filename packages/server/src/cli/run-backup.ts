@@ -56,12 +56,12 @@ export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions
   });
 }
 
-interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLength"> {
+export interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLength"> {
   readonly shards: number;
 }
 
 /** Without a manifest, the parts of a backup are of no use: they are removed if it fails. */
-async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
+export async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
   const writer = files.create(version, new Date());
   const remove = (): Promise<void> => files.remove(writer.id).catch(() => undefined);
   try {

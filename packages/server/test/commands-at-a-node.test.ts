@@ -1,0 +1,56 @@
+/** Commands of `quipu` in this process, at a node in this process. */
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { QuipuError } from "@quipu/core";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { ServerArchive } from "../src/backup/archive-logs.ts";
+import { exportCommand } from "../src/cli/export.ts";
+import { statusCommand } from "../src/cli/status.ts";
+import type { QuipuNode } from "../src/node.ts";
+import { QuipuReader } from "../src/transfer/quipu-reader.ts";
+import { openNodeIn } from "./opened-node.ts";
+import { temporaryDirectory } from "./temporary.ts";
+import { printedBy } from "./written-cell.ts";
+
+const root = temporaryDirectory();
+let node: QuipuNode;
+let endpoint: readonly string[] = [];
+
+beforeAll(async () => {
+  node = await openNodeIn(path.join(root, "data"), {
+    archive: { place: path.join(root, "place"), keyFile: undefined },
+  });
+  endpoint = ["--endpoint", `http://127.0.0.1:${node.endpoints.http.port}`];
+});
+afterAll(() => node.close());
+afterEach(() => void vi.restoreAllMocks());
+
+test("a failed export leaves the file as it was, and a complete one replaces it", async () => {
+  const directory = path.join(root, "exports");
+  mkdirSync(directory);
+  const file = path.join(directory, "counters.csv");
+  writeFileSync(file, "yesterday");
+  vi.spyOn(process.stderr, "write").mockReturnValue(true);
+  const run = (): Promise<unknown> => exportCommand().parseAsync([file, ...endpoint], { from: "user" });
+  const lost = new QuipuError("CONNECTION_LOST", "the server is gone");
+  // The first line of the file is written by then.
+  vi.spyOn(QuipuReader.prototype, "pages").mockImplementationOnce(() => {
+    throw lost;
+  });
+  await expect(run()).rejects.toBe(lost);
+  expect(readFileSync(file, "utf8")).toBe("yesterday");
+  expect(readdirSync(directory)).toEqual(["counters.csv"]);
+  await run();
+  expect(readFileSync(file, "utf8")).toMatch(/^key,/);
+  expect(readdirSync(directory)).toEqual(["counters.csv"]);
+});
+
+test("status names a lag of the archive of more than a minute", async () => {
+  const lagMs = vi.spyOn(ServerArchive.prototype, "lagMs", "get");
+  const firstLine = async (): Promise<string | undefined> =>
+    (await printedBy(() => statusCommand().parseAsync(endpoint, { from: "user" }))).split("\n")[0];
+  lagMs.mockReturnValue(60_000);
+  expect(await firstLine()).not.toContain("archive");
+  lagMs.mockReturnValue(61_000);
+  expect(await firstLine()).toContain("the changes of the last 61 s cannot be restored from the archive");
+});
