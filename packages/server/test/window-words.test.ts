@@ -35,6 +35,8 @@ test.each([
   [{ every: "5" }, /not a window/],
   [{ every: "day", zone: "Europe/Berln" }, /Europe\/Berln is not a time zone/],
   [{ every: "day", from: "2027-02-30" }, /2027-02-30 is not a date/],
+  [{ every: "day", from: "2027-13-01" }, /2027-13-01 is not a date/],
+  [{ every: "day", from: "2027-02-28T24:00" }, /is not a date/],
   [{ every: "day", from: "tomorrow" }, /tomorrow is not a date/],
 ])("%j is refused", (words, reason) => {
   expect(parseWindow(words, nowMs)).toMatch(reason);

@@ -1,5 +1,6 @@
 /** Windows in words: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`. */
 import type { Window } from "@quipu/counters";
+import { isBeyondMonth } from "../calendar.ts";
 import { formatDuration, parseDuration } from "./durations.ts";
 import { isZone, zoneOffsets } from "./zone-offsets.ts";
 
@@ -72,11 +73,11 @@ function lengthOf(every: string): Length | undefined {
 }
 
 function parseDate(text: string): number | undefined {
-  const match = /^(\d{4}-\d\d-\d\d)(?:T(\d\d:\d\d))?$/i.exec(text);
-  const iso = match === null ? "" : `${match[1]}T${match[2] ?? "00:00"}:00.000Z`;
-  const ms = Date.parse(iso);
-  // Date.parse turns February 30 into March 2.
-  return !Number.isNaN(ms) && new Date(ms).toISOString() === iso ? ms : undefined;
+  // Date.parse would take 24:00 for the next day.
+  const match = /^(\d{4}-\d\d-\d\d)(?:T(?!24)(\d\d:\d\d))?$/i.exec(text);
+  if (match === null || isBeyondMonth(text)) return undefined;
+  const ms = Date.parse(`${match[1]}T${match[2] ?? "00:00"}Z`);
+  return Number.isNaN(ms) ? undefined : ms;
 }
 
 export function windowText(window: Window): string {
