@@ -78,33 +78,36 @@ test("a counter jumps ahead if its rule ONLYUP is only in a later backup", async
   });
 });
 
-test("the old key restores a moment before a change of the key, and the new key one after it", async () => {
-  const from = path.join(root, "two keys");
-  const cell = new WrittenCell(from);
-  const changeKey = (name: string): string => {
-    const file = path.join(root, name);
-    cell.key = Buffer.from(name.repeat(8));
-    writeFileSync(file, cell.key, { mode: 0o600 });
-    return file;
-  };
-  const oldKey = changeKey("old-key");
-  cell.apply(0, add("a", 1));
-  await cell.backUp();
-  await cell.archive(10, add("b", 1));
-  await cell.archive(20, add("c", 1));
-  const newKey = changeKey("new-key");
-  await cell.archive(30, add("d", 1));
-  const later = await cell.backUp();
-  await cell.archive(40, add("e", 1));
-  expect(await restore(from, { keyFile: oldKey, at: secondMs(15) })).toMatchObject({
-    keys: 2,
-    notes: [
-      expect.stringContaining("The archive is incomplete"),
-      expect.stringContaining(`backup ${later} are unknown`),
-    ],
-  });
-  expect(await restore(from, { keyFile: newKey, at: secondMs(35) })).toMatchObject({ keys: 4, notes: [] });
-});
+test.each(["an old key", "no key"])(
+  "%s restores a moment before a change of the key, and the new key one after it",
+  async (first) => {
+    const from = path.join(root, `first ${first}`);
+    const cell = new WrittenCell(from);
+    const changeKey = (name: string): string => {
+      const file = path.join(root, name);
+      cell.key = Buffer.from(name.repeat(8));
+      writeFileSync(file, cell.key, { mode: 0o600 });
+      return file;
+    };
+    const old = first === "no key" ? {} : { keyFile: changeKey("old-key") };
+    cell.apply(0, add("a", 1));
+    await cell.backUp();
+    await cell.archive(10, add("b", 1));
+    await cell.archive(20, add("c", 1));
+    const newKey = changeKey("new-key");
+    await cell.archive(30, add("d", 1));
+    const later = await cell.backUp();
+    await cell.archive(40, add("e", 1));
+    expect(await restore(from, { ...old, at: secondMs(15) })).toMatchObject({
+      keys: 2,
+      notes: [
+        expect.stringContaining("The archive is incomplete"),
+        expect.stringContaining(`backup ${later} are unknown`),
+      ],
+    });
+    expect(await restore(from, { keyFile: newKey, at: secondMs(35) })).toMatchObject({ keys: 4, notes: [] });
+  },
+);
 
 test("a later backup that cannot be loaded does not stop a restore", async () => {
   const from = path.join(root, "wrong hash");

@@ -110,8 +110,12 @@ export class ArchiveFiles {
       // Servers may have been started without the key of the backups.
       yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? key : undefined, { onRead });
     } catch (error) {
-      if (error instanceof QuipuError && error.code === "BACKUP_CORRUPT") this.#damages.set(name, error.message);
-      throw error;
+      if (!(error instanceof QuipuError)) throw error;
+      // Servers may have got a key later. The archive before that is of use without it, as it is before a change of the key.
+      const isKeyMissing = error.code === "INVALID_CONFIGURATION";
+      const unread = isKeyMissing ? new QuipuError("BACKUP_CORRUPT", `${name} is encrypted, and no key is set`) : error;
+      if (unread.code === "BACKUP_CORRUPT") this.#damages.set(name, unread.message);
+      throw unread;
     }
   }
 
@@ -250,13 +254,8 @@ export class ArchiveFiles {
 
   /** Whether no node has archived anything since `beforeMs`. False if that is not known: it is damaged, or has another key. */
   async hasEnded(beforeMs: number): Promise<boolean> {
-    try {
-      const reaches = await this.#reaches();
-      return this.damageCount === 0 && reaches.length > 0 && reaches.every(({ untilMs }) => untilMs < beforeMs);
-    } catch (error) {
-      if (error instanceof QuipuError && error.code === "INVALID_CONFIGURATION") return false;
-      throw error;
-    }
+    const reaches = await this.#reaches();
+    return this.damageCount === 0 && reaches.length > 0 && reaches.every(({ untilMs }) => untilMs < beforeMs);
   }
 
   /** Removes everything, unless a node has archived something since `beforeMs`: then a backup may still come. */

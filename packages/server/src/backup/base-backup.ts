@@ -153,7 +153,7 @@ export class BaseBackup {
       else if (backup?.description.cell === cell) {
         if (timeOf(id) < afterMs) break;
         const { problems } = await new ArchiveFiles({ ...place, cell }).since(backup, Infinity);
-        if (problems.length > 0) return "gap";
+        if (problems.length > 0) return isHidden ? "hidden" : "gap";
         this.#found(id);
         return "sound";
       } else this.#others.add(id);
