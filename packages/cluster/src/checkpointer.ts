@@ -181,9 +181,9 @@ export class Checkpointer {
   }
 
   start(): void {
-    const isIdle = this.#machine.dirtyCount === 0 && !this.#machine.hasHashBacklog;
+    const isIdle = this.#machine.dirtyCount === 0 && !this.#machine.hasBacklog;
     this.#cancelTimer = this.#clock.setTimer(isIdle ? idleLookIntervalMs : lookIntervalMs, () => {
-      if (this.#machine.hasHashBacklog) this.#machine.hashBacklog(backlogEntriesPerLook);
+      if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerLook);
       if (this.#isDue()) this.#runInBackground();
       if (!this.#stopped) this.start();
     });
@@ -363,7 +363,7 @@ export class Checkpointer {
 
   /** In slices, what has changed so far, and what was loaded: the hash of the whole state is then no pause. */
   async #hashChanges(): Promise<void> {
-    for (; this.#machine.hasHashBacklog; await this.#pause()) this.#machine.hashBacklog(backlogEntriesPerLook);
+    for (; this.#machine.hasBacklog; await this.#pause()) this.#machine.workOffBacklog(backlogEntriesPerLook);
     for (let left = this.#machine.hashPendingCount; left > backlogEntriesPerLook; left -= backlogEntriesPerLook) {
       this.#machine.hashChanges(backlogEntriesPerLook);
       await this.#pause();

@@ -141,8 +141,8 @@ async function requireHash(
     );
   }
   const [position, stateHash] = new TextDecoder().decode(stored).split(" ");
-  while (machine.hasHashBacklog) {
-    machine.hashBacklog(entriesPerSlice);
+  while (machine.hasBacklog) {
+    machine.workOffBacklog(entriesPerSlice);
     await new Promise<void>((resolve) => clock.endOfTurn(resolve));
   }
   const found = machine.stateHash();

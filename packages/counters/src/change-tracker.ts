@@ -190,7 +190,7 @@ export class ChangeTracker {
   }
 
   /** Does as much of the backlog as hashing `count` entries takes. Returns how many of `count` are left. */
-  hashBacklog(count: number): number {
+  workOffBacklog(count: number): number {
     let left = (this.#entries.departed?.sweep(count / sweepCost) ?? count / sweepCost) * sweepCost;
     // An entry that has changed since is hashed as it is now.
     for (; left > 0 && this.#backlogNext < this.#backlogEnd; left--) this.#hashIfUnhashed(this.#backlogNext++);
@@ -211,7 +211,7 @@ export class ChangeTracker {
 
   /** Brings the hash sum up to date. */
   hashPending(): void {
-    this.hashBacklog(Number.POSITIVE_INFINITY);
+    this.workOffBacklog(Number.POSITIVE_INFINITY);
     while (this.#unhashedCount > 0) this.#hashOldest();
   }
 

@@ -169,14 +169,14 @@ export function finishLoad(state: State, inStore: boolean): void {
 }
 
 /** True while loaded entries wait to be hashed, or departed ones to be swept. */
-export function hasHashBacklog(state: State): boolean {
+export function hasBacklog(state: State): boolean {
   return trackersOf(state).some((tracker) => tracker.hasBacklog);
 }
 
 /** Does as much of that as hashing `count` entries takes. */
-export function hashBacklog(state: State, count: number): void {
+export function workOffBacklog(state: State, count: number): void {
   let left = count;
-  for (const tracker of trackersOf(state)) left = tracker.hashBacklog(left);
+  for (const tracker of trackersOf(state)) left = tracker.workOffBacklog(left);
 }
 
 /** Hashes up to `count` changed entries. */

@@ -18,8 +18,8 @@ import {
   finishLoad,
   type FrozenChanges,
   FrozenSet,
-  hasHashBacklog,
-  hashBacklog,
+  hasBacklog,
+  workOffBacklog,
   loadEntry,
   snapshotEntries,
   type StoreEntry,
@@ -460,13 +460,13 @@ export class CounterMachine extends MachineView {
   }
 
   /** True for some time after a load or a split: a state hash or a freeze would then take time in proportion to the entries. */
-  get hasHashBacklog(): boolean {
-    return hasHashBacklog(this.state);
+  get hasBacklog(): boolean {
+    return hasBacklog(this.state);
   }
 
   /** Does as much of that as hashing `count` entries takes (about 0.1 µs each). Call it from time to time while there is a backlog. */
-  hashBacklog(count: number): void {
-    hashBacklog(this.state, count);
+  workOffBacklog(count: number): void {
+    workOffBacklog(this.state, count);
   }
 
   /** Entries changed since the last freeze; an upper bound. */

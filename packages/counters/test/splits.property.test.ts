@@ -292,7 +292,7 @@ test.each([
         if (at === splitAt % steps.length) {
           const [own, other] = [lazy, prompt].map((feed) => split(feed, leaving, stampMs, slice).machine);
           expect(own?.stateHash()).toBe(other?.stateHash());
-          prompt.machine.hashBacklog(Number.POSITIVE_INFINITY);
+          prompt.machine.workOffBacklog(Number.POSITIVE_INFINITY);
         } else if (lazy.machine.epoch === 1) lazy.machine.prepareSplit(leaving, ahead);
         expect(view(lazy.machine)).toEqual(view(prompt.machine));
         expect(lazy.machine.statistics).toEqual(prompt.machine.statistics);
@@ -350,7 +350,7 @@ test("after a preparation, the work of a split does not grow with the counters a
     feed.apply([{ type: "split", child: 1, epoch: 2, base, leaving, staying: everySlot.without(leaving) }], 5);
     let slices = 0;
     while (feed.machine.division?.next(10) === true) slices++;
-    expect(feed.machine.hasHashBacklog).toBe(true);
+    expect(feed.machine.hasBacklog).toBe(true);
     expect(feed.machine.statistics.keys).toBeLessThan(0.6 * count);
     return slices;
   };
@@ -372,12 +372,12 @@ test("a record does not remove all keys that have left and expire together, and 
     for (let at = 0; at < commands.length; at += 1_000) feed.apply(commands.slice(at, at + 1_000), 5);
     split(feed, leaving, 5, 1_000);
   }
-  prompt.machine.hashBacklog(Number.POSITIVE_INFINITY);
+  prompt.machine.workOffBacklog(Number.POSITIVE_INFINITY);
   let noted = 0;
   const wants = (): boolean => ++noted > 0;
   lazy.machine.watch({ wants, applied: ({ isWhole }) => events.push(isWhole) });
   for (const feed of [lazy, prompt]) feed.apply([], 20);
-  expect(lazy.machine.hasHashBacklog).toBe(true);
+  expect(lazy.machine.hasBacklog).toBe(true);
   expect(events).toEqual([true]);
   expect(noted).toBeLessThan(1_000);
   expect(lazy.machine.statistics).toMatchObject({ keys: 0, keysWithExpiry: 0 });

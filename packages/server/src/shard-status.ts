@@ -39,7 +39,7 @@ export function shardStatus(
     expiredKeys,
     openHolds,
     locks,
-    stateHash: !isHashed || machine.hasHashBacklog || machine.isDividing ? null : machine.stateHash(),
+    stateHash: !isHashed || machine.hasBacklog || machine.isDividing ? null : machine.stateHash(),
     dirtyEntries: machine.dirtyCount,
     queuedCommands: replicas?.queuedItems ?? 0,
     queuedBytes: replicas?.queuedBytes ?? 0,

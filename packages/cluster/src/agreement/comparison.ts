@@ -144,7 +144,7 @@ export class StateComparison {
    * positions. While the state is divided after a split, it changes without a record.
    */
   #take({ machine }: Life): void {
-    if (machine.hasHashBacklog || machine.isDividing) return;
+    if (machine.hasBacklog || machine.isDividing) return;
     this.#book.addOwn(machine.appliedLsn, machine.stateHash());
     this.#judge();
   }

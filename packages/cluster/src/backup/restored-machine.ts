@@ -174,8 +174,8 @@ async function loadState(
     if (!(cause instanceof QuipuError) || cause.code !== "STORE_CORRUPT") throw cause;
     throw new QuipuError("BACKUP_CORRUPT", `shard ${shard} of the backup: ${cause.message}`, { cause });
   }
-  while (machine.hasHashBacklog) {
-    machine.hashBacklog(hashSlice);
+  while (machine.hasBacklog) {
+    machine.workOffBacklog(hashSlice);
     await new Promise<void>((resolve) => clock.endOfTurn(resolve));
   }
   const found = machine.stateHash();

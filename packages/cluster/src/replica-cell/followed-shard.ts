@@ -58,7 +58,7 @@ export class FollowedShard implements ReplicaDoor {
     }
     this.#reads.advance(machine.appliedLsn + 1);
     // No checkpoint is written here. That needs no memory beyond the entries: each counts as changed once, and a removed one goes at once.
-    if (machine.hasHashBacklog) machine.hashBacklog(backlogPerChunk);
+    if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
   }
 
   /** The shard was split, and its state is being divided: requests wait. */

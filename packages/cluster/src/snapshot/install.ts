@@ -55,7 +55,7 @@ export async function loadSnapshot(
   }
   // The snapshot will be in the store before anything changes.
   machine.finishLoad("store");
-  for (; machine.hasHashBacklog; await turn(clock)) machine.hashBacklog(settings.entriesPerSlice);
+  for (; machine.hasBacklog; await turn(clock)) machine.workOffBacklog(settings.entriesPerSlice);
   if (options.mutation === "snapshot-chunk-unchecked") return;
   if (position !== fetched.position || machine.appliedLsn !== position) {
     const found = `${position} and a state at ${machine.appliedLsn}`;
