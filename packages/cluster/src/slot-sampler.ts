@@ -3,7 +3,7 @@
  * cost nothing more, and a record one look at the clock.
  */
 import type { Clock } from "@quipu/core";
-import { eachKeyIn } from "@quipu/counters";
+import { eachKeyIn, readRecordId } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
 
 const sampleIntervalMs = 20;
@@ -21,6 +21,7 @@ const shareMin = 0.2;
 const samplesMin = 20;
 
 interface Sampled {
+  readonly epoch: number;
   readonly slots: Map<number, number>;
   total: number;
   samples: number;
@@ -56,7 +57,10 @@ export class SlotSampler {
       this.#originMs = nowMs;
       weight = 1;
     }
-    const sampled = this.#shards.get(shard) ?? { slots: new Map<number, number>(), total: 0, samples: 0 };
+    // The busiest slot may have left the shard in a split.
+    const epoch = readRecordId(record)?.epoch ?? 0;
+    if (epoch > (this.#shards.get(shard)?.epoch ?? 0)) this.#shards.delete(shard);
+    const sampled = this.#shards.get(shard) ?? { epoch, slots: new Map<number, number>(), total: 0, samples: 0 };
     eachKeyIn(record, operationsMax, (key, times) => {
       const slot = keySlot(key);
       sampled.slots.set(slot, (sampled.slots.get(slot) ?? 0) + weight * times);

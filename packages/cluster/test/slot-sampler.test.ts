@@ -7,14 +7,14 @@ import { SlotSampler } from "../src/slot-sampler.ts";
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 /** Additions to `quiet` keys, one each, and to `hot`. */
-function recordOf(quiet: readonly string[], hot: number): Uint8Array {
+function recordOf(quiet: readonly string[], hot: number, epoch: number = 1): Uint8Array {
   const builder = new RecordBuilder();
   for (const name of [...quiet, ...Array.from({ length: hot }, () => "hot")]) {
     const key = bytes(name);
     builder.add(0, key, 0, key.length, 1);
   }
   builder.command({ type: "persist", database: 0, key: bytes("other") });
-  return builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000);
+  return builder.finish({ node: 1, incarnation: 1, number: 1, epoch }, 1_000);
 }
 
 test("the busiest slot of each shard is found, with its share of the changes", () => {
@@ -29,6 +29,15 @@ test("the busiest slot of each shard is found, with its share of the changes", (
   expect(others).toEqual([]);
   expect(found).toMatchObject({ shard: 0, slot: keySlot(bytes("hot")) });
   expect(found?.share).toBeCloseTo(0.7, 1);
+});
+
+test("a slot that has left the shard in a split is not its busiest any more", () => {
+  let nowMs = 0;
+  const sampler = new SlotSampler({ monotonicMs: () => (nowMs += 25) });
+  for (let record = 0; record < 100; record++) sampler.applied(0, recordOf([], 9));
+  expect(sampler.busiest).toHaveLength(1);
+  sampler.applied(0, recordOf(["quiet"], 0, 2));
+  expect(sampler.busiest).toEqual([]);
 });
 
 test("a counter that is hot no more is forgotten, also after years", () => {

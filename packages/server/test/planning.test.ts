@@ -16,7 +16,14 @@ function report(node: number, change: Partial<NodeReport>): readonly [string, No
 function sightOf(...reports: readonly (readonly [string, NodeReport])[]): CellSight {
   const address = { host: "127.0.0.1", port: 1 };
   const roster = [1, 2, 3].map((node) => ({ name: `n${node}`, node, address, labels: [`zone=z${node}`, "size=2"] }));
-  return { roster, reports: new Map(reports), draining: [3], shards: [0, 1], isSwitching: (shard) => shard === 0 };
+  return {
+    roster,
+    reports: new Map(reports),
+    draining: [3],
+    shards: [0, 1],
+    epochOf: () => 1,
+    isSwitching: (shard) => shard === 0,
+  };
 }
 
 describe("what the planner sees", () => {
@@ -44,8 +51,37 @@ describe("what the planner sees", () => {
       serving: [1],
       busiestSlots: [{ slot: 77, commandsPerSecond: 400 }],
       isBusy: false,
+      isJustSplit: false,
     });
     expect(seen?.shards.get(0)).toMatchObject({ isBusy: true, serving: [1, 2] });
+  });
+
+  test("has the load of each half after a split, and says until when that is uncertain", () => {
+    const watch = new CellWatch();
+    watch.look(0, { ...sightOf(report(1, { loads: [[0, 8_000]] })), shards: [0] });
+    const loads: NodeReport["loads"] = [
+      [0, 3_000],
+      [1, 5_000],
+    ];
+    const sight = { ...sightOf(report(1, { loads })), epochOf: (): number => 2 };
+    const seenAt = (nowMs: number): unknown => {
+      const shards = [...(watch.see(nowMs, sight)?.shards.values() ?? [])];
+      return shards.map(({ commandsPerSecond, isJustSplit }) => [Math.round(commandsPerSecond), isJustSplit]);
+    };
+    expect(seenAt(500)).toEqual([
+      [8_000, true],
+      [0, true],
+    ]);
+    watch.look(1_000, sight);
+    expect(seenAt(1_000)).toEqual([
+      [3_000, true],
+      [5_000, true],
+    ]);
+    watch.look(11_000, sight);
+    expect(seenAt(11_000)).toEqual([
+      [3_000, false],
+      [5_000, false],
+    ]);
   });
 
   test("says since when a node is away, also after a short return", () => {

@@ -122,7 +122,11 @@ function needOf(
   const present = expected === undefined ? busy : busy * (1 - surpriseMin);
   const percent = (share: number): string => `${Math.round(100 * share)} %`;
   const average = nodes.length === 0 ? 0 : (busy * busyShareAim) / nodes.length;
-  const byLoad = `the nodes are busy for ${percent(average)} of their time, and ${percent(busyShareAim)} is the aim`;
+  const share =
+    average > busyShareAim && percent(average) === percent(busyShareAim)
+      ? `over ${percent(average)}`
+      : percent(average);
+  const byLoad = `the nodes are busy for ${share} of their time, and ${percent(busyShareAim)} is the aim`;
   if (full > Math.max(present, expected ?? 0)) {
     return { nodes: full, reason: `the nodes are to fill ${percent(memoryShareAim)} of their memory at most` };
   }

@@ -16,7 +16,7 @@ import type { Placements } from "./placements.ts";
 /** What only the nodes themselves know of a shard. */
 export interface SeenShard extends Pick<
   PlannedShard,
-  "bytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy"
+  "bytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
 > {
   /** Nodes whose replica is up to date and serves. */
   readonly serving: readonly number[];

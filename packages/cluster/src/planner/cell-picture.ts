@@ -42,6 +42,8 @@ export interface PlannedShard {
   readonly busiestSlots: readonly { readonly slot: number; readonly commandsPerSecond: number }[];
   /** It is being split, or its log is moving to another engine. */
   readonly isBusy: boolean;
+  /** Its size and load may still be those from before a split, so it is not split again yet. Default: false. */
+  readonly isJustSplit?: boolean;
   /** Since a replica of it was last moved for the sake of balance; Infinity: never. */
   readonly movedAgoMs: number;
   /** The same of its leader. */

@@ -28,7 +28,9 @@ export function planSplit(draft: Draft): void {
   if (nodes.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return;
   if (nodes.some(({ standing }) => standing === "away")) return;
   const average = sum(nodes, ({ work }) => work) / sum(nodes, ({ size }) => size);
-  const able = shards.filter((shard) => !shard.isTaken && slotsIn(shard.slots) > 1 && isSettled(draft, shard));
+  const isFree = (shard: DraftShard): boolean =>
+    !shard.isTaken && shard.isJustSplit !== true && isSettled(draft, shard);
+  const able = shards.filter((shard) => isFree(shard) && slotsIn(shard.slots) > 1);
   const tooLarge = able.filter((shard) => causeOf(draft, shard, average) !== undefined);
   const shard = smallest(tooLarge, (each) => [-replicaWork(each)]);
   const cause = shard === undefined ? undefined : causeOf(draft, shard, average);

@@ -76,6 +76,13 @@ describe("growth", () => {
     expect(cell.shards.length).toBeLessThan(20);
   });
 
+  test("a shard is not split again while its figures may be from before its last split", () => {
+    const cell = new ToyCell(5, 1);
+    cell.fill(600 * mebibyte, 50_000);
+    const shards = cell.picture.shards.map((shard) => ({ ...shard, isJustSplit: true }));
+    expect(planCell({ ...cell.picture, shards }).steps.filter(({ type }) => type === "split")).toEqual([]);
+  });
+
   test("a counter that gets most commands gets a shard of its own", () => {
     const cell = new ToyCell(5, 1);
     cell.fill(100 * mebibyte, 10_000);

@@ -198,7 +198,7 @@ export class Neighbours {
   /** Has another node carry out a request. */
   async ask(leader: MemberId, request: LeaderRequest): Promise<CellAnswer> {
     const name = this.#nameOf(leader);
-    if (name === undefined) throw new QuipuError("OVERLOADED", "the leader is not in the roster yet; retry");
+    if (name === undefined) throw new QuipuError("OVERLOADED", "the cell is starting; retry");
     return leaderAnswerSchema.parse(await this.#control.request(name, request));
   }
 

@@ -160,12 +160,23 @@ class DevCell {
 
   #refresh(): void {
     if (this.#isStopping) return;
-    void this.#cell.status().then((status) => {
+    void this.#status().then((cell) => {
       if (this.#isStopping) return;
-      const cell = status?.cell ?? undefined;
       if (cell !== undefined) this.#show(cell);
       setTimeout(() => this.#refresh(), refreshMs);
     });
+  }
+
+  /** From a node that knows a leader, if there is one. A node that is starting takes all others for unreachable. */
+  async #status(): Promise<CellStatus | undefined> {
+    let found: CellStatus | undefined;
+    const answers = this.#cell.nodes.map(async (node) => {
+      const cell = (await this.#cell.status([node]))?.cell ?? undefined;
+      found ??= cell;
+      if (cell === undefined || cell.leader === null) throw new Error("it knows no leader");
+      return cell;
+    });
+    return await Promise.any(answers).catch(() => found);
   }
 
   #show(cell: CellStatus): void {

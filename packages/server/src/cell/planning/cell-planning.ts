@@ -103,6 +103,7 @@ export class CellPlanning {
       reports: reports(),
       draining: node.placements?.draining ?? [],
       shards: node.shards.map.shards,
+      epochOf: (shard) => node.shards.map.epochOf(shard),
       isSwitching: (shard) => node.logOf(shard).log.chain().next !== undefined,
     };
   }

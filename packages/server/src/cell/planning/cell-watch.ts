@@ -14,11 +14,15 @@ export interface CellSight {
   /** Numbers of nodes that are to be emptied. */
   readonly draining: readonly number[];
   readonly shards: readonly number[];
+  /** Grows with each split of the shard. */
+  readonly epochOf: (shard: number) => number;
   readonly isSwitching: (shard: number) => boolean;
 }
 
 /** Loads change from second to second; half of what was measured is forgotten after this time. */
 const halfLifeMs = 20_000;
+/** After a split, the figures of the nodes need this time to show the two halves: they forget half of what was before in three seconds. */
+const settlingMs = 10_000;
 const mebibyte = 1024 * 1024;
 
 interface Watched {
@@ -26,10 +30,18 @@ interface Watched {
   sinceMs: number;
 }
 
+interface Load {
+  readonly commandsPerSecond: number;
+  readonly epoch: number;
+  /** When the shard was split, or began, as far as this node has seen it. */
+  readonly splitMs: number;
+}
+
 /** A shard while the reports are being read. */
 interface FoundShard {
   readonly commandsPerSecond: number;
   readonly isBusy: boolean;
+  readonly isJustSplit: boolean;
   readonly serving: number[];
   /** Commands per second, by slot. */
   readonly busiestSlots: Map<number, number>;
@@ -39,12 +51,12 @@ interface FoundShard {
 
 export class CellWatch {
   readonly #nodes: Map<string, Watched> = new Map();
-  /** Commands per second, by shard. */
-  #loads: ReadonlyMap<number, number> = new Map();
+  /** By shard. */
+  #loads: ReadonlyMap<number, Load> = new Map();
   #lastMs: number | undefined;
 
   /** To be called some times a second. */
-  look(nowMs: number, { roster, reports, shards }: CellSight): void {
+  look(nowMs: number, { roster, reports, shards, epochOf }: CellSight): void {
     for (const { name } of roster) {
       const isAlive = reports.has(name);
       const watched = this.#nodes.get(name);
@@ -57,9 +69,16 @@ export class CellWatch {
     for (const { loads = [] } of reports.values()) {
       for (const [shard, perSecond] of loads) now.set(shard, (now.get(shard) ?? 0) + perSecond);
     }
-    this.#loads = new Map(
-      shards.map((shard) => [shard, kept * (this.#loads.get(shard) ?? 0) + (1 - kept) * (now.get(shard) ?? 0)]),
-    );
+    const loadOf = (shard: number): Load => {
+      const [last, epoch] = [this.#loads.get(shard), epochOf(shard)];
+      const changedMs = this.#lastMs === undefined ? Number.NEGATIVE_INFINITY : nowMs;
+      const splitMs = last?.epoch === epoch ? last.splitMs : changedMs;
+      // The average from before a split is of both halves. With it, the planner would split the same shard again and again.
+      const share = nowMs - splitMs < settlingMs ? 0 : kept;
+      const commandsPerSecond = share * (last?.commandsPerSecond ?? 0) + (1 - share) * (now.get(shard) ?? 0);
+      return { commandsPerSecond, epoch, splitMs };
+    };
+    this.#loads = new Map(shards.map((shard) => [shard, loadOf(shard)]));
     this.#lastMs = nowMs;
   }
 
@@ -82,14 +101,16 @@ export class CellWatch {
         bytesMax: work === undefined ? undefined : work.memoryMebibytesMax * mebibyte,
       };
     });
-    return { nodes, shards: this.#shards(sight) };
+    return { nodes, shards: this.#shards(nowMs, sight) };
   }
 
   /** Reads each report once: a cell may have a thousand shards, of which a hundred nodes tell every second. */
-  #shards({ reports, shards, isSwitching }: CellSight): ReadonlyMap<number, SeenShard> {
+  #shards(nowMs: number, { reports, shards, epochOf, isSwitching }: CellSight): ReadonlyMap<number, SeenShard> {
     const found = new Map<number, FoundShard>(
       shards.map((shard) => {
-        const load = { commandsPerSecond: this.#loads.get(shard) ?? 0, isBusy: isSwitching(shard) };
+        const known = this.#loads.get(shard);
+        const isJustSplit = known?.epoch !== epochOf(shard) || nowMs - known.splitMs < settlingMs;
+        const load = { commandsPerSecond: known?.commandsPerSecond ?? 0, isBusy: isSwitching(shard), isJustSplit };
         return [shard, { ...load, serving: [], busiestSlots: new Map(), leader: undefined, bytes: 0 }] as const;
       }),
     );
