@@ -10,12 +10,16 @@ test("pages are short and have pauses only while clients send commands", async (
     return () => undefined;
   };
   const pace = new Pace({ monotonicMs: () => nowMs, setTimer }, () => answered);
-  const after = async (commands: number): Promise<readonly number[]> => {
-    [nowMs, answered, pauses] = [nowMs + 100, answered + commands, 0];
+  const after = async (ms: number, commands: number): Promise<readonly number[]> => {
+    [nowMs, answered, pauses] = [nowMs + ms, answered + commands, 0];
     await pace.afterPage();
     return [pace.pageLength, pauses];
   };
-  expect(await after(1_000)).toEqual([32, 1]);
-  expect(await after(1)).toEqual([500, 0]);
-  expect(await after(1_000)).toEqual([32, 1]);
+  expect(await after(100, 1_000)).toEqual([32, 1]);
+  expect(await after(1_000, 1)).toEqual([500, 0]);
+  // Long pages have slowed the clients down to a few batches. They still count.
+  await after(50, 4);
+  await after(50, 4);
+  expect(await after(50, 4)).toEqual([32, 1]);
+  expect(await after(100, 0)).toEqual([32, 1]);
 });
