@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { quipuCommand } from "quipudb/testing";
 import { spread } from "./pairs.ts";
-import { cpuSecondsOf, highestMegabytes } from "./process-usage.ts";
+import { cpuSecondsOfOne, highestMegabytes } from "./process-usage.ts";
 import { withRange } from "./report.ts";
 
 export interface CommandRun {
@@ -13,7 +13,7 @@ export interface CommandRun {
   readonly megabytes: number;
 }
 
-/** The memory of a process can be read only while it runs. */
+/** The memory of a process can be read only while it runs. A look has to be cheap, because the measured clients share this event loop. */
 const lookMs = 100;
 
 /** Rejects unless it ends with the exit code 0. */
@@ -23,7 +23,7 @@ export async function runCommand(words: readonly string[]): Promise<CommandRun> 
   const pid = running.child.pid ?? 0;
   const last = { cpuSeconds: 0, megabytes: 0 };
   const look = async (): Promise<void> => {
-    const [cpuSeconds, megabytes] = await Promise.all([cpuSecondsOf([pid]), highestMegabytes(pid)]);
+    const [cpuSeconds, megabytes] = await Promise.all([cpuSecondsOfOne(pid), highestMegabytes(pid)]);
     if (megabytes > 0) Object.assign(last, { cpuSeconds, megabytes });
   };
   // The last look may come after its end.

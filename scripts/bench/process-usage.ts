@@ -15,7 +15,8 @@ export async function cpuSecondsOf(pids: readonly number[]): Promise<number> {
 
 const clockTicksPerSecond = 100;
 
-async function cpuSecondsOfOne(pid: number): Promise<number> {
+/** Without its running children, so it reads one file instead of one for each process of the machine. */
+export async function cpuSecondsOfOne(pid: number): Promise<number> {
   const fields = await statFields(pid);
   if (fields === undefined) throw new Error(`no process ${pid}: its CPU time is lost`);
   // proc(5): utime, stime, cutime and cstime are fields 14 to 17; this array begins with field 3.
