@@ -4,18 +4,11 @@
  * `traceparent` or an SDK nothing is made. The stages cost nothing more, because the replica takes their times in any case.
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
-import {
-  type Caller,
-  type CounterDoor,
-  type DoorRequest,
-  type RecordTimes,
-  type ShardSummary,
-  summariesOf,
-  type WriteStage,
-} from "@quipu/cluster";
-import type { Int64, Lsn, QuipuError } from "@quipu/core";
-import type { CounterMachine, OutcomeValue } from "@quipu/counters";
+import type { Caller, CounterDoor, DoorRequest, RecordTimes, WriteStage } from "@quipu/cluster";
+import type { Int64, QuipuError } from "@quipu/core";
+import type { OutcomeValue } from "@quipu/counters";
 import type { FastifyReply, FastifyRequest } from "fastify";
+import { PassingDoor } from "../passing-door.ts";
 import { version } from "../version.ts";
 import { codeOf } from "./problem.ts";
 
@@ -65,49 +58,18 @@ function addStages(parent: Span, { openedMs, submittedMs, committedMs }: RecordT
   }
 }
 
-class TracedDoor implements CounterDoor {
+class TracedDoor extends PassingDoor {
   readonly #door: CounterDoor;
   readonly #span: Span;
 
   constructor(door: CounterDoor, span: Span) {
+    super(door);
     this.#door = door;
     this.#span = span;
   }
 
-  submit(caller: Caller, tag: number, request: DoorRequest): void {
+  override submit(caller: Caller, tag: number, request: DoorRequest): void {
     this.#door.submit(new TracedCaller(caller, this.#door, this.#span), tag, request);
-  }
-
-  readableNow(): CounterMachine | undefined {
-    return this.#door.readableNow();
-  }
-
-  get machine(): CounterMachine | undefined {
-    return this.#door.machine;
-  }
-
-  get machines(): readonly CounterMachine[] {
-    return this.#door.machines ?? (this.#door.machine === undefined ? [] : [this.#door.machine]);
-  }
-
-  get summaries(): readonly ShardSummary[] {
-    return summariesOf(this.#door);
-  }
-
-  get deliveringLsn(): Lsn {
-    return this.#door.deliveringLsn;
-  }
-
-  get deliveringShard(): number {
-    return this.#door.deliveringShard ?? 0;
-  }
-
-  get overloaded(): boolean {
-    return this.#door.overloaded;
-  }
-
-  stampNowMs(): number {
-    return this.#door.stampNowMs();
   }
 }
 
