@@ -77,7 +77,9 @@ export type BackupMutation =
   /** Each shard is restored as its state was stored, without the log up to the cut. */
   | "restore-without-logs"
   /** A replica cell takes the latest log time of a shard for one that all shards have passed. */
-  | "replica-complete-too-early";
+  | "replica-complete-too-early"
+  /** A replica cell that is behind takes over at the moment of its own latest record, although it could have everything. */
+  | "replica-finishes-behind";
 
 export type FoundingMutation =
   /** The coordinator commits when it has itself accepted: the others may never have heard of the cell. */

@@ -29,23 +29,34 @@ const accounts = ["a", "b", "c", "d", "e", "f", "g", "h"];
 class Stored implements ArchiveSink, StoredBackup {
   readonly #backup: MemoryBackup;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly chunks: readonly Uint8Array[] })[] = [];
+  readonly #beginnings = new Map<number, number>();
   #reaches: readonly ArchiveReach[] = [];
+  /** A write takes effect when this has resolved. */
+  disk: () => Promise<void> = () => Promise.resolve();
 
   constructor(backup: MemoryBackup) {
     this.#backup = backup;
   }
 
-  write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void> {
+  async write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void> {
+    if (!this.#beginnings.has(shard)) this.#beginnings.set(shard, piece.after);
+    await this.disk();
     const positions = chunks.flatMap((chunk) => [...recordsOf(chunk)].map(([position]): number => position));
     expect(positions[0]).toBeGreaterThan(piece.after);
     expect(positions.at(-1)).toBe(piece.end);
     this.#pieces.push({ shard, ...piece, chunks });
-    return Promise.resolve();
   }
 
   reaches(reaches: readonly ArchiveReach[]): Promise<void> {
     this.#reaches = reaches;
     return Promise.resolve();
+  }
+
+  /** Of the shard, the last position that is stored without a gap. */
+  endOf(shard: number): Promise<number | undefined> {
+    let end = this.#beginnings.get(shard);
+    for (const piece of this.#pieces) if (piece.shard === shard && piece.after === end) end = piece.end;
+    return Promise.resolve(end);
   }
 
   get description(): BackupDescription {
@@ -63,26 +74,68 @@ class Stored implements ArchiveSink, StoredBackup {
   }
 }
 
+/** The connection to the other cell. */
+class Link implements FollowedCell {
+  readonly #cell: PlacedCell;
+  readonly #source: FollowedCell;
+  isAway = false;
+  /** After the last record of an answer to `readLog`. */
+  endsAfterMs = 0;
+
+  constructor(cell: PlacedCell) {
+    this.#cell = cell;
+    this.#source = sourceOf(cell, 2);
+  }
+
+  cell(): ReturnType<FollowedCell["cell"]> {
+    return this.#source.cell();
+  }
+
+  openState(shard: number): ReturnType<FollowedCell["openState"]> {
+    return this.#source.openState(shard);
+  }
+
+  async *readLog(shard: number, after: number, pastMs: number): Chunks {
+    this.#check();
+    yield* this.#source.readLog(shard, after, pastMs);
+    if (this.endsAfterMs > 0) await new Promise<void>((end) => void this.#cell.clock.setTimer(this.endsAfterMs, end));
+  }
+
+  async *readApplied(shard: number, after: number): Chunks {
+    this.#check();
+    yield* this.#source.readApplied(shard, after);
+  }
+
+  #check(): void {
+    if (this.isAway) throw new QuipuError("CONNECTION_LOST", "the other cell is away", { outcome: "definite" });
+  }
+}
+
 class Replica {
+  readonly link: Link;
   readonly stored: Stored;
   readonly follower: CellFollower;
   readonly #cell: PlacedCell;
   door: CounterDoor;
 
-  private constructor(cell: PlacedCell, stored: Stored, follower: CellFollower) {
+  private constructor(cell: PlacedCell, link: Link, stored: Stored, follower: CellFollower) {
+    this.link = link;
     this.#cell = cell;
     this.stored = stored;
     this.follower = follower;
     this.door = follower.clientsDoor;
   }
 
-  /** `away`: the other cell cannot be reached while it is true. */
-  static async of(cell: PlacedCell, isAway: () => boolean = () => false): Promise<Replica> {
-    const stored = new Stored(await backUp(cell, 2));
+  static async of(cell: PlacedCell): Promise<Replica> {
+    return await Replica.on(new Stored(await backUp(cell, 2)), cell);
+  }
+
+  static async on(stored: Stored, cell: PlacedCell): Promise<Replica> {
+    const link = new Link(cell);
     const follower: CellFollower = await during(
       cell,
       CellFollower.load(stored, {
-        source: reachable(sourceOf(cell, 2), isAway),
+        source: link,
         sink: stored,
         clock: cell.clock,
         random: new SeededRandom(5),
@@ -94,7 +147,7 @@ class Replica {
         },
       }),
     );
-    const replica = new Replica(cell, stored, follower);
+    const replica = new Replica(cell, link, stored, follower);
     follower.start();
     return replica;
   }
@@ -108,24 +161,6 @@ class Replica {
     await this.#cell.until(() => caller.replies.length > 0);
     return (caller.replies[0] as string).slice(2);
   }
-}
-
-function reachable(source: FollowedCell, isAway: () => boolean): FollowedCell {
-  const check = (): void => {
-    if (isAway()) throw new QuipuError("CONNECTION_LOST", "the other cell is away", { outcome: "definite" });
-  };
-  return {
-    cell: () => source.cell(),
-    openState: (shard) => source.openState(shard),
-    async *readLog(shard, after, pastMs) {
-      check();
-      yield* source.readLog(shard, after, pastMs);
-    },
-    async *readApplied(shard, after) {
-      check();
-      yield* source.readApplied(shard, after);
-    },
-  };
 }
 
 const get = (key: string): Operation => ({ type: "get", database: 0, key: bytes(key) });
@@ -172,8 +207,7 @@ describe("a replica cell", () => {
     const cell = new PlacedCell(3, { shards: 1 });
     await cell.startAll();
     await cell.add(1, "stock");
-    let isAway = false;
-    const replica = await Replica.of(cell, () => isAway);
+    const replica = await Replica.of(cell);
     await cell.add(1, "stock");
     expect(await replica.ask("read", get("stock"))).toBe("2");
     expect(await replica.ask("write", { type: "add", database: 0, key: bytes("stock"), delta: 1 })).toBe(
@@ -182,12 +216,12 @@ describe("a replica cell", () => {
     await cell.add(1, "stock");
     await cell.run(400);
     expect(replica.follower.lagMs).toBeLessThan(400);
-    isAway = true;
+    replica.link.isAway = true;
     expect(await replica.ask("readAfter", get("stock"))).toBe("3");
     expect(await replica.ask("read", get("stock"))).toBe("!NOT_READY/definite");
     await cell.run(5_000);
     expect(replica.follower.lagMs).toBeGreaterThan(5_000);
-    isAway = false;
+    replica.link.isAway = false;
     await cell.add(1, "stock");
     expect(await replica.ask("read", get("stock"))).toBe("4");
   });
@@ -228,5 +262,111 @@ describe("a replica cell", () => {
     expect(replica.stored.description.cutMs).toBeGreaterThanOrEqual(
       Math.max(...replica.follower.shards.map(({ changedMs }) => changedMs)),
     );
+  });
+});
+
+describe("what a replica cell has stored", () => {
+  async function cellOf(shards: number): Promise<PlacedCell> {
+    const cell = new PlacedCell(3, { shards });
+    await cell.startAll();
+    return cell;
+  }
+
+  async function addToAll(cell: PlacedCell): Promise<void> {
+    for (const account of accounts) await cell.add(1, account);
+  }
+
+  /** Every record is stored, and a takeover leaves out no change. */
+  async function expectAll({ stored, follower }: Replica): Promise<void> {
+    expect(stored.description.cutMs).toBe(follower.completeMs);
+    for (const { shard, machine, changedMs } of follower.shards) {
+      expect(await stored.endOf(shard)).toBe(machine.appliedLsn);
+      expect(stored.description.cutMs).toBeGreaterThanOrEqual(changedMs);
+    }
+  }
+
+  test("has the complete moment, also if no record came with it", async () => {
+    const cell = await cellOf(3);
+    await addToAll(cell);
+    const replica = await Replica.of(cell);
+    await cell.run(3_000);
+    // The records are stored while the follower waits for the ends of the answers.
+    replica.link.endsAfterMs = 1_500;
+    await during(cell, replica.follower.finish());
+    await expectAll(replica);
+  });
+
+  test("has all acknowledged changes after finish(), also if the replica was behind", async () => {
+    const cell = await cellOf(3);
+    const replica = await Replica.of(cell);
+    replica.link.isAway = true;
+    await cell.run(500);
+    await addToAll(cell);
+    replica.link.isAway = false;
+    await during(cell, replica.follower.finish());
+    await expectAll(replica);
+  });
+
+  test("has all acknowledged changes after finish(), also if a shard was split meanwhile", async () => {
+    const cell = await cellOf(1);
+    const replica = await Replica.of(cell);
+    replica.link.isAway = true;
+    await during(cell, requestSplit(cell.host(1).up, 0, SlotSet.of([[0, 8_191]])));
+    await addToAll(cell);
+    replica.link.isAway = false;
+    await during(cell, replica.follower.finish());
+    replica.link.isAway = true;
+    for (const account of accounts) expect(await replica.ask("readAfter", get(account))).toBe("1");
+    expect(replica.stored.description.cutMs).toBeGreaterThanOrEqual(
+      Math.max(...replica.follower.shards.map(({ changedMs }) => changedMs)),
+    );
+  });
+
+  test("keeps its moment if the other cell is lost right after a restart", async () => {
+    const cell = await cellOf(3);
+    const first = await Replica.of(cell);
+    await addToAll(cell);
+    await cell.run(3_000);
+    await during(cell, first.follower.stop());
+    const { cutMs } = first.stored.description;
+
+    await addToAll(cell);
+    const second = await Replica.on(first.stored, cell);
+    await cell.run(100);
+    second.link.isAway = true;
+    await cell.run(3_000);
+    await during(cell, second.follower.stop());
+    expect(second.stored.description.cutMs).toBe(cutMs);
+    expect(second.follower.completeMs).toBe(cutMs);
+  });
+
+  test("is whole after finish(), also if an earlier write is slow", async () => {
+    const cell = await cellOf(1);
+    const replica = await Replica.of(cell);
+    let isWriting = false;
+    replica.stored.disk = () => {
+      replica.stored.disk = () => Promise.resolve();
+      isWriting = true;
+      return new Promise((resolve) => void cell.clock.setTimer(2_000, resolve));
+    };
+    await addToAll(cell);
+    await cell.until(() => isWriting);
+    await addToAll(cell);
+    await during(cell, replica.follower.finish());
+    await expectAll(replica);
+    // The earlier write does not bring back its older moment.
+    await cell.run(2_000);
+    await expectAll(replica);
+  });
+
+  test("has no gap after a write has failed", async () => {
+    const cell = await cellOf(1);
+    const replica = await Replica.of(cell);
+    await addToAll(cell);
+    replica.stored.disk = () => Promise.reject(new Error("the disk is full"));
+    await expect(during(cell, replica.follower.finish())).rejects.toThrow("the disk is full");
+    replica.stored.disk = () => Promise.resolve();
+    await during(cell, replica.follower.finish());
+    await expectAll(replica);
   });
 });

@@ -108,10 +108,19 @@ test("a cell moves to another place while clients count, and no addition is lost
     }
   };
   const working = Promise.all(counted.map(work));
+  // If the test fails, the servers stop under the clients.
+  stops.push(() => {
+    isOver = true;
+    working.catch(() => undefined);
+  });
   const total = (): number => counted.reduce((sum, count) => sum + count, 0);
   await until(() => Promise.resolve(total() > 500));
-  const moved = await runCli(["cell", "promote-replica", "--force", "--endpoint", second.httpUrl]);
+  // Two operators at once: the takeover happens once.
+  const promote = ["cell", "promote-replica", "--force", "--endpoint", second.httpUrl];
+  const [one, other] = await Promise.all([runCli(promote), runCli(promote)]);
+  const [moved, refused] = one.code === 0 ? [one, other] : [other, one];
   expect(moved.code, moved.stderr).toBe(0);
+  expect(refused.stdout).not.toContain("takes over");
   expect(moved.stdout).toContain("every change until now");
   const before = total();
   await until(() => Promise.resolve(total() > before + 500));

@@ -71,19 +71,20 @@ export class CellFollower implements ShardSet {
   /** Since the start. */
   #storing: Recurring | undefined;
   /** All shards have everything up to this log time. */
-  #completeMs = 0;
+  #completeMs: number;
   #isStopped = false;
 
-  private constructor(options: CellFollowerOptions, map: ShardMap) {
+  private constructor(options: CellFollowerOptions, { description }: StoredBackup) {
     this.#options = options;
     this.#fetched = new FetchedLogs(options.sink);
-    this.#map = map;
+    this.#map = fromStoredMap(description.map);
+    this.#completeMs = description.cutMs;
   }
 
   /** From what is stored here. Rejects with BACKUP_CORRUPT. */
   static async load(backup: StoredBackup, options: CellFollowerOptions): Promise<CellFollower> {
     const { clock } = options;
-    const follower = new CellFollower(options, fromStoredMap(backup.description.map));
+    const follower = new CellFollower(options, backup);
     for (const shard of backup.description.shards) {
       for await (const born of replayed({ backup, shard, clock }, Infinity)) follower.#add(born);
     }
@@ -117,7 +118,13 @@ export class CellFollower implements ShardSet {
    * source.
    */
   async finish(): Promise<void> {
-    await this.#complete();
+    let known: number;
+    do {
+      known = this.#shards.size;
+      // The moment that becomes complete is that of the latest record here, so the records come first.
+      if (known > 1 && this.#options.mutation !== "replica-finishes-behind") await this.#fetchAll(0);
+      await this.#complete();
+    } while (this.#shards.size > known);
     await this.#store();
   }
 
@@ -125,7 +132,7 @@ export class CellFollower implements ShardSet {
     return [...this.#shards.values()];
   }
 
-  /** All shards have everything up to this log time, and it is stored. A takeover goes back to this moment. 0: not known yet. */
+  /** All shards have everything up to this log time. A takeover goes back to this moment. It is stored when `finish` or `stop` has resolved. */
   get completeMs(): number {
     return this.#completeMs;
   }
@@ -266,27 +273,38 @@ export class CellFollower implements ShardSet {
   }
 
   async #complete(): Promise<void> {
-    const { source, mutation } = this.#options;
+    const { mutation } = this.#options;
     const shards = this.shards;
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
     const pastMs = shards.length === 1 || mutation === "replica-complete-too-early" ? 0 : timeMs;
-    await Promise.all(shards.map((shard) => this.#fetch(shard, (after) => source.readLog(shard.shard, after, pastMs))));
+    await this.#fetchAll(pastMs);
     // Split meanwhile: the next time.
     if (this.#shards.size === shards.length) this.#completeMs = timeMs;
   }
 
-  async #store(): Promise<void> {
+  /** Applies everything that was acknowledged before the call, and up to where each shard has passed the log time `pastMs`. */
+  async #fetchAll(pastMs: number): Promise<void> {
+    const { source } = this.#options;
+    await Promise.all(
+      this.shards.map((shard) => this.#fetch(shard, (after) => source.readLog(shard.shard, after, pastMs))),
+    );
+  }
+
+  #store(): Promise<void> {
+    return this.#fetched.store(() => this.#reaches());
+  }
+
+  #reaches(): readonly ArchiveReach[] {
     const [only, another] = this.shards;
     // Nothing elsewhere belongs to its records.
     if (only !== undefined && another === undefined) this.#completeMs = only.machine.logTimeMs;
     const untilMs = this.#completeMs;
-    const reaches = this.shards.map(({ shard, machine }): ArchiveReach => ({
+    return this.shards.map(({ shard, machine }): ArchiveReach => ({
       shard,
       position: machine.appliedLsn,
       untilMs,
       isPassed: true,
     }));
-    if (await this.#fetched.store()) await this.#options.sink.reaches(reaches);
   }
 
   #after(delayMs: number, callback: () => void): void {

@@ -1,5 +1,5 @@
-/** Records of another cell that were fetched, until they are stored here. */
-import type { ArchivedPiece, ArchiveSink } from "../backup/archiver.ts";
+/** Records of another cell that were fetched, until they are stored here, and the moment up to which they are complete. */
+import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../backup/archiver.ts";
 import { lastPositionOf } from "../backup/content.ts";
 
 interface Fetched extends ArchivedPiece {
@@ -7,15 +7,21 @@ interface Fetched extends ArchivedPiece {
 }
 
 export class FetchedLogs {
-  readonly #sink: Pick<ArchiveSink, "write">;
+  readonly #sink: ArchiveSink;
   /** By shard. */
   #pieces = new Map<number, Fetched>();
+  /** Pieces that get no more records, oldest first, with their shards. One stays here until it is stored, so a failed write leaves no gap. */
+  readonly #closed: (readonly [number, Fetched])[] = [];
+  /** The last call of {@link store}. */
+  #storing: Promise<void> = Promise.resolve();
+  /** The stored reaches, as text. */
+  #storedReaches = "";
   /** Not stored yet. */
   bytes = 0;
   /** Since the start. */
   storedBytes = 0;
 
-  constructor(sink: Pick<ArchiveSink, "write">) {
+  constructor(sink: ArchiveSink) {
     this.#sink = sink;
   }
 
@@ -30,13 +36,30 @@ export class FetchedLogs {
     this.bytes += chunk.length;
   }
 
-  /** Resolves to false if there was nothing to store. */
-  async store(): Promise<boolean> {
-    const pieces = this.#pieces;
+  /**
+   * Stores the records that were added, and then what `reaches` says of them. Calls take turns: otherwise an older moment could replace a newer
+   * one, or a moment could be stored before its records. Rejects with the errors of the sink; the next call tries again.
+   */
+  store(reaches: () => readonly ArchiveReach[]): Promise<void> {
+    const store = (): Promise<void> => this.#store(reaches());
+    this.#storing = this.#storing.then(store, store);
+    return this.#storing;
+  }
+
+  async #store(reaches: readonly ArchiveReach[]): Promise<void> {
+    this.#closed.push(...this.#pieces);
     this.#pieces = new Map();
     this.storedBytes += this.bytes;
     this.bytes = 0;
-    for (const [shard, { after, end, chunks }] of pieces) await this.#sink.write(shard, { after, end }, chunks);
-    return pieces.size > 0;
+    for (let next = this.#closed[0]; next !== undefined; next = this.#closed[0]) {
+      const [shard, { after, end, chunks }] = next;
+      await this.#sink.write(shard, { after, end }, chunks);
+      this.#closed.shift();
+    }
+    // The moment can change without a new record.
+    const text = JSON.stringify(reaches);
+    if (text === this.#storedReaches) return;
+    await this.#sink.reaches(reaches);
+    this.#storedReaches = text;
   }
 }

@@ -31,6 +31,8 @@ const logBytesMin = 64 * 1024 * 1024;
 const lookMs = 10_000;
 /** How long a cell that is to be replaced may take to answer. */
 const answerMsMax = 5_000;
+/** Longer than the follower waits between two requests. */
+const silenceMs = 1_500;
 /** The command that asks for a takeover waits a bit longer. */
 const lastChangesMsMax = 15_000;
 /** Numbers that the other cell has given out last may not be here. */
@@ -119,7 +121,11 @@ class ReplicaCore implements NodeCore {
   /** Of the records that the follower has stored, so many are in the stored state too. */
   #copiedAtBytes = 0;
   #renewing: Recurring | undefined;
+  /** While the state is copied because the log of the other cell begins too late. */
+  #copyingAgain: Promise<void> | undefined;
   #isClosed = false;
+  /** While a request for a takeover is being answered. */
+  #isPromoting = false;
   #isTakingOver = false;
 
   constructor(options: CoreOptions, endpoints: readonly string[], taken: TakenDirectory, files: ReplicaFiles) {
@@ -167,10 +173,12 @@ class ReplicaCore implements NodeCore {
       onDoor: (door) => this.#start.serve(door),
       onAway: (error) => this.#tellAway(error),
       onStopped: (error) => {
-        this.#copyAgain(follower, cell, error).catch((failure: unknown) => this.#fail(failure));
+        this.#copyingAgain = this.#copyAgain(follower, cell, error)
+          .catch((failure: unknown) => this.#fail(failure))
+          .finally(() => (this.#copyingAgain = undefined));
       },
     });
-    if (this.#isClosed) return;
+    if (this.#isClosed || this.#isTakingOver) return;
     const before = this.#follower;
     this.#follower = follower;
     this.#followed = cell ?? undefined;
@@ -194,9 +202,9 @@ class ReplicaCore implements NodeCore {
     }
   }
 
-  /** Undefined: the server is stopping. */
+  /** Undefined: the server is stopping, or takes over with what it has. */
   async #copy(source: RemoteSource): Promise<StoredBackup | undefined> {
-    while (!this.#isClosed) {
+    while (!this.#isClosed && !this.#isTakingOver) {
       try {
         this.#stateBytes = await this.#files.copy(source);
         this.#tellAway(undefined);
@@ -205,7 +213,7 @@ class ReplicaCore implements NodeCore {
         if (!mayAnswerLater(error)) throw error;
         this.#tellAway(error);
         this.#start.waitingFor = `the state of ${this.#endpoints[0]}: ${error.message}`;
-        await new Promise<void>((resolve) => void this.#options.ports.clock.setTimer(retryMs, resolve));
+        await this.#pause(retryMs);
       }
     }
     return undefined;
@@ -220,6 +228,8 @@ class ReplicaCore implements NodeCore {
     );
     await this.#renewing?.close();
     await follower.stop();
+    // The other cell has just answered.
+    this.#tellAway(undefined);
     if ((await this.#copy(this.#source.ofCell(cell))) !== undefined) await this.#follow();
   }
 
@@ -243,22 +253,28 @@ class ReplicaCore implements NodeCore {
     if (this.#successor !== undefined) return await this.#successor.operate(request);
     if (request.type !== "promoteReplica") throw this.#readOnly();
     const follower = this.#follower;
-    if (follower === undefined || this.#isTakingOver) throw this.#start.refusal();
+    if (this.#isPromoting || this.#isTakingOver) {
+      throw new QuipuError("CONFLICT", "this cell is taking over already: quipu status says when it accepts changes");
+    }
+    if (follower === undefined) throw this.#start.refusal();
+    this.#isPromoting = true;
+    try {
+      return await this.#promote(follower, request.force);
+    } finally {
+      this.#isPromoting = false;
+    }
+  }
+
+  async #promote(follower: CellFollower, force: boolean): Promise<CellAnswer> {
     const upToDateMs = Date.now() - follower.lagMs;
-    const isAnswering = (request.force && (await this.#moveHere(follower))) || (await this.#isAnswering(follower));
-    if (isAnswering && !request.force) {
+    this.#requireFollowing(follower);
+    const isAnswering = force ? await this.#moveHere(follower) : await this.#isAnswering(follower);
+    this.#requireFollowing(follower);
+    if (isAnswering && !force) {
       const text = `${this.#endpoints[0]} still serves. With --force, that cell accepts no changes from then on, and this one has all of them`;
       throw new QuipuError("CONFLICT", text);
     }
-    this.#isTakingOver = true;
-    await this.#renewing?.close();
-    await follower.stop();
-    const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;
-    if (storedMs < follower.completeMs) {
-      const text = `${this.dataDirectory} has only what came until ${timeText(storedMs)}, and not until ${timeText(follower.completeMs)}`;
-      throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
-    }
-    await this.#files.beginTakeOver();
+    await this.#stopFollowing(follower);
     this.#takeOver().catch((error: unknown) => this.#fail(error));
     const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
     const what = isAnswering
@@ -267,24 +283,68 @@ class ReplicaCore implements NodeCore {
     return { text: `This cell takes over. It has ${what}. quipu status says when it accepts changes.` };
   }
 
+  /** While the state is copied again, the follower gets nothing, although the other cell may have much more. */
+  #requireFollowing(follower: CellFollower): void {
+    if (follower === this.#follower && (this.#copyingAgain === undefined || this.#problem !== undefined)) return;
+    const text = `this server is far behind, and copies the state of ${this.#endpoints[0]} again. Run the command again when quipu status shows a small lag`;
+    throw new QuipuError("CONFLICT", text);
+  }
+
+  /** From then on, this cell takes over, also after a crash. If it rejects, the server follows the other cell again, or stops. */
+  async #stopFollowing(follower: CellFollower): Promise<void> {
+    this.#isTakingOver = true;
+    try {
+      await this.#copyingAgain;
+      await this.#renewing?.close();
+      await follower.stop();
+      const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;
+      if (storedMs < follower.completeMs) {
+        const has = `${this.dataDirectory} has only what came until ${timeText(storedMs)}, and not until ${timeText(follower.completeMs)}`;
+        const text = `${has}: a file is damaged. The server gets the rest again if the other cell answers. Run the command again`;
+        throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
+      }
+      await this.#files.beginTakeOver();
+    } catch (error) {
+      this.#isTakingOver = false;
+      await this.#follow().catch((failure: unknown) => this.#fail(failure));
+      throw error;
+    }
+  }
+
   /** True: this cell has everything that the other one had when this was called. */
   async #isAnswering(follower: CellFollower): Promise<boolean> {
-    return (await this.#within(answerMsMax, follower.finish())) === undefined;
+    if ((await this.#within(answerMsMax, follower.finish())) === undefined) return true;
+    // The other cell may be well, and this one too far behind to catch up in that time.
+    const positions = (): string => follower.shards.map(({ machine }) => machine.appliedLsn).join();
+    const before = positions();
+    await this.#pause(silenceMs);
+    if (positions() === before) return false;
+    const text = `changes are still coming from ${this.#endpoints[0]}. Run the command again when quipu status shows a small lag`;
+    throw new QuipuError("CONFLICT", text);
   }
 
   /** True: the other cell accepts no changes any more, and this one has all of them. False: it does not answer. */
   async #moveHere(follower: CellFollower): Promise<boolean> {
-    const { configuration, ports } = this.#options;
-    const cell = (await this.#files.stored())?.description.cell ?? null;
-    if (cell === null) return false;
-    const environment = environmentOf(configuration);
+    const cell = this.#followed;
+    // Servers in front of a service have no id by which they could be told.
+    if (cell === undefined) return await this.#isAnswering(follower);
+    const environment = environmentOf(this.#options.configuration);
     const retired = retire({ cell, endpoints: this.#endpoints, environment });
-    if ((await this.#within(answerMsMax, retired)) !== undefined) return false;
-    await new Promise<void>((resolve) => void ports.clock.setTimer(knownToAllMs, resolve));
+    const refusal = await this.#within(answerMsMax, retired);
+    if (refusal !== undefined) {
+      if (!(await this.#isAnswering(follower))) return false;
+      const text = `${this.#endpoints[0]} still serves, and has not confirmed that it accepts no more changes: ${refusal}. Run the command again, or stop that cell`;
+      throw new QuipuError("CONFLICT", text);
+    }
+    await this.#pause(knownToAllMs);
     const problem = await this.#within(lastChangesMsMax, follower.finish());
     if (problem === undefined) return true;
     const text = `the other cell accepts no changes any more, but its last ones did not come: ${problem}. Run the command again`;
     throw new QuipuError("CONFLICT", text);
+  }
+
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => void this.#options.ports.clock.setTimer(ms, resolve));
   }
 
   /** Undefined: it is done. Otherwise, why it is not. */

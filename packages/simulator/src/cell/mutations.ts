@@ -348,6 +348,7 @@ const backups: Readonly<Record<BackupMutation, Favours>> = {
   "restore-forgets-late-finishes": backedUp,
   "restore-without-logs": backedUp,
   "replica-complete-too-early": { ...backedUp, backsUp: false, isFollowed: true, driftPerThousand: 50 },
+  "replica-finishes-behind": { ...backedUp, backsUp: false, isFollowed: true },
 };
 
 /** Clients that take turns, and are paused, on shards that are split. Nothing else goes wrong, so that many get their turn. */

@@ -30,9 +30,16 @@ const answerMsMax = 1_000;
 export class ReplicaCell {
   readonly #archive: MemoryArchive;
   readonly #follower: CellFollower;
+  readonly #source: ImpatientSource;
   readonly #mutation: BackupMutation | undefined;
 
-  private constructor(archive: MemoryArchive, follower: CellFollower, mutation: BackupMutation | undefined) {
+  private constructor(
+    archive: MemoryArchive,
+    follower: CellFollower,
+    source: ImpatientSource,
+    mutation: BackupMutation | undefined,
+  ) {
+    this.#source = source;
     this.#archive = archive;
     this.#follower = follower;
     this.#mutation = mutation;
@@ -42,8 +49,9 @@ export class ReplicaCell {
   static async start(options: ReplicaCellOptions, onBug: (error: unknown) => void): Promise<ReplicaCell> {
     const { hosts, random, clock, backup, mutation } = options;
     const archive = new MemoryArchive(backup);
+    const source = new ImpatientSource(new CellSource(hosts, random), clock);
     const follower = await CellFollower.load(archive, {
-      source: new ImpatientSource(new CellSource(hosts, random), clock),
+      source,
       sink: archive,
       clock,
       random,
@@ -57,7 +65,14 @@ export class ReplicaCell {
       ...(mutation === undefined ? {} : { mutation }),
     });
     follower.start();
-    return new ReplicaCell(archive, follower, mutation);
+    return new ReplicaCell(archive, follower, source, mutation);
+  }
+
+  /** It does not reach the other cell until `pause` resolves, and so falls behind. */
+  async cutOffDuring(pause: Promise<unknown>): Promise<void> {
+    this.#source.isCutOff = true;
+    await pause;
+    this.#source.isCutOff = false;
   }
 
   /** The other cell is lost: the state at the last moment that is whole. */
@@ -83,6 +98,7 @@ export class ReplicaCell {
 class ImpatientSource implements FollowedCell {
   readonly #source: FollowedCell;
   readonly #clock: Pick<Clock, "setTimer">;
+  isCutOff = false;
 
   constructor(source: FollowedCell, clock: Pick<Clock, "setTimer">) {
     this.#source = source;
@@ -106,6 +122,7 @@ class ImpatientSource implements FollowedCell {
   }
 
   async *#chunks(read: () => Chunks): Chunks {
+    if (this.isCutOff) throw new QuipuError("CONNECTION_LOST", "the other cell cannot be reached");
     const chunks = read()[Symbol.asyncIterator]();
     for (;;) {
       const next = await this.#inTime(chunks.next());
