@@ -1,11 +1,12 @@
 /**
- * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in three projects: `quick` is
- * what `npm test` runs, `deep` is `*.deep.test.ts`: cells of real processes, real services, many seeds, mutations. `long` is the
- * deep tests that only `npm run test:all` runs.
+ * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in four projects. `quick` is
+ * what `npm test` runs. The others are `*.deep.test.ts`: `processes` starts real servers and services, `simulations` runs many seeds
+ * and mutations on simulated time, and only `npm run test:all` runs `long`.
  */
 import { defineConfig } from "vitest/config";
 
 const deep = "packages/*/test/**/*.deep.test.ts";
+const simulations = "packages/{cluster,log,simulator}/test/**/*.deep.test.ts";
 
 /** With them, CI would take more than 45 minutes on two slow cores. Each takes minutes, and shorter tests cover the same code. */
 const long = [
@@ -15,6 +16,8 @@ const long = [
 ];
 
 const patient = { testTimeout: 240_000, hookTimeout: 240_000 };
+/** A simulation ends by its own clock. It gets only the processor time that other tests leave (scripts/test.ts). */
+const unhurried = { testTimeout: 30 * 60_000, hookTimeout: 240_000 };
 
 export default defineConfig({
   resolve: { conditions: ["@quipu/source"] },
@@ -25,8 +28,12 @@ export default defineConfig({
     hookTimeout: 120_000,
     setupFiles: ["scripts/test-setup.ts"],
     pool: "forks",
-    // As in the quipu command: simulations make much garbage, and are a tenth faster with a large young generation.
-    execArgv: ["--max-semi-space-size=64"],
+    execArgv: [
+      // As in the quipu command: simulations make much garbage, and are a tenth faster with a large young generation.
+      "--max-semi-space-size=64",
+      // Tests change their code paths all the time, so V8 compiles again and again. With less inlining, simulations need a fifth less CPU.
+      "--max-inlined-bytecode-size-cumulative=200",
+    ],
     // The files of a worker share its modules. Otherwise each would load the 500 modules of the product again, which
     // takes four times as long as its tests. So a test leaves no global state behind.
     isolate: false,
@@ -34,8 +41,9 @@ export default defineConfig({
     maxWorkers: "100%",
     projects: [
       { extends: true, test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep] } },
-      { extends: true, test: { name: "deep", include: [deep], exclude: long, ...patient } },
-      { extends: true, test: { name: "long", include: long, ...patient } },
+      { extends: true, test: { name: "processes", include: [deep], exclude: [simulations, ...long], ...patient } },
+      { extends: true, test: { name: "simulations", include: [simulations], exclude: long, ...unhurried } },
+      { extends: true, test: { name: "long", include: long, ...unhurried } },
     ],
   },
 });

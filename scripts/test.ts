@@ -8,9 +8,10 @@
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`.
  * The build comes first, because end-to-end tests start the real server from dist.
  */
-import { spawnSync } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 
 /** The part of vitest's JSON report that we count. */
@@ -27,6 +28,14 @@ interface Totals {
   readonly skipped: number;
 }
 
+interface Run {
+  /** For vitest. */
+  readonly args: readonly string[];
+  /** It runs at a lower priority, beside another one. */
+  readonly isInBackground: boolean;
+}
+
+const nothing: Totals = { passed: 0, failed: 0, skipped: 0 };
 const root = path.resolve(import.meta.dirname, "..");
 const tool = (name: string): string => path.join(root, "node_modules", ".bin", name);
 
@@ -41,14 +50,23 @@ function count(report: Report): Totals {
   return { passed, failed: failed + brokenFiles, skipped: statuses.length - passed - failed };
 }
 
-/** Runs vitest. The totals are undefined if it ended without a report. */
-function runTests(args: readonly string[]): { readonly totals: Totals | undefined; readonly exitCode: number } {
+/** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
+async function runTests({ args, isInBackground }: Run): Promise<Totals> {
   const directory = mkdtempSync(path.join(tmpdir(), "quipu-test-"));
   const reportFile = path.join(directory, "report.json");
   try {
     const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
-    const run = spawnSync(tool("vitest"), ["run", ...reporters, ...args], { cwd: root, stdio: "inherit" });
-    return { totals: readTotals(reportFile), exitCode: run.status ?? 1 };
+    // On a terminal, two runs would draw their progress over each other.
+    const stdout = isInBackground ? "pipe" : "inherit";
+    const run = spawn(tool("vitest"), ["run", ...reporters, ...args], {
+      cwd: root,
+      stdio: ["inherit", stdout, "inherit"],
+    });
+    run.stdout?.pipe(process.stdout, { end: false });
+    if (isInBackground && run.pid !== undefined) setPriority(run.pid, constants.priority.PRIORITY_BELOW_NORMAL);
+    const [exitCode] = (await once(run, "close")) as [number | null];
+    const totals = readTotals(reportFile) ?? nothing;
+    return exitCode !== 0 && totals.failed === 0 ? { ...totals, failed: 1 } : totals;
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }
@@ -62,22 +80,28 @@ function readTotals(reportFile: string): Totals | undefined {
   }
 }
 
-/** Selects one project of vitest.config.ts, or all if files are named or all tests are requested. */
-function chosen([depth, ...args]: readonly string[]): readonly string[] {
-  if (depth === "--quick" && args.length === 0) return ["--project=quick"];
-  return depth === "--deep" ? ["--project=deep", ...args] : args;
+/**
+ * The runs of vitest, which go side by side. Tests of real processes wait half of their time, for elections and timeouts. Simulations
+ * use that time, at a lower priority, so they do not slow those processes.
+ */
+function chosen([depth, ...args]: readonly string[]): readonly Run[] {
+  const deep = ["--project=processes", "--project=simulations"];
+  if (args.length > 0 || depth === "--all") {
+    return [{ args: depth === "--deep" ? [...deep, ...args] : args, isInBackground: false }];
+  }
+  if (depth === "--quick") return [{ args: ["--project=quick"], isInBackground: false }];
+  return deep.map((project, at) => ({ args: [project], isInBackground: at > 0 }));
 }
 
-function main(): number {
+async function main(): Promise<number> {
   if (process.argv[2] === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read it.
   const build = spawnSync("npm", ["run", "--silent", "build"], { cwd: root, stdio: "inherit" });
-  const { totals, exitCode } =
-    build.status === 0 ? runTests(chosen(process.argv.slice(2))) : { totals: undefined, exitCode: 1 };
-  const { passed, failed, skipped } = totals ?? { passed: 0, failed: 0, skipped: 0 };
-  // A failure outside of all tests (an unhandled rejection, no test found, a failed build) counts as one.
-  const shownFailed = exitCode !== 0 && failed === 0 ? 1 : failed;
-  console.log(`\n${passed} passed, ${shownFailed} failed${skipped === 0 ? "" : `, ${skipped} skipped`}`);
-  return shownFailed === 0 ? exitCode : 1;
+  const runs =
+    build.status === 0 ? await Promise.all(chosen(process.argv.slice(2)).map(runTests)) : [{ ...nothing, failed: 1 }];
+  const sum = (name: keyof Totals): number => runs.reduce((total, run) => total + run[name], 0);
+  const skipped = sum("skipped") === 0 ? "" : `, ${sum("skipped")} skipped`;
+  console.log(`\n${sum("passed")} passed, ${sum("failed")} failed${skipped}`);
+  return sum("failed") === 0 ? 0 : 1;
 }
 
-process.exitCode = main();
+process.exitCode = await main();

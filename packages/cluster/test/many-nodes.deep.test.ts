@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { idleTraffic } from "./many-nodes.ts";
 
-test("20 nodes say little more per node than 10", { timeout: 120_000 }, async () => {
+test("20 nodes say little more per node than 10", async () => {
   const ten = await idleTraffic(10);
   const twenty = await idleTraffic(20);
   expect([ten.voters, twenty.voters]).toEqual([5, 5]);

@@ -10,4 +10,4 @@ test("replicas find the one whose state drifts", async () => {
     seen.push((await runCellMutation(drift, 1, seed)).caughtBy);
   }
   expect(seen).toContain("state-diverged");
-}, 240_000);
+});

@@ -5,8 +5,6 @@ import { cellMutationCases, runCellMutation } from "../src/mod.ts";
 
 /** Several times what each needs (docs/testing.md). */
 const seedsMax = 150;
-/** A rare one under a loaded machine. */
-const timeoutMs = 240_000;
 const files = 2;
 
 /**
@@ -14,20 +12,15 @@ const files = 2;
  * its member fetches another one at that moment.
  */
 const slow: readonly string[] = ["snapshot-chunk-unchecked"];
-const slowTimeoutMs = 30 * 60_000;
 const runsAll = env["TEST_ALL"] === "1";
 
 /** Every second case, from `file` (0 or 1) on. */
 export function cellMutationTests(file: number): void {
   const chosen = cellMutationCases.filter(({ name }) => runsAll || !slow.includes(name));
-  test.each(chosen.filter((_, i) => i % files === file))(
-    "$name is caught",
-    async (mutation) => {
-      const { caughtBy, message } = await runCellMutation(mutation, seedsMax);
-      expect(caughtBy, message).toBeDefined();
-    },
-    runsAll ? slowTimeoutMs : timeoutMs,
-  );
+  test.each(chosen.filter((_, i) => i % files === file))("$name is caught", async (mutation) => {
+    const { caughtBy, message } = await runCellMutation(mutation, seedsMax);
+    expect(caughtBy, message).toBeDefined();
+  });
 
   // Many mutations have the same settings, and so the same run without them.
   const distinct = new Map(chosen.map((each) => [JSON.stringify(each.swarm), each]));
@@ -37,6 +30,5 @@ export function cellMutationTests(file: number): void {
       const { caughtBy, message } = await runCellMutation({ name, swarm, mutations: {} }, 1, 1);
       expect(caughtBy, message).toBeUndefined();
     },
-    timeoutMs,
   );
 }

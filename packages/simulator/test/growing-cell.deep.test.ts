@@ -8,14 +8,10 @@ import { timedSeedsTimeoutMs } from "./timed-seeds.ts";
 const { first, few, all } = growingSeeds;
 const count = env["TEST_ALL"] === "1" ? all : few;
 
-test(
-  `${count} seeds hold, and faults meet nodes that come and go`,
-  async () => {
-    const coverage = new CellCoverage();
-    for (let seed = first; seed < first + count; seed++) await expectCellToHold(seed, growingCell, coverage);
-    expect(coverage.get("killed", "learner") + coverage.get("killed", "starting")).toBeGreaterThan(0);
-    expect(coverage.get("killed", "leader")).toBeGreaterThan(0);
-    expect(coverage.get("left the cell", "follower")).toBeGreaterThan(0);
-  },
-  timedSeedsTimeoutMs,
-);
+test(`${count} seeds hold, and faults meet nodes that come and go`, async () => {
+  const coverage = new CellCoverage();
+  for (let seed = first; seed < first + count; seed++) await expectCellToHold(seed, growingCell, coverage);
+  expect(coverage.get("killed", "learner") + coverage.get("killed", "starting")).toBeGreaterThan(0);
+  expect(coverage.get("killed", "leader")).toBeGreaterThan(0);
+  expect(coverage.get("left the cell", "follower")).toBeGreaterThan(0);
+});

@@ -10,26 +10,21 @@ const swarms: readonly Partial<CellSwarm>[] = [
   { locks: true, placements: 1_000 },
 ];
 const seeds = [1, 2, 3, 4, 5, 6];
-const timeoutMs = 600_000;
 
-test(
-  "each owner has a token of its own, they take turns in order, and nobody writes under a lost lock",
-  async () => {
-    let [writes, refusals] = [0, 0];
-    const sink = (line: string): void => {
-      const [, done, late] = /^(\d+) writes under locks, (\d+) came too late/.exec(line) ?? [];
-      writes += Number(done ?? 0);
-      refusals += Number(late ?? 0);
-    };
-    for (const seed of seeds) {
-      const swarm = swarms[seed % swarms.length] as Partial<CellSwarm>;
-      const run = new CellSimulation({ seed, swarm, coverage: new CellCoverage(), trace: new Trace({ sink }) });
-      const { failure } = await run.run();
-      const replay = `npm run sim -- --seed ${seed} --trace --set '${JSON.stringify(swarm)}'`;
-      expect(failure?.message, `replay: ${replay}`).toBeUndefined();
-    }
-    expect(writes).toBeGreaterThan(50);
-    expect(refusals).toBeGreaterThan(5);
-  },
-  timeoutMs,
-);
+test("each owner has a token of its own, they take turns in order, and nobody writes under a lost lock", async () => {
+  let [writes, refusals] = [0, 0];
+  const sink = (line: string): void => {
+    const [, done, late] = /^(\d+) writes under locks, (\d+) came too late/.exec(line) ?? [];
+    writes += Number(done ?? 0);
+    refusals += Number(late ?? 0);
+  };
+  for (const seed of seeds) {
+    const swarm = swarms[seed % swarms.length] as Partial<CellSwarm>;
+    const run = new CellSimulation({ seed, swarm, coverage: new CellCoverage(), trace: new Trace({ sink }) });
+    const { failure } = await run.run();
+    const replay = `npm run sim -- --seed ${seed} --trace --set '${JSON.stringify(swarm)}'`;
+    expect(failure?.message, `replay: ${replay}`).toBeUndefined();
+  }
+  expect(writes).toBeGreaterThan(50);
+  expect(refusals).toBeGreaterThan(5);
+});

@@ -2,17 +2,13 @@
 import { expect, test } from "vitest";
 import { CellCoverage, type CellSwarm } from "../src/mod.ts";
 import { expectCellToHold, splittingSeeds, splittingShards } from "./cell-runs.ts";
-import { runTimedSeeds, timedSeedsTimeoutMs } from "./timed-seeds.ts";
+import { runTimedSeeds } from "./timed-seeds.ts";
 
-test(
-  "fresh seeds hold, and splits are met by faults",
-  async () => {
-    const coverage = new CellCoverage();
-    await runTimedSeeds({ ...splittingSeeds, least: 9, step: 1 }, (seed) => {
-      const swarm = splittingShards[seed % splittingShards.length] as Partial<CellSwarm>;
-      return expectCellToHold(seed, swarm, coverage);
-    });
-    expect(coverage.get("split of a shard: done", "leader")).toBeGreaterThan(0);
-  },
-  timedSeedsTimeoutMs,
-);
+test("fresh seeds hold, and splits are met by faults", async () => {
+  const coverage = new CellCoverage();
+  await runTimedSeeds({ ...splittingSeeds, least: 9, step: 1 }, (seed) => {
+    const swarm = splittingShards[seed % splittingShards.length] as Partial<CellSwarm>;
+    return expectCellToHold(seed, swarm, coverage);
+  });
+  expect(coverage.get("split of a shard: done", "leader")).toBeGreaterThan(0);
+});

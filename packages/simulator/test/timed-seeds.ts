@@ -16,9 +16,6 @@ export interface SeedRange {
 /** Per file. Two files run side by side on two cores. */
 const secondsPerFile = 45;
 
-/** Ends at least this much later than the seeds do, also where one of them is slow and the machine is loaded. */
-export const timedSeedsTimeoutMs = 30 * 60_000;
-
 export async function runTimedSeeds(range: SeedRange, run: (seed: number) => Promise<unknown>): Promise<void> {
   const deadline = env["TEST_ALL"] === "1" ? Infinity : performance.now() + secondsPerFile * 1_000;
   for (let count = 0; count < range.all; count++) {
