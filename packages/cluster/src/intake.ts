@@ -16,7 +16,7 @@ import type { ReplicaMutation } from "./mutation.ts";
 import type { WriterIdentity } from "./replica-options.ts";
 import { requestsOf, type TakenBack } from "./taken-back.ts";
 import { Submitter, type SubmitterLog } from "./submitter.ts";
-import type { WriteGate } from "./write-gate.ts";
+import type { Admitted, WriteGate } from "./write-gate.ts";
 
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 
@@ -43,7 +43,7 @@ export interface IntakeOptions {
   readonly onRefused?: () => void;
 }
 
-export class Intake {
+export class Intake implements Admitted {
   readonly submitter: Submitter;
   readonly #options: IntakeOptions;
   readonly #clock: Clock;
@@ -226,6 +226,11 @@ export class Intake {
     return this.submitter.inFlight === 0 && this.#batches.isEmpty;
   }
 
+  owesSince(ms: number): boolean {
+    const oldest = this.submitter.unresolved[0] ?? this.#batches.next();
+    return !this.#answerer.owed.isEmpty || (oldest !== undefined && oldest.openedMs <= ms);
+  }
+
   /** No caller is owed a reply. */
   get #isDrained(): boolean {
     return this.isIdle && this.#answerer.owed.isEmpty;
@@ -295,6 +300,7 @@ export class Intake {
     this.#stoppedBecause = error;
     this.#refusing = true;
     this.#cancelWatch?.();
+    this.#gate?.admitted.delete(this);
     const indoubt = new QuipuError("INDOUBT", `${error.message}; the change may have been made`, { cause: error });
     this.#answerer.owed.giveUp(Infinity, indoubt, error);
     for (const batch of this.submitter.close()) this.#refuse(batch, indoubt, error);
@@ -307,11 +313,13 @@ export class Intake {
   /** Callers are not kept waiting by a log that makes no progress (promises P7, P9). */
   #watchDeadlines(): void {
     if (this.#cancelWatch !== undefined || this.#stoppedBecause !== undefined) return;
+    this.#gate?.admitted.add(this);
     // Checked now and then only: an exact timer for each batch would cost more than it is worth.
     this.#cancelWatch = this.#clock.setTimer(this.#limits.requestDeadlineMs / 4, () => {
       this.#cancelWatch = undefined;
       this.#giveUpLate();
-      if (!this.#isDrained) this.#watchDeadlines();
+      if (this.#isDrained) this.#gate?.admitted.delete(this);
+      else this.#watchDeadlines();
     });
   }
 

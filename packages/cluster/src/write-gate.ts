@@ -6,7 +6,15 @@ import type { QuipuError } from "@quipu/core";
 import { type Command, isRead, isStep, systemDatabase } from "@quipu/counters";
 import type { DoorRequest } from "./caller.ts";
 
+/** A part of the node that works on requests which have passed the gate. */
+export interface Admitted {
+  /** True if a request that came at this monotonic time or before may have no answer yet. */
+  owesSince(ms: number): boolean;
+}
+
 export class WriteGate {
+  /** Each part adds itself for as long as it has such requests. */
+  readonly admitted: Set<Admitted> = new Set();
   /** What clients are told since another cell has taken over. */
   replaced: QuipuError | undefined;
   /** What they are told since this node was taken out of its cell. Otherwise their changes would wait in vain, and end in doubt. */
@@ -17,7 +25,12 @@ export class WriteGate {
     return this.replaced ?? this.removed;
   }
 
-  /** The same, if the request has to stay outside. */
+  /** True if every request that came until the monotonic time `ms` has its answer. If the gate was closed then, no more changes are acknowledged. */
+  hasAnsweredUntil(ms: number): boolean {
+    return ![...this.admitted].some((part) => part.owesSince(ms));
+  }
+
+  /** The same as {@link refusal}, if the request has to stay outside. */
   refusalOf(request: Pick<DoorRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
     if (this.refusal === undefined || request.type === "readInOrder" || request.type === "ride") return undefined;
     const { command } = request;

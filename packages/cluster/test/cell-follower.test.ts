@@ -69,6 +69,13 @@ class Stored implements ArchiveSink, StoredBackup {
     for (const { shard, chunks } of this.#pieces) if (name === `shard-${shard}/log-1`) yield* chunks;
   }
 
+  /** With the log time of the last record of each. */
+  readonly required = new Map<number, number>();
+
+  requireArchived(shard: number, timeMs: number): void {
+    this.required.set(shard, timeMs);
+  }
+
   beginsAfter(shard: number): number | undefined {
     return this.#pieces.find((piece) => piece.shard === shard)?.after;
   }
@@ -79,6 +86,8 @@ class Link implements FollowedCell {
   readonly #cell: PlacedCell;
   readonly #source: FollowedCell;
   isAway = false;
+  /** The node that is asked has no contact with its cell: it has no new records, and no quorum. */
+  isNodeCutOff = false;
   /** After the last record of an answer to `readLog`. */
   endsAfterMs = 0;
 
@@ -97,13 +106,14 @@ class Link implements FollowedCell {
 
   async *readLog(shard: number, after: number, pastMs: number): Chunks {
     this.#check();
+    if (this.isNodeCutOff) throw new QuipuError("NOQUORUM", "no leader is known");
     yield* this.#source.readLog(shard, after, pastMs);
     if (this.endsAfterMs > 0) await new Promise<void>((end) => void this.#cell.clock.setTimer(this.endsAfterMs, end));
   }
 
   async *readApplied(shard: number, after: number): Chunks {
     this.#check();
-    yield* this.#source.readApplied(shard, after);
+    if (!this.isNodeCutOff) yield* this.#source.readApplied(shard, after);
   }
 
   #check(): void {
@@ -215,7 +225,7 @@ describe("a replica cell", () => {
     );
     await cell.add(1, "stock");
     await cell.run(400);
-    expect(replica.follower.lagMs).toBeLessThan(400);
+    expect(replica.follower.lagMs).toBeLessThan(700);
     replica.link.isAway = true;
     expect(await replica.ask("readAfter", get("stock"))).toBe("3");
     expect(await replica.ask("read", get("stock"))).toBe("!NOT_READY/definite");
@@ -224,6 +234,22 @@ describe("a replica cell", () => {
     replica.link.isAway = false;
     await cell.add(1, "stock");
     expect(await replica.ask("read", get("stock"))).toBe("4");
+  });
+
+  test("counts as behind while its node is cut off, and after a restart", async () => {
+    const cell = new PlacedCell(3, { shards: 1 });
+    await cell.startAll();
+    await cell.add(1, "stock");
+    const replica = await Replica.of(cell);
+    await cell.run(2_000);
+    replica.link.isNodeCutOff = true;
+    await cell.run(5_000);
+    expect(replica.follower.lagMs).toBeGreaterThanOrEqual(5_000);
+    await during(cell, replica.follower.stop());
+    const again = await Replica.on(replica.stored, cell);
+    expect(again.follower.lagMs).toBeGreaterThan(5_000);
+    await cell.run(300);
+    expect(again.follower.lagMs).toBeLessThan(400);
   });
 
   test("follows a split, and takes over without half of a transaction", async () => {
@@ -246,6 +272,7 @@ describe("a replica cell", () => {
     other.clock.nowMs = cell.clock.nowMs;
     other.isAlone = true;
     await restoreInto(other, replica.stored);
+    expect([...replica.stored.required.keys()]).toEqual([1]);
     const { clock } = other;
     const node = other.host(1).up;
     const { door } = new CellDoor({ node, clock, random: new SeededRandom(4), protocol: "two" });

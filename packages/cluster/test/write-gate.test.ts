@@ -39,3 +39,31 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
   gate.replaced = undefined;
   expect(await ask(all)).toBe("[3 2 2 2 2]");
 });
+
+test.each([1, 4])("a closed gate knows when what has passed it is answered (%i shards)", async (shards) => {
+  const cell = new TestCell(3, {
+    shards,
+    settings: { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } },
+  });
+  const gate = new WriteGate();
+  for (const number of [1, 2, 3]) void cell.start(number, false, number === 1 ? { gate } : {});
+  await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
+  const { clock } = cell;
+  const { door } = new CellDoor({ node: cell.host(1).up, clock, random: new SeededRandom(1), protocol: "two", gate });
+  const all: Command = {
+    ...({ type: "transaction", watches: [], conditions: [], atomicity: "all" } as const),
+    operations: ["a", "b", "c", "d", "e"].map((key) => add(key)),
+  };
+  for (const command of [add("a"), all]) {
+    gate.replaced = undefined;
+    const caller = new RecordingCaller();
+    door.submit(caller, 1, { type: "write", command });
+    gate.replaced = new QuipuError("READ_ONLY", "another cell has taken over");
+    const closedMs = clock.monotonicMs();
+    expect(gate.hasAnsweredUntil(closedMs)).toBe(false);
+    await cell.until(() => gate.hasAnsweredUntil(closedMs));
+    expect(caller.replies).toEqual([expect.not.stringContaining("!")]);
+  }
+  await cell.run(10_000);
+  expect(gate.admitted.size).toBe(0);
+});

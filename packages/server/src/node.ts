@@ -101,7 +101,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   const { writeTimes } = metrics;
   const gate = new WriteGate();
   const core = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate });
-  const successor = new SuccessorWatch(core, gate);
+  const successor = new SuccessorWatch(core, gate, ports.clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
@@ -145,7 +145,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   core.announce(endpoints, false);
   await serveBothPorts(servingOrAborted(core, options.signal), ports.clock, openHttp, () => {
     tellLoaded(log, core, startedMs);
-    successor.follow(ports.clock, closers);
+    successor.follow(closers);
     followState(core, options, { users: shared.users, ports, metrics }, closers);
     archiver = archive && archiveLogs(archive, core, options, { metrics, history, held, ports, successor }, closers);
     resp.serve();

@@ -238,3 +238,18 @@ test("pieces without encryption are read also if the backups have a key", async 
   const files = new ArchiveFiles({ blobs: new DirectoryStore(path.join(root, "plain")), key, cell: "7" });
   expect(await logOf((await files.since(backupOf(8), Infinity)).later)).toBe("8-40");
 });
+
+test("the archive ends before a split whose new shard has nothing there yet", async () => {
+  const files = await archive("new-shard", [[8, 40]], [{ shard: 0, position: 40, untilMs: cutMs + 20_000 }]);
+  const { later } = await files.since(backupOf(8), Infinity);
+  expect(() => later?.requireArchived?.(1, cutMs + 15_000)).toThrow("nothing of shard 1");
+  expect(files.damageCount).toBe(1);
+  const again = await files.since(backupOf(8), Infinity);
+  expect([again.later?.description.cutMs, again.problems]).toEqual([cutMs + 14_999, []]);
+});
+
+test("clocks may differ also between shards that were split after the backup", async () => {
+  const reaches = [0, 1].map((shard) => ({ shard, position: 40, untilMs: cutMs + 20_000 }));
+  const files = await archive("split-margin", [[8, 40]], reaches);
+  expect((await files.since(backupOf(8), Infinity)).later?.description.cutMs).toBe(cutMs + 19_000);
+});

@@ -1,4 +1,5 @@
 /** A server follows a cell, is killed and started again, and takes over when every node of the cell is lost. */
+import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { connect, type Client } from "quipudb-client";
 import { ChildServer, LocalCell } from "quipudb/testing";
@@ -54,9 +55,13 @@ test("a server follows a cell and takes over from it", { timeout: 300_000 }, asy
   expect(await again.counter("stock").get()).toBe(-7n);
   const promote = ["cell", "promote-replica", "--endpoint", replica.httpUrl];
   expect((await runCli(promote)).stderr).toContain("still serves");
-  // What was written last is on the disk of the replica a second later.
   const status = async (): Promise<string> => (await runCli(["status", "--endpoint", replica.httpUrl])).stdout;
   expect(await status()).toContain("it accepts reads, and no changes");
+  // A node that does not answer could still complete a change, so a move does not begin.
+  await cell.nodes[2]?.server.stop("SIGKILL");
+  const refused = await runCli([...promote, "--force"]);
+  expect(refused.stderr).toMatch(/nothing was changed, because a move without a loss needs every node/);
+  expect(await client.counter("stock").add(0n)).toBe(-7n);
   cell.killNow();
 
   const promoted = await runCli(promote);
@@ -98,6 +103,12 @@ test("a cell moves to another place while clients count, and no addition is lost
     extraArguments: ["--replica-of", first.httpUrl],
   });
   stops.push(() => second.stop("SIGKILL"));
+  const third = await ChildServer.start({
+    dataDirectory: path.join(root, "third"),
+    startTimeoutMs,
+    extraArguments: ["--replica-of", first.httpUrl],
+  });
+  stops.push(() => third.stop("SIGKILL"));
   const client = await clientOf(`quipu://127.0.0.1:${first.respPort},127.0.0.1:${second.respPort}`);
   const counted = [0, 0, 0, 0, 0, 0];
   let isOver = false;
@@ -126,7 +137,16 @@ test("a cell moves to another place while clients count, and no addition is lost
   await until(() => Promise.resolve(total() > before + 500));
   isOver = true;
   await working;
+  // Another replica of the same cell does not take over too.
+  const promoteThird = ["cell", "promote-replica", "--force", "--endpoint", third.httpUrl];
+  expect((await runCli(promoteThird)).stderr).toContain("another replica has taken over");
   await first.stop("SIGKILL");
+  // A takeover from damaged files does not begin, and the server goes on running.
+  const logs = path.join(root, "third", "replica", "log");
+  const pieces = (await readdir(logs, { recursive: true })).filter((name) => /shard-\d+\/\d+-\d+$/.test(name));
+  await writeFile(path.join(logs, pieces.toSorted().at(-1) ?? ""), "damaged");
+  expect((await runCli(promoteThird)).stderr).toContain("quipu restore --from");
+  expect((await runCli(["status", "--endpoint", third.httpUrl])).stdout).toContain("This cell cannot follow");
   const after = await clientOf(second.url);
   const values = await Promise.all(counted.map((_, key) => after.counter(`key:${key}`).get()));
   expect(values).toEqual(counted.map(BigInt));

@@ -3,7 +3,6 @@ import { env } from "node:process";
 import { expect, test } from "vitest";
 import { CellCoverage } from "../src/mod.ts";
 import { expectCellToHold, growingCell, growingSeeds } from "./cell-runs.ts";
-import { timedSeedsTimeoutMs } from "./timed-seeds.ts";
 
 const { first, few, all } = growingSeeds;
 const count = env["TEST_ALL"] === "1" ? all : few;

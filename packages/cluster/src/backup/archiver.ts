@@ -7,6 +7,7 @@
 import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";
+import type { Replica } from "../replica.ts";
 import { ChunkBuilder } from "./content.ts";
 import { type LogPiece, readSome } from "./log-reader.ts";
 
@@ -43,6 +44,8 @@ export interface LogArchiverOptions {
   readonly shards: NodeShards;
   readonly logOf: (shard: number) => VirtualLog;
   readonly leads: (shard: number) => boolean;
+  /** Resolves when this node has applied everything that was acknowledged before the call, as a quorum confirms. */
+  readonly catchUp: (shard: number) => Promise<unknown>;
   readonly sink: ArchiveSink;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly intervalMs?: number;
@@ -60,6 +63,8 @@ const intervalMsDefault = 5_000;
 const keptMs = 60_000;
 /** The last changes are archived in milliseconds, unless the place does not answer. Supervisors kill a server that stops for too long. */
 const closeMsMax = 5_000;
+/** A leader that has its quorum needs one round trip. */
+const confirmMsMax = 1_000;
 /** Records in memory at a time. */
 const pieceBytesMax = 8 * 1024 * 1024;
 /** The log is kept from this position on. 0: from the oldest that it has. */
@@ -75,6 +80,8 @@ export class LogArchiver {
   readonly #marks = new Map<number, Mark[]>();
   /** Shards that this node has archived without a break: nobody else has since. */
   readonly #led = new Set<number>();
+  /** By shard: everything that was acknowledged before this time is applied here. */
+  readonly #confirmedMs = new Map<number, number>();
   #cancelTimer: (() => void) | undefined;
   #running: Promise<void> = Promise.resolve();
   #isClosed = false;
@@ -127,26 +134,58 @@ export class LogArchiver {
     const { shards, clock, sink, leads, onFailure } = this.#options;
     const beganMs = clock.monotonicMs();
     try {
+      const unconfirmed = await this.#confirmAll();
       const reaches: ArchiveReach[] = [];
       for (const [shard] of shards.entries()) {
         if (this.#isGivenUp) return;
-        const replica = shards.hasReplica(shard) ? shards.find(shard)?.parts.replica : undefined;
-        if (replica === undefined || shards.find(shard)?.isServing !== true) continue;
-        const untilMs = Math.max(replica.stampNowMs(), replica.machine.logTimeMs);
-        const end = replica.machine.appliedLsn;
+        const machine = this.#serving(shard)?.machine;
+        if (machine === undefined) continue;
+        const confirmedMs = this.#confirmedMs.get(shard);
+        const untilMs = Math.max(confirmedMs ?? 0, machine.logTimeMs);
+        const end = machine.appliedLsn;
         if (leads(shard)) {
           await this.#archiveShard(shard, end);
-          reaches.push({ shard, position: end, untilMs });
+          // Otherwise what was said of the shard before may be later.
+          if (confirmedMs !== undefined) reaches.push({ shard, position: end, untilMs });
         } else {
           this.#led.delete(shard);
           this.#mark(shard, end);
         }
       }
       await sink.reaches(reaches);
-      this.#archivedMs = beganMs;
+      if (unconfirmed === 0) this.#archivedMs = beganMs;
     } catch (error) {
       onFailure(error);
     }
+  }
+
+  #serving(shard: number): Replica | undefined {
+    const { shards } = this.#options;
+    const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
+    return found?.isServing === true ? found.parts.replica : undefined;
+  }
+
+  /**
+   * A node that was paused or cut off may believe that it leads, while another one has acknowledged changes. So it says that the archive is
+   * complete up to now only if a quorum confirms that. Resolves to the number of shards that have no confirmation.
+   */
+  async #confirmAll(): Promise<number> {
+    const { shards, leads, catchUp, clock } = this.#options;
+    const led = [...shards.entries()].flatMap(([shard]) => {
+      const replica = leads(shard) ? this.#serving(shard) : undefined;
+      return replica === undefined ? [] : [{ shard, nowMs: replica.stampNowMs() }];
+    });
+    let unconfirmed = led.length;
+    const confirmed = led.map(async ({ shard, nowMs }) => {
+      await catchUp(shard);
+      this.#confirmedMs.set(shard, Math.max(nowMs, this.#confirmedMs.get(shard) ?? 0));
+      unconfirmed -= 1;
+    });
+    let cancel = (): void => undefined;
+    const late = new Promise<void>((resolve) => (cancel = clock.setTimer(confirmMsMax, resolve)));
+    await Promise.race([Promise.allSettled(confirmed), late]);
+    cancel();
+    return unconfirmed;
   }
 
   #marksOf(shard: number): Mark[] {

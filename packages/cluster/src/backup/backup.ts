@@ -75,6 +75,11 @@ export interface StoredBackup {
   read(name: string): Chunks;
   /** Of a shard that was split from another one since: the archive has its log from above this position on. */
   beginsAfter?(shard: number): number | undefined;
+  /**
+   * Of such a shard, whose last known record has the log time `timeMs`. Throws BACKUP_CORRUPT if nothing of it is archived, although the cut is
+   * later: only the replay of its parent shows that it exists.
+   */
+  requireArchived?(shard: number, timeMs: number): void;
 }
 
 /** A state from after the restored moment. A restore reads only its counters with the rule ONLYUP. */

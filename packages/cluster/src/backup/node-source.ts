@@ -40,7 +40,7 @@ export class NodeBackupSource implements FollowedCell {
 
   /** Archives the logs from now on, until it is closed. */
   archive(options: Pick<LogArchiverOptions, "sink" | "onFailure" | "onGap" | "onLateBeginning">): LogArchiver {
-    return new LogArchiver({ ...this.#options, ...options });
+    return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
   }
 
   /** Whether this node has a replica of the shard. */

@@ -78,6 +78,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
   let withOwnLog: Numbers | undefined;
   for await (const { shard, split, machine, late, mayHaveLateNumbers } of replayed(options, upToMs)) {
+    if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
     const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
     if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);

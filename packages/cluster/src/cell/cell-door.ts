@@ -9,7 +9,7 @@ import type { CounterDoor } from "../caller.ts";
 import { Router } from "../router/router.ts";
 import { Coordinator } from "../transactions/coordinator.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
-import type { WriteGate } from "../write-gate.ts";
+import type { Admitted, WriteGate } from "../write-gate.ts";
 import type { CellNode } from "./cell-node.ts";
 
 export interface CellDoorOptions {
@@ -67,13 +67,22 @@ export class CellDoor {
 
   /** The shards let parts of transactions pass, so new ones are refused here. */
   #behindGate(transactions: TransactionRunner): TransactionRunner {
-    const { gate } = this.#options;
+    const { gate, clock } = this.#options;
     if (gate === undefined) return transactions;
     return {
       run(command, answer, fail, user) {
         const refusal = gate.refusalOf({ type: "write", command });
-        if (refusal === undefined) transactions.run(command, answer, fail, user);
-        else queueMicrotask(() => fail(refusal));
+        if (refusal !== undefined) return queueMicrotask(() => fail(refusal));
+        const sinceMs = clock.monotonicMs();
+        const running: Admitted = { owesSince: (ms) => sinceMs <= ms };
+        gate.admitted.add(running);
+        const ending =
+          <Result>(tell: (result: Result) => void) =>
+          (result: Result): void => {
+            gate.admitted.delete(running);
+            tell(result);
+          };
+        transactions.run(command, ending(answer), ending(fail), user);
       },
     };
   }

@@ -22,6 +22,8 @@ import { FollowedShard } from "./followed-shard.ts";
 /** Between two requests for the log of a shard. Doubles while nothing happens. */
 const pauseMsMin = 20;
 const pauseMsMax = 250;
+/** A node that is cut off from its cell has no new records either. So often, a request goes through a quorum. */
+const confirmMs = 400;
 const awayPauseMs = 1_000;
 /** Records are stored at least so often. */
 const storeMs = 1_000;
@@ -85,8 +87,10 @@ export class CellFollower implements ShardSet {
   static async load(backup: StoredBackup, options: CellFollowerOptions): Promise<CellFollower> {
     const { clock } = options;
     const follower = new CellFollower(options, backup);
+    // The other cell has gone on while this process did not run.
+    const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
     for (const shard of backup.description.shards) {
-      for await (const born of replayed({ backup, shard, clock }, Infinity)) follower.#add(born);
+      for await (const born of replayed({ backup, shard, clock }, Infinity)) follower.#add(born, upToDateMs);
     }
     return follower;
   }
@@ -122,7 +126,7 @@ export class CellFollower implements ShardSet {
     do {
       known = this.#shards.size;
       // The moment that becomes complete is that of the latest record here, so the records come first.
-      if (known > 1 && this.#options.mutation !== "replica-finishes-behind") await this.#fetchAll(0);
+      if (known > 1 && this.#options.mutation !== "replica-finishes-behind") await this.#catchUpAll(0);
       await this.#complete();
     } while (this.#shards.size > known);
     await this.#store();
@@ -185,23 +189,23 @@ export class CellFollower implements ShardSet {
 
   // Reading
 
-  #add({ shard, machine, split }: Born): void {
-    const { source, clock, readOnly } = this.#options;
+  #add({ shard, machine, split }: Born, upToDateMs: number): void {
+    const { clock, readOnly } = this.#options;
     const catchUp = (): Promise<void> =>
-      this.#fetch(followed, (after) => source.readLog(shard, after, 0)).catch((error: unknown) => {
+      this.#catchUp(followed, 0).catch((error: unknown) => {
         throw mayAnswerLater(error) ? notTheLatest(error) : error;
       });
     const followed = new FollowedShard({ shard, machine, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
-    this.#upToDateMs.set(shard, clock.monotonicMs());
+    this.#upToDateMs.set(shard, upToDateMs);
     if (split !== undefined) this.#map = withSplit(this.#map, split, { map: this.#map, splits: [] });
   }
 
   #poll(shard: FollowedShard, pauseMs: number): void {
     this.#after(pauseMs, () => {
-      const { source, onAway } = this.#options;
+      const { onAway } = this.#options;
       const before = shard.machine.appliedLsn;
-      this.#fetch(shard, (after) => source.readApplied(shard.shard, after)).then(
+      this.#fetchNew(shard).then(
         () => {
           onAway(undefined);
           this.#poll(shard, shard.machine.appliedLsn > before ? pauseMsMin : Math.min(2 * pauseMs, pauseMsMax));
@@ -216,14 +220,31 @@ export class CellFollower implements ShardSet {
     });
   }
 
+  async #fetchNew(shard: FollowedShard): Promise<void> {
+    const { source, clock } = this.#options;
+    await this.#fetch(shard, (after) => source.readApplied(shard.shard, after));
+    if (clock.monotonicMs() - this.#upToDateOf(shard) >= confirmMs) await this.#catchUp(shard, 0);
+  }
+
+  #upToDateOf({ shard }: FollowedShard): number {
+    return this.#upToDateMs.get(shard) ?? -Infinity;
+  }
+
+  /** Applies everything that was acknowledged before the call, and up to where the shard has passed the log time `pastMs`. */
+  #catchUp(shard: FollowedShard, pastMs: number): Promise<void> {
+    const { source, clock } = this.#options;
+    const beganMs = clock.monotonicMs();
+    return this.#fetch(shard, (after) => source.readLog(shard.shard, after, pastMs)).then(
+      () => void this.#upToDateMs.set(shard.shard, beganMs),
+    );
+  }
+
   /** Applies what `read` returns, when earlier requests for the shard are done. */
   #fetch(shard: FollowedShard, read: (after: number) => Chunks): Promise<void> {
     const before = this.#fetching.get(shard.shard) ?? Promise.resolve();
     const fetch = async (): Promise<void> => {
       if (this.#isStopped) throw stopped();
-      const beganMs = this.#options.clock.monotonicMs();
       while (await this.#applyUpToSplit(shard, read(shard.machine.appliedLsn)));
-      this.#upToDateMs.set(shard.shard, beganMs);
     };
     const fetching = before.then(fetch, fetch);
     this.#fetching.set(shard.shard, fetching);
@@ -250,7 +271,7 @@ export class CellFollower implements ShardSet {
     const slots = this.#map.slotsOf(shard.shard);
     shard.beginDivision();
     const born = await divided(shard.shard, shard.machine, clock);
-    this.#add(born);
+    this.#add(born, this.#upToDateOf(shard));
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
     const router = this.#routerNow();
@@ -277,17 +298,13 @@ export class CellFollower implements ShardSet {
     const shards = this.shards;
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
     const pastMs = shards.length === 1 || mutation === "replica-complete-too-early" ? 0 : timeMs;
-    await this.#fetchAll(pastMs);
+    await this.#catchUpAll(pastMs);
     // Split meanwhile: the next time.
     if (this.#shards.size === shards.length) this.#completeMs = timeMs;
   }
 
-  /** Applies everything that was acknowledged before the call, and up to where each shard has passed the log time `pastMs`. */
-  async #fetchAll(pastMs: number): Promise<void> {
-    const { source } = this.#options;
-    await Promise.all(
-      this.shards.map((shard) => this.#fetch(shard, (after) => source.readLog(shard.shard, after, pastMs))),
-    );
+  async #catchUpAll(pastMs: number): Promise<void> {
+    await Promise.all(this.shards.map((shard) => this.#catchUp(shard, pastMs)));
   }
 
   #store(): Promise<void> {

@@ -1,7 +1,7 @@
 /** The archive of the logs of a cell: complete also if the store is away or the leader fails. */
 import { QuipuError } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import type { ArchivedPiece, ArchiveSink, LogArchiver } from "../../src/mod.ts";
+import type { ArchivedPiece, ArchiveReach, ArchiveSink, LogArchiver } from "../../src/mod.ts";
 import { recordsOf } from "../../src/backup/content.ts";
 import { TestCell } from "../test-cell.ts";
 import { during, sourceOf } from "./memory-backup.ts";
@@ -10,6 +10,7 @@ class MemoryArchive implements ArchiveSink {
   readonly pieces: (ArchivedPiece & { readonly positions: readonly number[] })[] = [];
   readonly failures: unknown[] = [];
   gaps = 0;
+  untilMs = 0;
   isAway = false;
 
   write(_: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void> {
@@ -19,7 +20,8 @@ class MemoryArchive implements ArchiveSink {
     return Promise.resolve();
   }
 
-  reaches(): Promise<void> {
+  reaches(reaches: readonly ArchiveReach[]): Promise<void> {
+    this.untilMs = Math.max(this.untilMs, ...reaches.map(({ untilMs }) => untilMs));
     return this.isAway ? Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away")) : Promise.resolve();
   }
 
@@ -93,6 +95,23 @@ describe("the archive", () => {
     await cell.run(6_000);
     await during(cell, archiver.close());
     expect(sink.pieces).toEqual([]);
+  });
+
+  test("is not called complete by a node that only believes that it leads", async () => {
+    const cell = new TestCell(3);
+    await cell.startAll();
+    await cell.until(() => cell.leader > 0);
+    const sink = new MemoryArchive();
+    const { leader } = cell;
+    const archiver = sourceOf(cell, leader).archive({ sink, onFailure: () => undefined, onGap: () => undefined });
+    await addSome(cell, leader);
+    await cell.run(12_000);
+    const cutOffMs = cell.clock.wallMs();
+    expect(sink.untilMs).toBeGreaterThan(cutOffMs - 6_000);
+    for (const { number } of cell.hosts) if (number !== leader) cell.crash(number);
+    await cell.run(20_000);
+    expect(sink.untilMs).toBeLessThanOrEqual(cutOffMs);
+    expect(archiver.lagMs).toBeGreaterThan(19_000);
   });
 
   test("has every record if another node takes over", async () => {

@@ -54,15 +54,17 @@ export class ArchiveFiles {
   readonly #prefix: string;
   /** What was found when files were read, by their names. They count as missing from then on. */
   readonly #damages = new Map<string, string>();
+  /** Log times of splits whose new shards turned out to have nothing in the archive yet. The archive ends before them. */
+  readonly #unarchivedSplitsMs = new Set<number>();
 
   constructor(options: ArchiveFilesOptions) {
     this.#options = options;
     this.#prefix = `log/${options.cell ?? "service"}/`;
   }
 
-  /** Files that turned out to be damaged so far. */
+  /** Files that turned out to be damaged or missing so far. If it has grown, {@link since} has another answer. */
   get damageCount(): number {
-    return this.#damages.size;
+    return this.#damages.size + this.#unarchivedSplitsMs.size;
   }
 
   /** What the node `member` archives. */
@@ -178,11 +180,11 @@ export class ArchiveFiles {
     const pieces = await this.#piecesIn("shard-");
     const chains = new Map<number, readonly StoredPiece[]>();
     const missing: string[] = [];
-    const marginMs = description.shards.length > 1 ? clockDifferenceMsMax : 0;
-    let cutMs = atMs;
-    const shards = [...description.shards, ...reaches].map(({ shard }) => shard);
+    const shards = new Set([...[...description.shards, ...reaches].map(({ shard }) => shard), ...pieces.keys()]);
+    const marginMs = shards.size > 1 ? clockDifferenceMsMax : 0;
+    let cutMs = Math.min(atMs, Math.min(...this.#unarchivedSplitsMs) - 1);
     const isArchived = reaches.some(({ untilMs }) => untilMs > description.cutMs);
-    for (const shard of new Set([...shards, ...pieces.keys()])) {
+    for (const shard of shards) {
       const own = reaches.filter((reach) => reach.shard === shard);
       const { chain, end, ...found } = await followed(backup, shard, pieces.get(shard) ?? [], own);
       const isUnknown = own.length === 0 && (isArchived || chain.length > 0);
@@ -203,7 +205,12 @@ export class ArchiveFiles {
     const read = (name: string): Chunks => this.#readWith(backup, chains, name);
     const beginsAfter = (shard: number): number | undefined => chains.get(shard)?.[0]?.after;
     const files = [...(backup.files ?? []), ...[...chains.values()].flat()];
-    return { later: { description: { ...description, cutMs }, files, read, beginsAfter }, problems };
+    const requireArchived = (shard: number, timeMs: number): void => {
+      if (shards.has(shard) || timeMs >= cutMs) return;
+      this.#unarchivedSplitsMs.add(timeMs);
+      throw new QuipuError("BACKUP_CORRUPT", `the archive has nothing of shard ${shard} yet`);
+    };
+    return { later: { description: { ...description, cutMs }, files, read, beginsAfter, requireArchived }, problems };
   }
 
   /** Of the last piece that can be read. The later ones may have another key. */

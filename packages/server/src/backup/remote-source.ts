@@ -15,6 +15,8 @@ export class RemoteSource implements FollowedCell {
   readonly #cell: string | null | undefined;
   /** By shard: the positions of its log are the same everywhere, but not how much is left of it. */
   readonly #nodes = new Map<number, string>();
+  /** By shard: the node whose answer failed last. It may be cut off from its cell, so others come first. */
+  readonly #failed = new Map<number, string>();
 
   /** `endpoints`: of nodes of the cell. One that answers is enough. */
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cell?: string | null) {
@@ -34,30 +36,41 @@ export class RemoteSource implements FollowedCell {
     return (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCell["cell"]>>;
   }
 
+  /** The names and HTTP addresses of all nodes of the cell; undefined if a node has not told its address. */
+  nodes(): Promise<ReadonlyMap<string, string | undefined>> {
+    return this.#atAny(async (endpoint) => {
+      const { cell } = await fetchStatus(endpoint, this.#environment);
+      if (cell === null || cell.nodes.length <= 1) return new Map([[cell?.name ?? endpoint, endpoint]]);
+      const joined = cell.nodes.filter(({ member }) => member !== null);
+      return new Map(joined.map((node) => [node.name, addressOf(node, cell, endpoint)]));
+    });
+  }
+
   async openState(shard: number): Promise<OpenedState> {
-    const frames = await this.#frames(shard, "state");
+    const frames = this.#frames(shard, "state");
     const { value: head } = await frames.next();
     if (head === undefined) throw new QuipuError("CONNECTION_LOST", `nothing of shard ${shard} was sent`);
     return { ...(JSON.parse(Buffer.from(head).toString()) as Omit<OpenedState, "chunks">), chunks: frames };
   }
 
   async *readLog(shard: number, after: number, pastMs: number): Chunks {
-    yield* await this.#frames(shard, `log?after=${after}&past=${pastMs}`);
+    yield* this.#frames(shard, `log?after=${after}&past=${pastMs}`);
   }
 
   async *readApplied(shard: number, after: number): Chunks {
-    yield* await this.#frames(shard, `log?after=${after}`);
+    yield* this.#frames(shard, `log?after=${after}`);
   }
 
-  async #frames(shard: number, what: string): Promise<AsyncGenerator<Uint8Array, void>> {
+  async *#frames(shard: number, what: string): AsyncGenerator<Uint8Array, void> {
     const node = await this.#nodeOf(shard);
     const cell = this.#cell === undefined ? "" : `${what.includes("?") ? "&" : "?"}cell=${this.#cell ?? "none"}`;
     try {
       const path = `/v1/backup/shards/${shard}/${what}${cell}`;
-      return readFrames(await openStream(node, path, this.#environment, silenceMsMax));
+      yield* readFrames(await openStream(node, path, this.#environment, silenceMsMax));
     } catch (error) {
       // Another node may have the shard by now.
       this.#nodes.delete(shard);
+      this.#failed.set(shard, node);
       throw error;
     }
   }
@@ -65,17 +78,20 @@ export class RemoteSource implements FollowedCell {
   async #nodeOf(shard: number): Promise<string> {
     const known = this.#nodes.get(shard);
     if (known !== undefined) return known;
-    const node = await this.#atAny(async (endpoint) =>
-      nodeFor(await fetchStatus(endpoint, this.#environment), shard, endpoint),
-    );
+    const failed = this.#failed.get(shard);
+    const ask = async (endpoint: string): Promise<string> =>
+      nodeFor(await fetchStatus(endpoint, this.#environment), shard, { endpoint, failed });
+    const node = await this.#atAny(ask, failed);
     this.#nodes.set(shard, node);
     return node;
   }
 
-  /** At the first one that can answer. Rejects with the error of the last one. */
-  async #atAny<Result>(ask: (endpoint: string) => Promise<Result>): Promise<Result> {
+  /** At the first one that can answer. `failed` is asked last. Rejects with the error of the last one. */
+  async #atAny<Result>(ask: (endpoint: string) => Promise<Result>, failed?: string): Promise<Result> {
     let last: unknown;
-    for (const endpoint of this.#endpoints) {
+    for (const endpoint of this.#endpoints.toSorted(
+      (left, right) => Number(left === failed) - Number(right === failed),
+    )) {
       try {
         return await ask(endpoint);
       } catch (error) {
@@ -86,17 +102,32 @@ export class RemoteSource implements FollowedCell {
   }
 }
 
-/** The HTTP address of a node with a replica of the shard. */
-function nodeFor({ cell }: NodeStatus, shard: number, endpoint: string): string {
+type Cell = NonNullable<NodeStatus["cell"]>;
+
+/** The HTTP address of a node with a replica of the shard. `endpoint`: the node whose status this is. */
+function nodeFor(
+  { cell }: NodeStatus,
+  shard: number,
+  { endpoint, failed }: { readonly endpoint: string; readonly failed: string | undefined },
+): string {
   const replicas = cell?.shards.find((each) => each.shard === shard);
   if (cell === null || replicas === undefined || cell.nodes.length <= 1) return endpoint;
-  const ready = cell.nodes.filter(({ name, isReady }) => isReady && replicas.replicas.includes(name));
-  const node = ready.find(({ name }) => name !== replicas.leader) ?? ready[0];
-  if (node?.http === undefined || node.http === null) {
-    throw new QuipuError("OVERLOADED", `no node that can be reached has shard ${shard} at present; see quipu status`);
-  }
-  if (node.name === cell.name) return endpoint;
-  const { protocol } = new URL(endpoint);
-  const { host, port } = node.http;
-  return `${protocol}//${host.includes(":") ? `[${host}]` : host}:${port}`;
+  // A node that is cut off takes all others for unreachable.
+  const mayAnswer = cell.nodes.filter(
+    ({ name, isReady }) => replicas.replicas.includes(name) && (isReady || failed === endpoint),
+  );
+  const rank = (node: Cell["nodes"][number]): number =>
+    addressOf(node, cell, endpoint) === failed ? 3 : node.isReady ? Number(node.name === replicas.leader) : 2;
+  const address = mayAnswer
+    .toSorted((left, right) => rank(left) - rank(right))
+    .map((node) => addressOf(node, cell, endpoint))
+    .find((each) => each !== undefined);
+  if (address !== undefined) return address;
+  throw new QuipuError("OVERLOADED", `no node that can be reached has shard ${shard} at present; see quipu status`);
+}
+
+function addressOf({ name, http }: Cell["nodes"][number], cell: Cell, endpoint: string): string | undefined {
+  if (name === cell.name) return endpoint;
+  if (http === null) return undefined;
+  return `${new URL(endpoint).protocol}//${http.host.includes(":") ? `[${http.host}]` : http.host}:${http.port}`;
 }

@@ -47,8 +47,8 @@ export type CellRequest =
     }
   /** A server that follows another cell takes over from it. `force`: although the other one answers. */
   | { readonly type: "promoteReplica"; readonly force: boolean }
-  /** Another cell has taken over from the cell with this id. */
-  | { readonly type: "retire"; readonly cell: string }
+  /** Another cell has taken over from the cell with this id. `by`: id of that replica. The node answers when it acknowledges no more changes. */
+  | { readonly type: "retire"; readonly cell: string; readonly by?: string | undefined }
   | PlanningRequest;
 
 export type RemoveRequest = Extract<CellRequest, { readonly type: "remove" }>;
@@ -151,7 +151,7 @@ export const cellRequestSchema: z.ZodType<CellRequest, CellRequest> = z
       prefix: z.string().max(128).optional(),
     }),
     z.object({ type: z.literal("promoteReplica"), force: z.boolean() }),
-    z.object({ type: z.literal("retire"), cell: z.string().max(32) }),
+    z.object({ type: z.literal("retire"), cell: z.string().max(32), by: z.string().max(32).optional() }),
     z.object({ type: z.literal("planner"), isPaused: z.boolean() }),
     z.object({
       type: z.literal("autoscale"),

@@ -9,6 +9,8 @@ const pauseMs = 500;
 export interface NoticeOptions {
   /** Id of the cell that was replaced. */
   readonly cell: string;
+  /** Id of the replica that has replaced it. */
+  readonly by: string | undefined;
   /** HTTP addresses of its nodes. */
   readonly endpoints: readonly string[];
   readonly environment: ClientEnvironment;
@@ -19,13 +21,14 @@ export interface NoticeOptions {
 }
 
 /** Rejects if no node of the cell has confirmed it. */
-export async function retire({
+async function retire({
   cell,
+  by,
   endpoints,
   environment,
 }: Omit<NoticeOptions, "clock" | "log" | "onTold">): Promise<void> {
   try {
-    await Promise.any(endpoints.map((endpoint) => askCell(endpoint, { type: "retire", cell }, environment)));
+    await Promise.any(endpoints.map((endpoint) => askCell(endpoint, { type: "retire", cell, by }, environment)));
   } catch (cause) {
     const [first] = cause instanceof AggregateError ? (cause.errors as readonly unknown[]) : [cause];
     throw first instanceof QuipuError ? first : new QuipuError("CONNECTION_LOST", String(first), { cause });

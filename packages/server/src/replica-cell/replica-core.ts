@@ -20,21 +20,15 @@ import type { PeerStatus } from "../peers/peer-status.ts";
 import type { ClusterView } from "../resp/cluster/cluster-view.ts";
 import type { DoorAddress } from "../resp/connection-face.ts";
 import { shardStatus } from "../shard-status.ts";
-import { keepTelling, retire } from "./notice.ts";
+import { FirstCell, reasonOf } from "./first-cell.ts";
+import { keepTelling } from "./notice.ts";
 import { ReplicaFiles } from "./replica-files.ts";
-import { knownToAllMs } from "./successor.ts";
 
 /** After a failed attempt to copy the state. */
 const retryMs = 1_000;
 /** The state is copied again when the log since then is larger than it, and than this. */
 const logBytesMin = 64 * 1024 * 1024;
 const lookMs = 10_000;
-/** How long a cell that is to be replaced may take to answer. */
-const answerMsMax = 5_000;
-/** Longer than the follower waits between two requests. */
-const silenceMs = 1_500;
-/** The command that asks for a takeover waits a bit longer. */
-const lastChangesMsMax = 15_000;
 /** Numbers that the other cell has given out last may not be here. */
 const skip = 1_000;
 
@@ -79,14 +73,14 @@ async function tellReplaced(
   endpoints: readonly string[],
   files: ReplicaFiles,
 ): Promise<void> {
-  const cell = await files.untold();
+  const { untold: cell, id: by } = await files.tookOver();
   // Servers in front of a service have no id by which they could be told.
   if (cell === null) return;
   const onTold = (): void => {
     files.told().catch((error: unknown) => log.warn({ error: String(error) }, "this could not be stored"));
   };
   const end = keepTelling({
-    ...{ cell, endpoints, clock: ports.clock, log, onTold },
+    ...{ cell, by, endpoints, clock: ports.clock, log, onTold },
     environment: environmentOf(configuration),
   });
   closers.add("the notice to the other cell", end);
@@ -103,6 +97,7 @@ class ReplicaCore implements NodeCore {
   readonly #endpoints: readonly string[];
   readonly #files: ReplicaFiles;
   readonly #source: RemoteSource;
+  readonly #first: FirstCell;
   readonly #start: CoreStart;
   /** Released while another part of the process holds the directory. */
   #taken: TakenDirectory | undefined;
@@ -134,7 +129,14 @@ class ReplicaCore implements NodeCore {
     this.#taken = taken;
     this.#files = files;
     this.dataDirectory = taken.path;
-    this.#source = new RemoteSource(endpoints, environmentOf(options.configuration));
+    const environment = environmentOf(options.configuration);
+    this.#source = new RemoteSource(endpoints, environment);
+    this.#first = new FirstCell({
+      name: endpoints[0] ?? "",
+      source: this.#source,
+      environment,
+      clock: options.ports.clock,
+    });
     this.#start = new CoreStart(`the state of ${endpoints[0]}`);
     options.closers.add("the data directory", () => this.#taken?.release());
     options.closers.add("the replica", () => this.#close());
@@ -153,8 +155,11 @@ class ReplicaCore implements NodeCore {
     await this.#closers.closeAll();
   }
 
-  #fail(error: unknown): void {
+  #fail(cause: unknown): void {
     if (this.#isClosed) return;
+    const next = `${this.#files.afterDamage}. Otherwise, start this server with an empty --data directory`;
+    const isDamage = cause instanceof QuipuError && cause.code === "BACKUP_CORRUPT";
+    const error = isDamage ? new QuipuError("BACKUP_CORRUPT", `${cause.message}. ${next}`, { cause }) : cause;
     if (this.#start.hasServed) this.#options.onFatal(error);
     else this.#start.fail(error);
   }
@@ -213,7 +218,7 @@ class ReplicaCore implements NodeCore {
         if (!mayAnswerLater(error)) throw error;
         this.#tellAway(error);
         this.#start.waitingFor = `the state of ${this.#endpoints[0]}: ${error.message}`;
-        await this.#pause(retryMs);
+        await new Promise<void>((resolve) => void this.#options.ports.clock.setTimer(retryMs, resolve));
       }
     }
     return undefined;
@@ -228,8 +233,6 @@ class ReplicaCore implements NodeCore {
     );
     await this.#renewing?.close();
     await follower.stop();
-    // The other cell has just answered.
-    this.#tellAway(undefined);
     if ((await this.#copy(this.#source.ofCell(cell))) !== undefined) await this.#follow();
   }
 
@@ -238,8 +241,7 @@ class ReplicaCore implements NodeCore {
     if (error !== undefined && this.#problem === undefined) {
       log.warn({ error: error.message }, "the other cell cannot be followed at present; this is tried again");
     } else if (error === undefined && this.#problem !== undefined) log.info({}, "the other cell is followed again");
-    // Without the advice for users of the command line.
-    this.#problem = error?.message.split(";")[0];
+    this.#problem = error && reasonOf(error);
   }
 
   #readOnly(): QuipuError {
@@ -267,13 +269,10 @@ class ReplicaCore implements NodeCore {
 
   async #promote(follower: CellFollower, force: boolean): Promise<CellAnswer> {
     const upToDateMs = Date.now() - follower.lagMs;
-    this.#requireFollowing(follower);
-    const isAnswering = force ? await this.#moveHere(follower) : await this.#isAnswering(follower);
-    this.#requireFollowing(follower);
-    if (isAnswering && !force) {
-      const text = `${this.#endpoints[0]} still serves. With --force, that cell accepts no changes from then on, and this one has all of them`;
-      throw new QuipuError("CONFLICT", text);
-    }
+    await this.#verifyFiles();
+    const isAnswering = await this.#first.serves(follower);
+    await this.#requireFollowing(follower);
+    if (isAnswering) await this.#moveHere(follower, force);
     await this.#stopFollowing(follower);
     this.#takeOver().catch((error: unknown) => this.#fail(error));
     const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
@@ -283,11 +282,37 @@ class ReplicaCore implements NodeCore {
     return { text: `This cell takes over. It has ${what}. quipu status says when it accepts changes.` };
   }
 
-  /** While the state is copied again, the follower gets nothing, although the other cell may have much more. */
-  #requireFollowing(follower: CellFollower): void {
-    if (follower === this.#follower && (this.#copyingAgain === undefined || this.#problem !== undefined)) return;
-    const text = `this server is far behind, and copies the state of ${this.#endpoints[0]} again. Run the command again when quipu status shows a small lag`;
+  /** A takeover reads the files, and not the memory. If it failed later, no cell would accept changes. */
+  async #verifyFiles(): Promise<void> {
+    try {
+      await this.#files.verify();
+    } catch (error) {
+      if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+      // A renewal may also have removed a file while it was read.
+      this.#copiedAtBytes = -Infinity;
+      const next = "If the other cell answers, this server copies its state again: run the command again in a minute";
+      throw new QuipuError("BACKUP_CORRUPT", `${error.message}. ${next}. ${this.#files.afterDamage}`, { cause: error });
+    }
+  }
+
+  /** While the state is copied again, the follower gets nothing, although the other cell may be well. */
+  async #requireFollowing(follower: CellFollower): Promise<void> {
+    const isLost = this.#copyingAgain === undefined || !(await this.#first.answers());
+    if (isLost && follower === this.#follower) return;
+    const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cell";
+    const text = `this server is far behind, and copies the state of ${this.#endpoints[0]} again. ${next}`;
     throw new QuipuError("CONFLICT", text);
+  }
+
+  /** The other cell serves. Resolves when it accepts no changes any more, and this one has all of them. */
+  async #moveHere(follower: CellFollower, force: boolean): Promise<void> {
+    const cell = this.#followed;
+    if (force && cell !== undefined) return await this.#first.retire(follower, cell, await this.#files.id());
+    const next =
+      cell === undefined
+        ? "Servers in front of a service cannot be told to refuse changes: stop their clients, wait some seconds, stop the servers, and run the command again"
+        : "With --force, that cell accepts no changes from then on, and this one has all of them";
+    throw new QuipuError("CONFLICT", `${this.#endpoints[0]} still serves. ${next}`);
   }
 
   /** From then on, this cell takes over, also after a crash. If it rejects, the server follows the other cell again, or stops. */
@@ -309,53 +334,6 @@ class ReplicaCore implements NodeCore {
       await this.#follow().catch((failure: unknown) => this.#fail(failure));
       throw error;
     }
-  }
-
-  /** True: this cell has everything that the other one had when this was called. */
-  async #isAnswering(follower: CellFollower): Promise<boolean> {
-    if ((await this.#within(answerMsMax, follower.finish())) === undefined) return true;
-    // The other cell may be well, and this one too far behind to catch up in that time.
-    const positions = (): string => follower.shards.map(({ machine }) => machine.appliedLsn).join();
-    const before = positions();
-    await this.#pause(silenceMs);
-    if (positions() === before) return false;
-    const text = `changes are still coming from ${this.#endpoints[0]}. Run the command again when quipu status shows a small lag`;
-    throw new QuipuError("CONFLICT", text);
-  }
-
-  /** True: the other cell accepts no changes any more, and this one has all of them. False: it does not answer. */
-  async #moveHere(follower: CellFollower): Promise<boolean> {
-    const cell = this.#followed;
-    // Servers in front of a service have no id by which they could be told.
-    if (cell === undefined) return await this.#isAnswering(follower);
-    const environment = environmentOf(this.#options.configuration);
-    const retired = retire({ cell, endpoints: this.#endpoints, environment });
-    const refusal = await this.#within(answerMsMax, retired);
-    if (refusal !== undefined) {
-      if (!(await this.#isAnswering(follower))) return false;
-      const text = `${this.#endpoints[0]} still serves, and has not confirmed that it accepts no more changes: ${refusal}. Run the command again, or stop that cell`;
-      throw new QuipuError("CONFLICT", text);
-    }
-    await this.#pause(knownToAllMs);
-    const problem = await this.#within(lastChangesMsMax, follower.finish());
-    if (problem === undefined) return true;
-    const text = `the other cell accepts no changes any more, but its last ones did not come: ${problem}. Run the command again`;
-    throw new QuipuError("CONFLICT", text);
-  }
-
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.#options.ports.clock.setTimer(ms, resolve));
-  }
-
-  /** Undefined: it is done. Otherwise, why it is not. */
-  async #within(ms: number, action: Promise<void>): Promise<string | undefined> {
-    const { clock } = this.#options.ports;
-    const late = new Promise<string>((resolve) => void clock.setTimer(ms, () => resolve(`not within ${ms / 1000} s`)));
-    const done = action.then(
-      () => undefined,
-      (error: unknown) => (error instanceof Error ? error.message : String(error)),
-    );
-    return await Promise.race([done, late]);
   }
 
   async #takeOver(): Promise<void> {

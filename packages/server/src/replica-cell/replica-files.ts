@@ -2,31 +2,43 @@
  * What a replica cell has on its disk: a backup of the other cell, and the logs since, like an archive. It can take over from that alone.
  *
  *     replica/backups, replica/parts, replica/log   see backup/
+ *     replica/id                                    tells it from other replicas of the same cell
  *     replica/taking-over                           this cell takes over, or was interrupted when it did
  *     took-over                                     it has taken over, and is a cell of its own since
  */
+import { randomBytes } from "node:crypto";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { readFile, rename, rm } from "node:fs/promises";
 import path from "node:path";
 import {
   type ArchiveSink,
+  type BackupDescription,
   type BackupSource,
   createBackup,
   lastPositionOf,
   logName,
   logPieces,
+  stateName,
   type StoredBackup,
 } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { ArchiveFiles } from "../backup/archive-files.ts";
+import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles } from "../backup/backup-files.ts";
 import { DirectoryStore } from "../backup/directory-store.ts";
 import { metadataDirectory } from "../data-directory.ts";
 import { version } from "../version.ts";
 
 const replicaDirectory = "replica";
+const idFile = "id";
 const markFile = "taking-over";
 const tookOverFile = "took-over";
+
+interface TookOver {
+  /** Id of the cell from which this one took over, while that does not know it. */
+  readonly untold: string | null;
+  /** The one that it had as a replica. */
+  readonly id?: string;
+}
 
 export class ReplicaFiles {
   /** The data directory, as an absolute path. */
@@ -62,17 +74,48 @@ export class ReplicaFiles {
   /** Copies the state of the other cell. What was there before goes when the copy is complete. Returns its size in bytes. */
   async copy(source: BackupSource): Promise<number> {
     const writer = this.#files.create(version, new Date());
+    let copied: BackupDescription;
     try {
-      const { cell, shards } = await createBackup(source, writer);
-      const sink = this.sink(cell);
-      for (const { shard, position } of shards) await this.#bridge(writer.id, shard, position, sink);
-      for (const id of await this.#files.ids()) if (id !== writer.id) await this.#files.remove(id);
-      await this.#archive(cell).trim(new Map(shards.map(({ shard, position }) => [shard, position])));
-      return writer.byteLength;
+      copied = await createBackup(source, writer);
+      const sink = this.sink(copied.cell);
+      for (const { shard, position } of copied.shards) await this.#bridge(writer.id, shard, position, sink);
     } catch (error) {
       await this.#files.remove(writer.id).catch(() => undefined);
       throw error;
     }
+    // From here on the new copy stays, also if this fails: the old one may be gone.
+    for (const id of await this.#files.ids()) if (id !== writer.id) await this.#files.remove(id);
+    await this.#archive(copied.cell).trim(new Map(copied.shards.map(({ shard, position }) => [shard, position])));
+    return writer.byteLength;
+  }
+
+  /** Reads everything that a takeover reads. Rejects with BACKUP_CORRUPT. */
+  async verify(): Promise<void> {
+    const stored = await this.stored();
+    if (stored === undefined) return;
+    const known = stored.description.shards.map(({ shard }) => shard);
+    const archived = [...(await archivedShards(this.#place.blobs)).values()].flatMap((shards) => [...shards]);
+    const logs = [...new Set([...known, ...archived])].flatMap((shard) =>
+      Array.from({ length: logPieces }, (_, piece) => logName(shard, piece)),
+    );
+    for (const name of [...known.map(stateName), ...logs]) {
+      const chunks = stored.read(name)[Symbol.asyncIterator]();
+      while ((await chunks.next()).done !== true);
+    }
+  }
+
+  /** What an operator can do if a file is damaged. */
+  get afterDamage(): string {
+    return `If the other cell is lost, quipu restore --from ${this.#root} --data NEW-DIRECTORY says up to when the files can be used`;
+  }
+
+  /** Tells this replica from others of the same cell. It is made when it is first needed. */
+  async id(): Promise<string> {
+    const stored = await this.#place.blobs.get(idFile);
+    if (stored !== undefined) return Buffer.from(stored).toString();
+    const id = randomBytes(8).toString("hex");
+    await this.#place.blobs.put(idFile, Buffer.from(id));
+    return id;
   }
 
   /** The archive begins at the state of a backup, and not where its own logs end. */
@@ -119,7 +162,7 @@ export class ReplicaFiles {
 
   /** The data directory is that of a cell of its own from now on. */
   async endTakeOver(from: string | null): Promise<void> {
-    await this.#writeTookOver(from);
+    await this.#writeTookOver({ untold: from, id: await this.id() });
     const old = `${this.#root}.old`;
     await rename(this.#root, old).catch((cause: unknown) => {
       throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `cannot rename ${this.#root}: ${String(cause)}`, { cause });
@@ -127,18 +170,16 @@ export class ReplicaFiles {
     await rm(old, { recursive: true, force: true });
   }
 
-  /** Id of the cell from which this one took over, and which does not know it yet. */
-  async untold(): Promise<string | null> {
-    const text = await readFile(path.join(this.data, tookOverFile), "utf8");
-    return (JSON.parse(text) as { readonly untold: string | null }).untold;
+  async tookOver(): Promise<TookOver> {
+    return JSON.parse(await readFile(path.join(this.data, tookOverFile), "utf8")) as TookOver;
   }
 
-  /** That cell knows. */
+  /** The cell from which this one took over knows it. */
   async told(): Promise<void> {
-    await this.#writeTookOver(null);
+    await this.#writeTookOver({ untold: null });
   }
 
-  async #writeTookOver(untold: string | null): Promise<void> {
-    await new DirectoryStore(this.data).put(tookOverFile, Buffer.from(JSON.stringify({ untold })));
+  async #writeTookOver(tookOver: TookOver): Promise<void> {
+    await new DirectoryStore(this.data).put(tookOverFile, Buffer.from(JSON.stringify(tookOver)));
   }
 }

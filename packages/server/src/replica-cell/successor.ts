@@ -15,21 +15,30 @@ interface Successor {
   readonly cell: string;
   /** When the other one took over. Null: this one accepts changes again. */
   readonly sinceMs: number | null;
+  /** Id of the replica that took over. Only one may. */
+  readonly by?: string | undefined;
 }
 
-const entry = new SystemEntry<Successor>("successor", z.object({ cell: z.string(), sinceMs: z.number().nullable() }));
+const entry = new SystemEntry<Successor>(
+  "successor",
+  z.object({ cell: z.string(), sinceMs: z.number().nullable(), by: z.string().optional() }),
+);
 
 /** How often each node looks whether there is a successor. */
 const lookMs = 100;
 /** Within this time, all nodes that can commit something know it. */
-export const knownToAllMs = 1_000;
+const knownToAllMs = 1_000;
+/** So long a node waits for the changes that it had accepted before. */
+const drainMsMax = 4_000;
 
 export class SuccessorWatch {
   readonly #core: NodeCore;
   readonly #gate: WriteGate;
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
   #sinceMs: number | undefined;
 
-  constructor(core: NodeCore, gate: WriteGate) {
+  constructor(core: NodeCore, gate: WriteGate, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+    this.#clock = clock;
     this.#core = core;
     this.#gate = gate;
   }
@@ -45,9 +54,9 @@ export class SuccessorWatch {
   }
 
   /** Begins when the node serves, before its ports are open. */
-  follow(clock: Pick<Clock, "setTimer">, closers: Closers): void {
+  follow(closers: Closers): void {
     const look = (): void => {
-      cancel = clock.setTimer(lookMs, look);
+      cancel = this.#clock.setTimer(lookMs, look);
       this.#look();
     };
     let cancel = (): void => undefined;
@@ -66,29 +75,46 @@ export class SuccessorWatch {
 
   /** What concerns the successor. Undefined: the request is for the core. */
   operate(request: CellRequest): Promise<CellAnswer> | undefined {
-    if (request.type === "retire") return this.#retire(request.cell);
+    if (request.type === "retire") return this.#retire(request.cell, request.by);
     if (request.type === "promoteReplica" && this.#gate.replaced !== undefined) return this.#resume(request.force);
     return undefined;
   }
 
-  async #retire(cell: string): Promise<CellAnswer> {
+  async #retire(cell: string, by: string | undefined): Promise<CellAnswer> {
     const own = this.#core.backup?.cellId ?? undefined;
     if (own === undefined) throw new QuipuError("OVERLOADED", "this node does not serve at present");
     if (own !== cell) throw new QuipuError("CONFLICT", `this node belongs to cell ${own}, not to ${cell}`);
-    const isKnown = this.#gate.replaced !== undefined;
-    if (!isKnown) await this.#write({ cell, sinceMs: Date.now() });
+    const first = (present: Successor): Successor => {
+      if (present.cell !== cell || present.sinceMs === null) return { cell, sinceMs: Date.now(), by };
+      if (present.by === undefined || present.by === by) return present;
+      const since = new Date(present.sinceMs).toISOString();
+      throw new QuipuError("CONFLICT", `another replica has taken over from it at ${since}`);
+    };
+    await entry.change(this.#core.door, first, { cell, sinceMs: null });
+    await this.#until(() => this.#gate.replaced !== undefined, "this node has not applied the notice yet");
+    const closedMs = this.#clock.monotonicMs();
+    await this.#until(
+      () => this.#gate.hasAnsweredUntil(closedMs),
+      "this node still works on changes that it had accepted",
+    );
     return { text: "this cell accepts no changes any more, because another one has taken over" };
+  }
+
+  /** Rejects with OVERLOADED and `text` if it takes too long. */
+  async #until(holds: () => boolean, text: string): Promise<void> {
+    const deadlineMs = this.#clock.monotonicMs() + drainMsMax;
+    for (this.#look(); !holds(); this.#look()) {
+      if (this.#clock.monotonicMs() > deadlineMs) throw new QuipuError("OVERLOADED", text);
+      await new Promise<void>((resolve) => void this.#clock.setTimer(lookMs / 10, resolve));
+    }
   }
 
   async #resume(force: boolean): Promise<CellAnswer> {
     if (!force) throw this.#gate.replaced ?? new QuipuError("OVERLOADED", "retry");
-    await this.#write({ cell: this.#core.backup?.cellId ?? "", sinceMs: null });
-    return { text: "this cell accepts changes again; make sure that the other one does not" };
-  }
-
-  async #write(successor: Successor): Promise<void> {
-    await entry.change(this.#core.door, () => successor, successor);
+    const none = { cell: this.#core.backup?.cellId ?? "", sinceMs: null };
+    await entry.change(this.#core.door, () => none, none);
     this.#look();
+    return { text: "this cell accepts changes again; make sure that the other one does not" };
   }
 }
 

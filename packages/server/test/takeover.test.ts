@@ -1,0 +1,78 @@
+/** When a replica takes the first cell for lost, and what it keeps of its files if a renewal fails. */
+import path from "node:path";
+import type { BackupSource } from "@quipu/cluster";
+import { type Clock, QuipuError } from "@quipu/core";
+import { expect, test, vi } from "vitest";
+import { ArchiveFiles } from "../src/backup/archive-files.ts";
+import { FirstCell } from "../src/replica-cell/first-cell.ts";
+import { ReplicaFiles } from "../src/replica-cell/replica-files.ts";
+import { temporaryDirectory } from "./temporary.ts";
+
+const root = temporaryDirectory();
+
+/** Each timer that is not cancelled within a turn of the event loop moves the time to its end. */
+function hastyClock(): Pick<Clock, "setTimer" | "monotonicMs"> {
+  let nowMs = 0;
+  return {
+    monotonicMs: () => nowMs,
+    setTimer: (ms, callback) => {
+      const immediate = setImmediate(() => {
+        nowMs += ms;
+        callback();
+      });
+      return () => clearImmediate(immediate);
+    },
+  };
+}
+
+/** The follower fails with these errors, and with the last one from then on. `changedMs`: of its only shard. */
+function serves(errors: (QuipuError | undefined)[], changedMs: (nowMs: number) => number = () => 0): Promise<boolean> {
+  const clock = hastyClock();
+  const unused = (): Promise<never> => Promise.reject(new Error("not asked"));
+  const first = new FirstCell({
+    name: "http://first",
+    source: { cell: unused, nodes: unused },
+    environment: {},
+    clock,
+  });
+  return first.serves({
+    get shards() {
+      return [{ changedMs: changedMs(clock.monotonicMs()) }];
+    },
+    finish: () => {
+      const error = errors.length > 1 ? errors.shift() : errors[0];
+      return error === undefined ? Promise.resolve() : Promise.reject(error);
+    },
+  });
+}
+
+const noQuorum = new QuipuError("NOQUORUM", "no leader is known");
+
+test("a cell that has an election, or one bad node, is not lost", async () => {
+  expect(await serves([noQuorum, noQuorum, undefined])).toBe(true);
+});
+
+test("a cell that fails for seconds, and sends no changes, is lost", async () => {
+  expect(await serves([noQuorum])).toBe(false);
+});
+
+test("a cell whose changes are still coming is not lost", async () => {
+  await expect(serves([noQuorum], (nowMs) => nowMs)).rejects.toThrow("changes are still coming");
+});
+
+test("a cell that refuses the token is not lost", async () => {
+  await expect(serves([new QuipuError("UNAUTHENTICATED", "wrong token")])).rejects.toThrow("still runs");
+});
+
+test("a new copy stays if what is older cannot be removed", async () => {
+  async function* nothing(): AsyncGenerator<Uint8Array, void> {}
+  const source: BackupSource = {
+    cell: () => Promise.resolve({ cell: "7", map: { epoch: 1, ranges: [[0, 16_383, 0]] } }),
+    openState: () => Promise.resolve({ position: 8, stateHash: "0", logTimeMs: 1, chunks: nothing() }),
+    readLog: nothing,
+  };
+  const files = new ReplicaFiles(path.join(root, "renewed"));
+  const trim = vi.spyOn(ArchiveFiles.prototype, "trim").mockRejectedValue(new Error("EIO"));
+  await expect(files.copy(source).finally(() => trim.mockRestore())).rejects.toThrow("EIO");
+  expect((await files.stored())?.description.cell).toBe("7");
+});
