@@ -16,8 +16,8 @@ const long = [
 ];
 
 const patient = { testTimeout: 240_000, hookTimeout: 240_000 };
-/** A simulation ends by its own clock. It gets only the processor time that other tests leave (scripts/test.ts). */
-const unhurried = { testTimeout: 30 * 60_000, hookTimeout: 240_000 };
+/** A simulation ends by its own clock. It gets only the processor time that other tests leave (scripts/test.ts). All seeds take hours. */
+const unhurried = { testTimeout: process.env["TEST_ALL"] === "1" ? 0 : 30 * 60_000, hookTimeout: 240_000 };
 
 export default defineConfig({
   resolve: { conditions: ["@quipu/source"] },
