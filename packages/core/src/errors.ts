@@ -114,7 +114,11 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   ONLY_UP: definite(409, "ONLYUP", "The rule of the counter lets it only grow; nothing changed."),
   FENCED: definite(409, "FENCED", "The fencing token does not hold the lock, or not any more; nothing changed."),
   PRECONDITION_FAILED: definite(412, "CONFLICT", "A condition on the value or version is not met; nothing changed."),
-  CONFLICT: definite(409, "TRYAGAIN", "Other transactions reserved the same counters for too long; nothing changed."),
+  CONFLICT: definite(
+    409,
+    "TRYAGAIN",
+    "Other transactions reserved the same counters for too long, or the state of the cell does not allow it; nothing changed.",
+  ),
   CROSS_SLOT: definite(400, "CROSSSLOT", "The keys of a script are on different shards; give them the same hash tag."),
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),
   KEY_TOO_LARGE: definite(400, "ERR", "The key is longer than the limit."),

@@ -22,6 +22,8 @@ export function cellMutationTests(file: number): void {
     expect(caughtBy, message).toBeDefined();
   });
 
+  // These runs go to their end, so they take as long as all of the above. Only `npm run test:all` has that time.
+  if (!runsAll) return;
   // Many mutations have the same settings, and so the same run without them.
   const distinct = new Map(chosen.map((each) => [JSON.stringify(each.swarm), each]));
   test.each([...distinct.values()].filter((_, i) => i % files === file))(

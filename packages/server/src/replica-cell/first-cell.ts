@@ -109,7 +109,9 @@ export class FirstCell {
   ): Promise<string | undefined> {
     const problems = [...nodes].map(async ([name, address]) => {
       const failure =
-        address === undefined ? new Error("its address is not known") : await this.#within(ms, ask(address));
+        address === undefined
+          ? new Error("the other nodes have no contact with it")
+          : await this.#within(ms, ask(address));
       return failure === undefined ? undefined : `${name}: ${reasonOf(failure)}`;
     });
     return (await Promise.all(problems)).find((problem) => problem !== undefined);

@@ -14,6 +14,7 @@ import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { CellSource, restored } from "./backups.ts";
 import type { CellHost } from "./host.ts";
 import { MemoryArchive } from "./memory-archive.ts";
+import { check } from "../failure.ts";
 
 export interface ReplicaCellOptions {
   readonly hosts: readonly CellHost[];
@@ -73,6 +74,19 @@ export class ReplicaCell {
     this.#source.isCutOff = true;
     await pause;
     this.#source.isCutOff = false;
+  }
+
+  /**
+   * A shard that has not reached the complete moment may still get a record of it, and a takeover would lack that. An audit notices this only if the
+   * other cell is lost within those milliseconds.
+   */
+  checkMoment(): void {
+    const { shards, completeMs } = this.#follower;
+    for (const { shard, machine } of shards) {
+      const text = (): string =>
+        `a replica takes ${completeMs} for complete, but shard ${shard} is at ${machine.logTimeMs}`;
+      check(machine.logTimeMs >= completeMs, "transaction-torn", text);
+    }
   }
 
   /** The other cell is lost: the state at the last moment that is whole. */

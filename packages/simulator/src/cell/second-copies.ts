@@ -67,6 +67,7 @@ export class SecondCopies {
       const replica = await ReplicaCell.start({ hosts, random, clock, backup, mutation }, onBug);
       await asker.pause(followUsMax);
       if (random.chance(1, 2)) await replica.cutOffDuring(asker.pause(followUsMax));
+      guard(() => replica.checkMoment());
       const checkAll = bank.beginAudit();
       if (random.chance(1, 2)) {
         const all = await replica.takeOverAll();
