@@ -72,6 +72,22 @@ async function tenOf(
   return callers;
 }
 
+test("a buffer that doubles counts at once", async () => {
+  const memory = new ClientMemory(3 * mebibyte);
+  const world = await openTestDoor({ clients: { memory } });
+  const { statistics } = world.door;
+  const caller = await world.client();
+  const word = `$32000\r\n${"x".repeat(32_000)}\r\n`;
+  for (let text = "*999\r\n$4\r\nMSET\r\n"; memory.evictions === 0; text = word) {
+    // As traffic of other clients would: the server counts exactly, and forgets what it had estimated.
+    memory.grew(memory.bytesMax);
+    const expected = statistics.inputBytes + text.length;
+    caller.send(text);
+    await until(() => statistics.inputBytes === expected || memory.evictions > 0);
+    expect(memory.usedBytes).toBeLessThan(3.1 * mebibyte);
+  }
+});
+
 describe("ten connections, each within its own limits", () => {
   const value = "x".repeat(1_000_000);
 

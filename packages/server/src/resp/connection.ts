@@ -327,8 +327,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     statistics.inputBytes += chunk.length;
     this.#backlog.push(chunk);
     this.#backlogBytes += chunk.length;
-    // Twice, because a command over several chunks is in memory that grows by doubling.
-    this.door.memory.grew(2 * chunk.length);
+    this.door.memory.grew(chunk.length);
     if (!this.#isBlocked) this.#run();
     else if (this.#backlogBytes > this.door.limits.outputPauseBytes) this.#socket.pause();
   }
@@ -392,7 +391,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
           this.#backlogBytes -= chunk.length;
           // Long keys and values take time too.
           turns.taken += Math.floor(chunk.length / bytesPerCommand);
+          // A command over several chunks is in memory that grows by doubling.
+          const { heldBytes } = this.#parser;
           this.#parser.feed(chunk);
+          this.door.memory.grew(Math.max(0, this.#parser.heldBytes - heldBytes));
           continue;
         }
         if (event === "error") return this.#endOnProtocolError();
