@@ -1,12 +1,18 @@
 /**
- * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in four projects. `quick` is
- * what `npm test` runs. The others are `*.deep.test.ts`: `processes` starts real servers and services, `simulations` runs many seeds
+ * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in five projects. `npm test`
+ * runs `quick` and `fake-time`. The others are `*.deep.test.ts`: `processes` starts real servers and services, `simulations` runs many seeds
  * and mutations on simulated time, and only `npm run test:all` runs `long`.
  */
 import { defineConfig } from "vitest/config";
 
 const deep = "packages/*/test/**/*.deep.test.ts";
 const simulations = "packages/{cluster,log,simulator}/test/**/*.deep.test.ts";
+
+/**
+ * They replace the global timers, so each gets a process of its own. In a shared one, a client that an earlier file has left goes on with the fake
+ * time, and the test may never end.
+ */
+const fakeTime = ["packages/page/test/gather.test.ts", "packages/server/test/{open-stream,ports}.test.ts"];
 
 /** With them, CI would take more than 45 minutes on two slow cores. Each takes minutes, and shorter tests cover the same code. */
 const long = [
@@ -40,7 +46,11 @@ export default defineConfig({
     // The default leaves one core to others: on two cores everything would run one after another.
     maxWorkers: "100%",
     projects: [
-      { extends: true, test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep] } },
+      {
+        extends: true,
+        test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep, ...fakeTime] },
+      },
+      { extends: true, test: { name: "fake-time", include: fakeTime, isolate: true } },
       { extends: true, test: { name: "processes", include: [deep], exclude: [simulations, ...long], ...patient } },
       { extends: true, test: { name: "simulations", include: [simulations], exclude: long, ...unhurried } },
       { extends: true, test: { name: "long", include: long, ...unhurried } },

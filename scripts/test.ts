@@ -2,7 +2,7 @@
  * Builds, runs tests, and prints `N passed, N failed` at the end (with `, N skipped` if any were), counting single tests.
  *
  * - `npm test` runs the fast tests.
- * - `npm run test:deep` runs cells of real processes, real services, deliberate bugs, and new seeds for a fixed time.
+ * - `npm run test:deep` runs cells of real processes, real services, deliberate bugs, and some new seeds.
  * - `npm run test:all` runs both, with all new seeds, and the long tests of vitest.config.ts.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`.
@@ -89,7 +89,7 @@ function chosen([depth, ...args]: readonly string[]): readonly Run[] {
   if (args.length > 0 || depth === "--all") {
     return [{ args: depth === "--deep" ? [...deep, ...args] : args, isInBackground: false }];
   }
-  if (depth === "--quick") return [{ args: ["--project=quick"], isInBackground: false }];
+  if (depth === "--quick") return [{ args: ["--project=quick", "--project=fake-time"], isInBackground: false }];
   return deep.map((project, at) => ({ args: [project], isInBackground: at > 0 }));
 }
 

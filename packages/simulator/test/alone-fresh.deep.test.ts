@@ -2,13 +2,13 @@
 import { expect, test } from "vitest";
 import { CellCoverage } from "../src/mod.ts";
 import { aloneSeeds, expectCellToHold } from "./cell-runs.ts";
-import { runTimedSeeds } from "./timed-seeds.ts";
+import { runFreshSeeds } from "./fresh-seeds.ts";
 
 test("fresh seeds hold, and met crashes, lost answers and damage while starting, serving and checkpointing", async () => {
   const coverage = new CellCoverage();
   const first = aloneSeeds.first + aloneSeeds.quick;
   const range = { first, least: 120, all: aloneSeeds.all - aloneSeeds.quick, step: 1 };
-  await runTimedSeeds(range, (seed) => expectCellToHold(seed, { nodes: 1 }, coverage));
+  await runFreshSeeds(range, (seed) => expectCellToHold(seed, { nodes: 1 }, coverage));
   expect(coverage.get("crash at an event", "starting")).toBeGreaterThan(0);
   expect(coverage.get("crash at an event", "leader")).toBeGreaterThan(0);
   expect(coverage.get("crash at an event", "checkpointing")).toBeGreaterThan(0);

@@ -2,12 +2,12 @@
 import { test } from "vitest";
 import { CellCoverage } from "../src/mod.ts";
 import { cellSeeds, expectCellToHold, expectFaultsWhereTheyHurt } from "./cell-runs.ts";
-import { runTimedSeeds } from "./timed-seeds.ts";
+import { runFreshSeeds } from "./fresh-seeds.ts";
 
 test("every second fresh seed holds, and they meet faults where they hurt", async () => {
   const coverage = new CellCoverage();
   const first = cellSeeds.first + cellSeeds.quick + 1;
   const range = { first, least: 40, all: (cellSeeds.all - cellSeeds.quick) / 2, step: 2 };
-  await runTimedSeeds(range, (seed) => expectCellToHold(seed, {}, coverage));
+  await runFreshSeeds(range, (seed) => expectCellToHold(seed, {}, coverage));
   expectFaultsWhereTheyHurt(coverage);
 });

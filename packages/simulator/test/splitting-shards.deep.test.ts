@@ -2,11 +2,11 @@
 import { expect, test } from "vitest";
 import { CellCoverage, type CellSwarm } from "../src/mod.ts";
 import { expectCellToHold, splittingSeeds, splittingShards } from "./cell-runs.ts";
-import { runTimedSeeds } from "./timed-seeds.ts";
+import { runFreshSeeds } from "./fresh-seeds.ts";
 
 test("fresh seeds hold, and splits are met by faults", async () => {
   const coverage = new CellCoverage();
-  await runTimedSeeds({ ...splittingSeeds, least: 9, step: 1 }, (seed) => {
+  await runFreshSeeds({ ...splittingSeeds, least: 11, step: 1 }, (seed) => {
     const swarm = splittingShards[seed % splittingShards.length] as Partial<CellSwarm>;
     return expectCellToHold(seed, swarm, coverage);
   });
