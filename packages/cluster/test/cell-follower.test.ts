@@ -252,6 +252,23 @@ describe("a replica cell", () => {
     expect(again.follower.lagMs).toBeLessThan(400);
   });
 
+  test("gets new records while a quorum is slow to confirm", async () => {
+    const cell = new PlacedCell(3, { shards: 1 });
+    await cell.startAll();
+    const replica = await Replica.of(cell);
+    const bank = new Bank(cell);
+    for (let client = 0; client < 5; client++) bank.next();
+    await cell.run(600);
+    replica.link.endsAfterMs = 500;
+    for (let round = 0; round < 10; round++) {
+      const { appliedLsn } = cell.host(2).up.machine;
+      await cell.run(150);
+      expect(replica.follower.door(0).machine.appliedLsn).toBeGreaterThanOrEqual(appliedLsn);
+    }
+    expect(replica.follower.lagMs).toBeLessThan(1_200);
+    bank.isStopped = true;
+  });
+
   test("follows a split, and takes over without half of a transaction", async () => {
     const cell = new PlacedCell(3, { shards: 1 });
     await cell.startAll();

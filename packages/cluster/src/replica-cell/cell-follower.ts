@@ -8,6 +8,7 @@ import { isRead } from "@quipu/counters";
 import type { ShardMap } from "@quipu/routing";
 import type { ArchiveReach, ArchiveSink } from "../backup/archiver.ts";
 import type { Chunks, FollowedCell, StoredBackup } from "../backup/backup.ts";
+import { lastPositionOf } from "../backup/content.ts";
 import { withSplit } from "../backup/more-shards.ts";
 import { type Born, divided, replayed } from "../backup/restored-machine.ts";
 import type { CounterDoor } from "../caller.ts";
@@ -67,6 +68,8 @@ export class CellFollower implements ShardSet {
   readonly #fetching = new Map<number, Promise<void>>();
   /** Of each shard: everything that the other cell had acknowledged then is applied, by our clock. */
   readonly #upToDateMs = new Map<number, number>();
+  /** Of each shard: what was acknowledged at `atMs` ends at `position`. Infinity: the answer has not come yet. */
+  readonly #confirmations = new Map<number, { readonly atMs: number; readonly position: number }>();
   readonly #cancels = new Set<() => void>();
   #map: ShardMap;
   #router: Router | undefined;
@@ -205,7 +208,7 @@ export class CellFollower implements ShardSet {
     this.#after(pauseMs, () => {
       const { onAway } = this.#options;
       const before = shard.machine.appliedLsn;
-      this.#fetchNew(shard).then(
+      this.#fetchNew(shard, pauseMs >= pauseMsMax).then(
         () => {
           onAway(undefined);
           this.#poll(shard, shard.machine.appliedLsn > before ? pauseMsMin : Math.min(2 * pauseMs, pauseMsMax));
@@ -220,10 +223,33 @@ export class CellFollower implements ShardSet {
     });
   }
 
-  async #fetchNew(shard: FollowedShard): Promise<void> {
+  /** `isQuiet`: no record has come for a while. */
+  async #fetchNew(shard: FollowedShard, isQuiet: boolean): Promise<void> {
     const { source, clock } = this.#options;
     await this.#fetch(shard, (after) => source.readApplied(shard.shard, after));
-    if (clock.monotonicMs() - this.#upToDateOf(shard) >= confirmMs) await this.#catchUp(shard, 0);
+    const confirmed = this.#confirmations.get(shard.shard);
+    if (confirmed !== undefined && confirmed.position <= shard.machine.appliedLsn) {
+      this.#confirmations.delete(shard.shard);
+      this.#upToDateMs.set(shard.shard, Math.max(confirmed.atMs, this.#upToDateOf(shard)));
+    }
+    if (clock.monotonicMs() - this.#upToDateOf(shard) < confirmMs) return;
+    if (isQuiet) await this.#catchUp(shard, 0);
+    else if (!this.#confirmations.has(shard.shard)) void this.#confirm(shard);
+  }
+
+  /** Finds out how far the log is acknowledged. Under load that takes a while, so new records do not wait for it. */
+  async #confirm({ shard, machine }: FollowedShard): Promise<void> {
+    const { source, clock } = this.#options;
+    const atMs = clock.monotonicMs();
+    this.#confirmations.set(shard, { atMs, position: Infinity });
+    try {
+      let position: number = machine.appliedLsn;
+      for await (const chunk of source.readLog(shard, position, 0)) position = lastPositionOf(chunk);
+      this.#confirmations.set(shard, { atMs, position });
+    } catch {
+      // The lag grows. If the cause lasts, records stop coming, and the next request reports it.
+      this.#confirmations.delete(shard);
+    }
   }
 
   #upToDateOf({ shard }: FollowedShard): number {
