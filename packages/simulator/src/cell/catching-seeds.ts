@@ -42,7 +42,7 @@ export const catchingSeeds: Readonly<Record<string, number>> = {
   "splits: split-keeps-reservations": 4,
   "restore-forgets-late-finishes": 22,
   "alone: hold-knows-only-the-key": 10,
-  "replica-finishes-behind": 3,
+  "replica-finishes-behind": 13,
   "replica-complete-too-early": 2,
   "events: position-inside-record": 14,
   "alone: torn-tail-rule-in-mid-file": 9,
