@@ -23,7 +23,7 @@ import { FollowedShard } from "./followed-shard.ts";
 /** Between two requests for the log of a shard. Doubles while nothing happens. */
 const pauseMsMin = 20;
 const pauseMsMax = 250;
-/** A node that is cut off from its cell has no new records either. So often, a request goes through a quorum. */
+/** A node that is cut off from its cell has no new records either, so one request in this time goes through a quorum. */
 const confirmMs = 400;
 const awayPauseMs = 1_000;
 /** Records are stored at least so often. */

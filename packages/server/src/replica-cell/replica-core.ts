@@ -297,8 +297,8 @@ class ReplicaCore implements NodeCore {
 
   /** While the state is copied again, the follower gets nothing, although the other cell may be well. */
   async #requireFollowing(follower: CellFollower): Promise<void> {
-    const isLost = this.#copyingAgain === undefined || !(await this.#first.answers());
-    if (isLost && follower === this.#follower) return;
+    const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#first.answers());
+    if (hasAllItCanGet && follower === this.#follower) return;
     const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cell";
     const text = `this server is far behind, and copies the state of ${this.#endpoints[0]} again. ${next}`;
     throw new QuipuError("CONFLICT", text);
