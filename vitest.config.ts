@@ -4,6 +4,11 @@
  * and mutations on simulated time, and only `npm run test:all` runs `long`.
  */
 import { defineConfig } from "vitest/config";
+import { runSeed } from "./packages/processes/src/testing/seeds.ts";
+
+// Workers inherit it, so git is asked once.
+if (!process.env["TEST_SEED"]) console.log(`TEST_SEED=${(process.env["TEST_SEED"] = runSeed())}`);
+const aTenth = { TEST_EFFORT: process.env["TEST_EFFORT"] ?? "0.1" };
 
 const deep = "packages/*/test/**/*.deep.test.ts";
 const simulations = "packages/{cluster,log,simulator}/test/**/*.deep.test.ts";
@@ -48,7 +53,7 @@ export default defineConfig({
     projects: [
       {
         extends: true,
-        test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep, ...fakeTime] },
+        test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep, ...fakeTime], env: aTenth },
       },
       { extends: true, test: { name: "fake-time", include: fakeTime, isolate: true } },
       { extends: true, test: { name: "processes", include: [deep], exclude: [simulations, ...long], ...patient } },
