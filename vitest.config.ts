@@ -48,8 +48,6 @@ export default defineConfig({
     // The files of a worker share its modules. Otherwise each would load the 500 modules of the product again, which
     // takes four times as long as its tests. So a test leaves no global state behind.
     isolate: false,
-    // The default leaves one core to others: on two cores everything would run one after another.
-    maxWorkers: "100%",
     projects: [
       {
         extends: true,

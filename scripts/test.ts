@@ -58,7 +58,7 @@ async function runTests({ args, isInBackground }: Run): Promise<Totals> {
     const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
     // On a terminal, two runs would draw their progress over each other.
     const stdout = isInBackground ? "pipe" : "inherit";
-    const run = spawn(tool("vitest"), ["run", ...reporters, ...args], {
+    const run = spawn(tool("vitest"), ["run", "--maxWorkers=100%", ...reporters, ...args], {
       cwd: root,
       stdio: ["inherit", stdout, "inherit"],
     });
