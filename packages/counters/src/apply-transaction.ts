@@ -4,10 +4,8 @@
  */
 import { type Int64, int64Compare, unreachable } from "@quipu/core";
 import type { TransactionCommand } from "./command.ts";
-import type { EntryImage } from "./counter-entry.ts";
-import { restoreImages, takeImage } from "./entry-images.ts";
 import { samePosition } from "./keys.ts";
-import { applyOperation, eachImpliedKey, eachKey, isFinal, type Operation, removeOverdueOf } from "./operations.ts";
+import { applyOperation, canBeUndone, type Operation, removeOverdueOf } from "./operations.ts";
 import { fenced } from "./locks/present-lock.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { array, failure, nil } from "./outcomes.ts";
@@ -30,15 +28,27 @@ function attempt(state: State, command: TransactionCommand): OutcomeValue {
   if (!watches.every((watch) => isUnchanged(state, watch))) return nil;
   const unmet = conditions.find((condition) => !isMet(state, condition));
   if (unmet !== undefined) return refusalOfCondition(unmet);
-  if (command.atomicity === "each") return array(runOperations(state, operations, "each").outcomes);
-  const before = imagesBefore(state, operations);
-  if (before === undefined) return failure("INVALID_ARGUMENT");
+  if (command.atomicity === "all" && !operations.every(canBeUndone)) return failure("INVALID_ARGUMENT");
   const knownScripts = state.scripts.size;
-  const { outcomes, failedAt } = runOperations(state, operations, "all");
+  const { outcomes, failedAt } = runOrUndo(state, operations, command.atomicity);
   if (failedAt < 0) return array(outcomes);
-  restoreImages(state, before);
   state.scripts.forgetFrom(knownScripts);
   return outcomes[failedAt] as OutcomeValue;
+}
+
+/** As {@link runOperations}; if that stops at an error, takes back what the operations before it have changed. */
+export function runOrUndo(
+  state: State,
+  operations: readonly Operation[],
+  atomicity: "all" | "each",
+): ReturnType<typeof runOperations> {
+  // An operation that fails has changed nothing.
+  if (atomicity === "each" || operations.length === 1) return runOperations(state, operations, atomicity);
+  state.journal.begin();
+  const result = runOperations(state, operations, atomicity);
+  if (result.failedAt < 0) state.journal.commit();
+  else state.journal.rollBack();
+  return result;
 }
 
 /** Applies operations in order. With "all" it stops at the first error, `failedAt`; otherwise that is -1. */
@@ -92,21 +102,4 @@ export function isMet(state: State, condition: Condition): boolean {
 export function refusalOfCondition(condition: Condition): Extract<OutcomeValue, { readonly type: "error" }> {
   if (condition.type === "locked") return fenced(condition, condition.value);
   return { type: "error", code: "PRECONDITION_FAILED" };
-}
-
-/**
- * Images of all keys that may have to be restored if an operation fails. Undefined: an operation is on a whole
- * database, which cannot be restored, or final.
- */
-export function imagesBefore(state: State, operations: readonly Operation[]): readonly EntryImage[] | undefined {
-  const images: EntryImage[] = [];
-  const take = (database: number, key: Uint8Array): void => void images.push(takeImage(state, { database, key }));
-  // An addition that fails changes nothing, and after the last operation none can fail.
-  const last = operations.at(-1)?.type === "add" ? operations.length - 1 : operations.length;
-  for (let at = 0; at < last; at++) {
-    const operation = operations[at] as Operation;
-    if (isFinal(operation) || !eachKey(operation, take)) return undefined;
-    eachImpliedKey(state, operation, take);
-  }
-  return images;
 }

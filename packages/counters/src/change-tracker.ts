@@ -27,6 +27,13 @@ export interface TrackedEntries {
   forget(id: number): void;
 }
 
+/** Saves entries before they change, so that the changes can be taken back: see undo-journal.ts. */
+export interface Recorder {
+  beforeChange(id: number): void;
+  /** The id stays with its key until the recorder passes it to {@link ChangeTracker.afterRemoval} again. */
+  afterRemoval(id: number): void;
+}
+
 export interface ChangeSink {
   put(key: Uint8Array, value: Uint8Array): void;
   delete(key: Uint8Array): void;
@@ -85,6 +92,7 @@ export class ChangeTracker {
   readonly #deleted = new IdList();
   #deletedNext = 0;
   #listeners: readonly ((id: number) => void)[] = [];
+  #recorder: Recorder | undefined = undefined;
 
   constructor(entries: TrackedEntries, sum: HashSum) {
     this.#entries = entries;
@@ -114,17 +122,29 @@ export class ChangeTracker {
     };
   }
 
+  /** Tells `recorder` of every change from now on. Undefined: no more. Like a listener, it costs nothing while unset. */
+  record(recorder: Recorder | undefined): void {
+    this.#recorder = recorder;
+    this.#updateSettled();
+  }
+
+  get isRecording(): boolean {
+    return this.#recorder !== undefined;
+  }
+
   #hasContent(id: number): boolean {
     return this.#entries.isPresent(id) || this.#entries.departed?.has(id) === true;
   }
 
   #updateSettled(): void {
-    this.#settled = this.#listeners.length === 0 ? unhashed | this.#dirtyBit : neverSettled;
+    const isObserved = this.#listeners.length > 0 || this.#recorder !== undefined;
+    this.#settled = isObserved ? neverSettled : unhashed | this.#dirtyBit;
   }
 
   #firstChange(id: number): void {
     this.#flags.ensure(id);
     if (this.#listeners.length > 0) for (const listener of this.#listeners) listener(id);
+    this.#recorder?.beforeChange(id);
     if (this.#isLoading) {
       if (this.#areLoadedDirty && (this.#flags.get(id) & this.#dirtyBit) === 0) this.#dirty.push(id);
       this.#flags.set(id, unhashed | (this.#areLoadedDirty ? this.#dirtyBit : stored));
@@ -159,7 +179,8 @@ export class ChangeTracker {
 
   /** Call this after a removal. The entry becomes a tombstone, or is deleted if the store never contained it. */
   afterRemoval(id: number): void {
-    if (!this.isStored(id)) this.#entries.forget(id);
+    if (this.#recorder !== undefined) this.#recorder.afterRemoval(id);
+    else if (!this.isStored(id) && !this.#entries.isPresent(id)) this.#entries.forget(id);
   }
 
   /** Until {@link ChangeTracker.endLoad}, new entries count as stored and clean, and are hashed later. */

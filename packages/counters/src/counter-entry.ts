@@ -2,7 +2,7 @@
 import { type ByteReader, type ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
 import { readPosition, writePosition } from "./codec-fields.ts";
 import { hashValue } from "./hashes/hash-value.ts";
-import type { KeyName, Position } from "./keys.ts";
+import type { Position } from "./keys.ts";
 
 /** One end of the bounds, and its field in a column of bounds. */
 export type BoundEnd = 0 | 1;
@@ -33,19 +33,6 @@ export interface CounterContent {
   readonly heldMark: Position | null;
   /** Marks of warnings (warnings/crossing-watch.ts). 0: none. */
   readonly warned: number;
-}
-
-/**
- * Everything that operations can change under a name: the counter, or that it does not exist and the last removal; and
- * the hold with this id.
- */
-export interface EntryImage extends KeyName {
-  /** Null: the key does not exist. */
-  readonly content: CounterContent | null;
-  /** The last removal at the key's place (removals.ts). */
-  readonly removal: Position;
-  /** Null: there is no such hold, open or ended. */
-  readonly hold: Uint8Array | null;
 }
 
 const isBytes = 1;

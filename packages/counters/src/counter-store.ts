@@ -51,7 +51,7 @@ import { hashCounter } from "./hash-counter.ts";
 import { HeldCounters, HeldTotals } from "./held-counters.ts";
 import { HeldNames } from "./held-names.ts";
 import { firstFieldDatabase } from "./hashes/field-name.ts";
-import { HashFields } from "./hashes/hash-fields.ts";
+import { HashFields, type HashLink } from "./hashes/hash-fields.ts";
 import { hashValue } from "./hashes/hash-value.ts";
 import type { Position } from "./keys.ts";
 import { loadCounter } from "./load-counter.ts";
@@ -68,6 +68,13 @@ import { makeStoreKey, storeKeyHeadBytes } from "./store-key.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x63; // c
+
+/** A live entry as the undo journal saves it. */
+export interface CounterImage {
+  readonly content: CounterContent;
+  /** Null: the entry is a counter or a string. */
+  readonly link: HashLink | null;
+}
 
 export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   readonly prefix: number = prefix;
@@ -160,18 +167,21 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
    * Makes the key live with value 0 and no version. `found`: the result of the lookup just before, -1 or a tombstone.
    */
   create(database: number, bytes: Uint8Array, start: number, end: number, found: number): number {
-    const slot = keySlot(bytes, start, end);
     const id = found >= 0 ? found : this.#table.insert(database, bytes, start, end);
+    this.#makeLive(id, database, keySlot(bytes, start, end), end - start);
+    if (database >= firstFieldDatabase) this.fields.join(id);
+    return id;
+  }
+
+  #makeLive(id: number, database: number, slot: number, keyLength: number): void {
     invariant(!this.isPresent(id), `created twice: entry ${id}`);
     this.tracker.beforeChange(id);
     this.#words.setWord(id, fieldFlags, (slot << 8) | kindNumber | (this.#words.word(id, fieldFlags) & hasReserved));
     this.#words.setDouble(id, fieldValue, 0);
     if (database < firstFieldDatabase) (this.#slotLists[database] ?? this.#openSlots(database)).add(slot, id);
     this.#size++;
-    this.#storedBytes += end - start;
+    this.#storedBytes += keyLength;
     this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + 1;
-    if (database >= firstFieldDatabase) this.fields.join(id);
-    return id;
   }
 
   /** The id of the key, which is created if it is not live. */
@@ -220,6 +230,33 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#storedBytes -= this.#table.keyLength(id);
     this.#databaseSizes[database] = (this.#databaseSizes[database] as number) - 1;
     this.tracker.afterRemoval(id);
+  }
+
+  /** The entry as it is now. Null: it is not live. */
+  image(id: number): CounterImage | null {
+    return this.isPresent(id) ? { content: this.content(id), link: this.fields.linkOf(id) } : null;
+  }
+
+  /** Removes the entry if it is live, and nothing with it: no fields of a hash, and no hash of a last field. */
+  dropAlone(id: number): void {
+    if (!this.isPresent(id)) return;
+    this.fields.detach(id);
+    this.drop(id);
+  }
+
+  /** Makes the entry what it was, and changes no other one. If it is live, it has not been removed since. */
+  restore(id: number, { content, link }: CounterImage): void {
+    if (!this.isPresent(id)) {
+      this.#makeLive(id, this.database(id), this.slot(id), this.keyLength(id));
+      if (link !== null) this.fields.attach(id, link);
+    }
+    this.writeAlone(id, content.value, content.versionLsn, content.versionIndex);
+    this.setBound(id, minimumEnd, content.minimum);
+    this.setBound(id, maximumEnd, content.maximum);
+    if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
+    this.setWarned(id, content.warned);
+    // The mark does not change while holds are open.
+    if (this.#held.holds(id) === 0) this.setHeldMark(id, content.heldMark);
   }
 
   slot(id: number): number {
@@ -405,6 +442,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   /** The counter goes, and with it what was held on it. Reservations of transactions stay. */
   #dropHolds(id: number): void {
+    // Commands refuse to remove it, and expired keys go before a journal is opened.
+    invariant(!this.tracker.isRecording || this.#held.holds(id) === 0, "a held counter goes under an undo journal");
     for (const end of [minimumEnd, maximumEnd] as const) this.#changeReserved(id, this.#held.sum(id, end), -1);
     this.#held.clear(id);
   }

@@ -18,6 +18,7 @@ import { type AdoptRules, adoptRules } from "./operations/adopt-rules.ts";
 import { type Append, append } from "./operations/append.ts";
 import { type Available, available } from "./operations/available.ts";
 import { type AwaitLock, awaitLock } from "./operations/await-lock.ts";
+import { type Book, book } from "./operations/book.ts";
 import { type Bound, bound } from "./operations/bound.ts";
 import { type CompareAndSet, compareAndSet } from "./operations/compare-and-set.ts";
 import { type CountFields, countFields } from "./operations/count-fields.ts";
@@ -84,6 +85,7 @@ export type WriteOperation =
   | AdoptRules
   | Append
   | AwaitLock
+  | Book
   | Bound
   | CompareAndSet
   | Delete
@@ -153,6 +155,7 @@ const table: Table = {
   append,
   available,
   awaitLock,
+  book,
   bound,
   compareAndSet,
   countFields,
@@ -240,10 +243,10 @@ export function modeOf(operation: Operation): AnyKind["mode"] {
   return kinds[operation.type].mode;
 }
 
-/** True if it is in no transaction that is all or nothing, or over several shards. */
-export function isFinal(operation: Operation): boolean {
+/** False: it is final, or on a whole database. Then it is in no transaction that is all or nothing, or over several shards. */
+export function canBeUndone(operation: Operation): boolean {
   const kind = kinds[operation.type];
-  return kind.mode !== "read" && kind.isFinal === true;
+  return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
 }
 
 /** The feature level that a reader of the operation needs. */
@@ -252,8 +255,8 @@ export function levelOf(operation: Operation): number {
 }
 
 /**
- * Calls `take` with each key of the operation, and how it is used if not as {@link modeOf} says. Before a field comes its hash, which others
- * may not delete meanwhile. False: the operation is on a whole database.
+ * Calls `take` with each key of the operation, and how it is used if not as {@link modeOf} says. Before a field comes its hash, whose claim
+ * stands for all its fields. False: the operation is on a whole database.
  */
 export function eachKey(
   operation: Operation,
@@ -267,7 +270,7 @@ export function eachKey(
     if (database >= firstFieldDatabase) {
       const name = hashNameOf({ database, key });
       if (hash === undefined || compareBytes(hash.key, name.key) !== 0) {
-        take(name.database, name.key, usual === "write" ? "write" : "read");
+        take(name.database, name.key, usual === "add" ? "fields" : usual);
       }
       hash = name;
     }

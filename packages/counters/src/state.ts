@@ -25,6 +25,7 @@ import { ClaimTable } from "./transactions/claims.ts";
 import { BranchStore } from "./transactions/branch-store.ts";
 import { PendingReplies } from "./transactions/pending-replies.ts";
 import { WaitingLine } from "./transactions/waiting-line.ts";
+import { UndoJournal } from "./undo-journal.ts";
 import { WarningStore } from "./warnings/warning-store.ts";
 import { Writers } from "./writers.ts";
 
@@ -44,6 +45,7 @@ export class State implements EndContext, Meta {
   readonly idempotency: IdempotencyStore;
   readonly sessions: SessionStore;
   readonly holds: HoldStore;
+  readonly journal: UndoJournal;
   readonly locks: LockStore;
   readonly fencingTokens: FencingTokens;
   readonly scripts: ScriptStore;
@@ -105,6 +107,7 @@ export class State implements EndContext, Meta {
     this.holds = store(
       new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, mutation }, writer, this.sum),
     );
+    this.journal = new UndoJournal(this.counters, this.holds);
     const answer = (resumed: Resumed): void => void this.line.ended.push(resumed);
     this.locks = store(new LockStore({ limits, mutation, answer }, writer, this.sum));
     this.fencingTokens = store(new FencingTokens(writer, this.sum));

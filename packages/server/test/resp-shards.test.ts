@@ -17,8 +17,15 @@ test("a transaction takes any command on keys, on whatever shards they are", asy
   expect(await client.ask("Q.TRANSACTION *4 SET a 5 KEEPTTL EXPIRE b 60 GETDEL c *4 DELEX a IFEQ 5 EXISTS a")).toBe(
     "*5\r\n+OK\r\n:1\r\n$1\r\n3\r\n:1\r\n:0\r\n",
   );
-  expect(await client.ask("Q.TRANSACTION ADD a 1 RENAME b c")).toMatch(/^-ERR RENAME cannot be in a transaction/);
-  expect(await client.ask("EXISTS a b c")).toBe(":1\r\n");
+  expect(await client.ask("Q.TRANSACTION ADD a 1 RENAME c b")).toBe("-ERR no such key\r\n");
+  expect(await client.ask("Q.TRANSACTION ADD a 1 RENAME b c ADD c 1")).toBe("*3\r\n:1\r\n+OK\r\n:3\r\n");
+  expect(await client.ask("MGET a b c")).toBe("*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n3\r\n");
+});
+
+test("a hash is refused by RENAME, as on one shard", async () => {
+  const { client } = await openShardedDoor();
+  await client.ask("HSET a f 1");
+  expect(await client.ask("RENAME a b")).toMatch(/^-WRONGTYPE/);
 });
 
 test("a transaction can choose its commit protocol, also if it has to wait for others", async () => {

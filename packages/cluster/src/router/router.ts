@@ -15,6 +15,7 @@ import {
   type DatabaseOperation,
   isRead,
   isStep,
+  operationsOf,
   type OutcomeValue,
   type ReadOperation,
   type SessionCommand,
@@ -159,12 +160,14 @@ export class Router implements CounterDoor, LaneOwner {
 
   /** True if the command settles or releases a hold that has counters on other shards, as far as this node knows. */
   #mayHaveParts(command: Request, shard: number): boolean {
-    // In transactions and sessions, the shard refuses what it cannot do alone.
-    const isOnce = command.type === "once";
-    const operation = isOnce ? command.command : command;
-    if (operation.type !== "settle" && operation.type !== "release") return false;
-    // A repetition must go the same way as the first request, whatever is known of the hold by then.
-    return isOnce || this.#doors[shard]?.machine?.isHoldWhole(operation.database, operation.key) !== true;
+    // In a session, the shard refuses what it cannot do alone.
+    if (command.type === "session") return false;
+    const machine = this.#doors[shard]?.machine;
+    return operationsOf(command).some((operation) => {
+      if (operation.type !== "settle" && operation.type !== "release") return false;
+      // A repetition must go the same way as the first request, whatever is known of the hold by then.
+      return command.type === "once" || machine?.isHoldWhole(operation.database, operation.key) !== true;
+    });
   }
 
   #ride(caller: Caller, tag: number): void {

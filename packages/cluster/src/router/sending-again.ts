@@ -3,7 +3,7 @@
  * before anything newer of the same client. So clients notice nothing.
  */
 import type { Lsn } from "@quipu/core";
-import type { DatabaseOperation, SessionCommand } from "@quipu/counters";
+import { type DatabaseOperation, operationsOf, type SessionCommand } from "@quipu/counters";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
 import { SentBack } from "../sent-back.ts";
@@ -65,6 +65,5 @@ export function resend(ways: Ways, lane: Lane, place: number, request: DoorReque
 
 /** The hold may have got parts on the other shard. */
 function isOnHold(command: Request): boolean {
-  const { type } = command.type === "once" ? command.command : command;
-  return type === "settle" || type === "release";
+  return operationsOf(command).some(({ type }) => type === "settle" || type === "release");
 }

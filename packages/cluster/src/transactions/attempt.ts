@@ -23,9 +23,9 @@ import type { Tidying } from "./tidying.ts";
 export type No =
   /**
    * Make a new attempt: an older transaction was in the way, the shards took too long, a step was lost, or the
-   * operations to do depend on what was refused (`withholding.ts`).
+   * shards have not found what the coordinator has assumed (`assumptions.ts`).
    */
-  | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "refusal" }
+  | { readonly type: "again"; readonly because: "conflict" | "late" | "loss" | "assumption" }
   | { readonly type: "changed" }
   | Extract<StepAnswer, { readonly type: "refused" }>
   | Extract<StepAnswer, { readonly type: "replied" | "pending" }>

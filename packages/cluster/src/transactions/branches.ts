@@ -1,7 +1,9 @@
 /** Divides a flat transaction into branches: one for each shard that has keys of it. */
+import { QuipuError } from "@quipu/core";
 import { type BranchWork, type Condition, isRead, type Operation, type Watch } from "@quipu/counters";
 import { keySlot, type ShardMap } from "@quipu/routing";
-import { type FlatTransaction, keyOf } from "./flat-transaction.ts";
+import { slotsOf } from "./command-shares.ts";
+import type { FlatTransaction } from "./flat-transaction.ts";
 
 /** A shard's share of a transaction. */
 export interface Branch {
@@ -26,7 +28,8 @@ interface OpenBranch {
 
 /**
  * The first branch is the anchor's: the one with the lowest slot among the keys that the client has named, where the state machine also
- * looks for an idempotency key. Watches and conditions count only if there are no operations.
+ * looks for an idempotency key. Watches and conditions count only if there are no operations. Throws CROSS_SLOT for a script whose
+ * keys are on several shards.
  */
 export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branch[] {
   const byShard = new Map<number, OpenBranch>();
@@ -42,8 +45,13 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     return branch;
   };
   flat.operations.forEach((operation, place) => {
-    const slot = keySlot(keyOf(operation));
+    // A script without keys runs on the anchor.
+    const [slot = flat.anchorSlot, ...others] = slotsOf(operation);
     const branch = branchAt(slot);
+    const isScript = operation.type === "runScript" || operation.type === "readScript";
+    if (isScript && others.some((other) => branchAt(other) !== branch)) {
+      throw new QuipuError("CROSS_SLOT", "the keys of a script are on different shards; give them the same {hash tag}");
+    }
     if (slot < branch.slot) branch.slot = slot;
     branch.operations.push(operation);
     branch.places.push(place);
@@ -52,7 +60,7 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
   for (const watch of flat.watches) branchAt(keySlot(watch.key)).watches.push(watch);
   for (const condition of flat.conditions) branchAt(keySlot(condition.key)).conditions.push(condition);
   // Other keys of a hold may have lower slots.
-  const anchor = flat.anchorSlot === Infinity ? undefined : byShard.get(map.shardOf(flat.anchorSlot));
+  const anchor = flat.operations.length === 0 ? undefined : byShard.get(map.shardOf(flat.anchorSlot));
   if (anchor !== undefined) anchor.slot = flat.anchorSlot;
   const branches = [...byShard.values()].sort(
     (left, right) =>

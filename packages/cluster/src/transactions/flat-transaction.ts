@@ -1,6 +1,6 @@
 /**
- * Turns a command whose keys are on several shards into operations on one key each. `reply-plan.ts` makes the replies of their outcomes.
- * The flat transaction has copies of all keys and values, because the caller may use its buffer again.
+ * Turns a command whose keys are on several shards into operations that each belong to one shard. `reply-plan.ts` makes
+ * the replies of their outcomes.
  */
 import { QuipuError } from "@quipu/core";
 import {
@@ -12,21 +12,32 @@ import {
   type TransactionCommand,
   type Watch,
 } from "@quipu/counters";
-import { keySlot } from "@quipu/routing";
-import { type HoldShares, isHoldCommand, type KnownHold, shareHold, shareRelease, shareSettle } from "./hold-shares.ts";
-import { type KeyName, type KnownEntries, type KnownEntry, nameOf } from "./known-entries.ts";
+import { type Probed, probesOf, sharesOf, slotsOf } from "./command-shares.ts";
+import { isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import type { ReplyPlan } from "./reply-plan.ts";
 
-type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
+/** What the coordinator assumes of one command, until the shards have voted: see `assumptions.ts`. */
+export interface Assumption {
+  readonly probed: Probed;
+  /** For each operation after the probes, true if it is not to be done. Empty: all are done. */
+  readonly withheld: readonly boolean[];
+}
+
+export const nothingAssumed: Assumption = { probed: [], withheld: [] };
+
+/** Returns the assumption for command number `index`, whose `probes` probes begin at `place`. */
+export type Assume = (index: number, place: number, probes: number) => Assumption;
 
 export interface FlatTransaction {
-  /** Each on one key. The index of an operation is its place, by which outcomes are put in order again. */
+  /** The index of an operation is its place, by which outcomes are put in order again. */
   readonly operations: readonly Operation[];
   readonly watches: readonly Watch[];
   readonly conditions: readonly Condition[];
   readonly atomicity: "all" | "each";
-  /** One for each operation of the command. */
+  /** The commands of the client, each with what its operations rely on. */
+  readonly commands: readonly { readonly operation: Operation; readonly assumption: Assumption }[];
+  /** One for each command. */
   readonly replies: readonly ReplyPlan[];
   /** True: the reply to the command is an array of these replies; false: it is the only one. */
   readonly isArray: boolean;
@@ -34,35 +45,10 @@ export interface FlatTransaction {
   readonly anchorSlot: number;
   /** The reply if a condition is not met. */
   readonly unmet: OutcomeValue;
-  /** Length of all keys and values. */
-  readonly bytes: number;
 }
 
 const unmetCondition: OutcomeValue = { type: "error", code: "PRECONDITION_FAILED" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
-
-/**
- * Keys whose content decides what other shards have to do. The coordinator reads them first, and the transaction watches them. These are
- * both keys of a RENAME, all keys of an MSETNX inside a MULTI, and a hold that is settled or released. (An MSETNX alone has conditions instead.)
- */
-export function keysToKnow(command: Operation | TransactionCommand): readonly KeyName[] {
-  if (command.type === "transaction") {
-    return command.operations.flatMap((operation) =>
-      isSetIfNone(operation)
-        ? operation.pairs.map(({ key }) => ({ database: operation.database, key }))
-        : operation.type === "rename"
-          ? keysToKnow(operation)
-          : [],
-    );
-  }
-  if (isHoldCommand(command)) return [{ database: command.database, key: command.key }];
-  if (command.type !== "rename") return [];
-  const { database, key, target } = command;
-  return [
-    { database, key },
-    { database, key: target },
-  ];
-}
 
 /**
  * Copies plain data with every byte string in it, whatever its type. What a caller submits may hold views of a buffer that the caller
@@ -94,233 +80,66 @@ export class Copier {
   }
 }
 
-function isSetIfNone(operation: Operation): operation is Variant<"setMany"> {
-  return operation.type === "setMany" && operation.ifNoneExists;
-}
-
-/** Throws INVALID_ARGUMENT for what cannot be done over several shards, or is too large. */
+/**
+ * The flat transaction has views of the command's keys and values. Throws INVALID_ARGUMENT for what cannot be done over
+ * several shards, or names more than `keysMax` keys.
+ */
 export function flatten(
   command: Operation | TransactionCommand,
-  known: KnownEntries,
-  limits: Pick<CoordinatorLimits, "keysMax" | "bytesMax">,
+  { keysMax }: Pick<CoordinatorLimits, "keysMax">,
+  assume: Assume = () => nothingAssumed,
 ): FlatTransaction {
-  const flat = new Flattener(known, limits, anchorSlotOf(command));
-  if (command.type !== "transaction") {
-    if (isSetIfNone(command)) flat.setIfNone(command);
-    else flat.take(command);
-    return flat.finish("all", false, isSetIfNone(command) ? zero : unmetCondition);
-  }
-  for (const watch of command.watches) flat.watch(watch);
-  for (const condition of command.conditions) flat.condition(condition);
-  for (const operation of command.operations) {
-    // Whether the source exists is known only after other shards may have done their work.
-    if (operation.type === "rename" && command.atomicity === "all") {
-      throw refused("RENAME cannot be in a transaction over several shards that is all or nothing");
+  const isArray = command.type === "transaction";
+  // Alone, an MSETNX has conditions instead of probes. And the shards refuse to settle a hold that is not as assumed.
+  const absent = isArray ? [] : absentKeysOf(command);
+  const isProbed = isArray || (absent.length === 0 && !isHoldCommand(command));
+  const { watches, conditions } = isArray ? command : { watches: [], conditions: absent };
+  const operations: Operation[] = [];
+  const replies: ReplyPlan[] = [];
+  let keys = isArray ? watches.length + conditions.length : 0;
+  const commands = operationsOf(command).map((operation, index) => {
+    if (!eachKey(operation, () => void keys++)) {
+      throw refused("a command on a whole database cannot be in a transaction over several shards");
     }
-    if (isHoldCommand(operation)) {
-      throw refused("Q.SETTLE and Q.RELEASE cannot be in a transaction over several shards; send them alone");
+    if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
+    const probes = isProbed ? probesOf(operation) : [];
+    const assumption = assume(index, operations.length, probes.length);
+    const shares = sharesOf(operation, assumption.probed);
+    for (const probe of probes) operations.push(probe);
+    for (const [at, each] of shares.operations.entries()) {
+      operations.push(assumption.withheld[at] === true ? withhold(each) : each);
     }
-    flat.takeNext(operation);
-  }
-  return flat.finish(command.atomicity, true, unmetCondition);
+    // The stored outcomes of a command alone are all its own, also when its hold is long forgotten.
+    const count = isProbed ? probes.length + shares.operations.length : Infinity;
+    replies.push({ ...shares.reply, probes: probes.length, count });
+    return { operation, assumption };
+  });
+  return {
+    ...{ operations, watches, conditions, commands, replies, isArray },
+    atomicity: isArray ? command.atomicity : "all",
+    anchorSlot: anchorSlotOf(command),
+    unmet: absent.length > 0 ? zero : unmetCondition,
+  };
 }
 
+function absentKeysOf(operation: Operation): readonly Condition[] {
+  if (operation.type !== "setMany" || !operation.ifNoneExists) return [];
+  return operation.pairs.map(({ key }) => ({ type: "exists", expected: false, database: operation.database, key }));
+}
+
+/** A read in place of the operation, so that every outcome keeps its place, also in a stored reply. */
+function withhold(operation: Operation): Operation {
+  let read: Operation | undefined;
+  eachKey(operation, (database, key) => void (read ??= { type: "typeOf", database, key }));
+  return read ?? operation;
+}
+
+/** Without any key it is slot 0, as on one shard. */
 function anchorSlotOf(command: Operation | TransactionCommand): number {
-  let lowest = Infinity;
-  for (const operation of operationsOf(command)) {
-    eachKey(operation, (_, key) => void (lowest = Math.min(lowest, keySlot(key))));
-  }
-  return lowest;
-}
-
-class Flattener {
-  readonly #known: KnownEntries;
-  readonly #limits: Pick<CoordinatorLimits, "keysMax" | "bytesMax">;
-  readonly #operations: Operation[] = [];
-  readonly #watches: Watch[] = [];
-  readonly #conditions: Condition[] = [];
-  readonly #replies: ReplyPlan[] = [];
-  /** Keys that earlier operations name. RENAME and MSETNX rely on what they read, so they cannot follow an operation on the same key. */
-  readonly #touched = new Set<string>();
-  #keys = 0;
-
-  readonly #anchorSlot: number;
-
-  constructor(known: KnownEntries, limits: Pick<CoordinatorLimits, "keysMax" | "bytesMax">, anchorSlot: number) {
-    this.#anchorSlot = anchorSlot;
-    this.#known = known;
-    this.#limits = limits;
-  }
-
-  finish(atomicity: "all" | "each", isArray: boolean, unmet: OutcomeValue): FlatTransaction {
-    const copier = new Copier(this.#limits.bytesMax);
-    return {
-      operations: copier.copy(this.#operations),
-      watches: copier.copy(this.#watches),
-      conditions: copier.copy(this.#conditions),
-      atomicity,
-      replies: this.#replies,
-      isArray,
-      anchorSlot: this.#anchorSlot,
-      unmet,
-      bytes: copier.bytes,
-    };
-  }
-
-  watch(watch: Watch): void {
-    this.#countKey();
-    this.#watches.push(watch);
-  }
-
-  condition(condition: Condition): void {
-    this.#countKey();
-    this.#conditions.push(condition);
-  }
-
-  /** Takes the next operation of a transaction. */
-  takeNext(operation: Operation): void {
-    const from = this.#operations.length;
-    if (isSetIfNone(operation)) this.#setIfNoneKnown(operation);
-    else this.take(operation);
-    if (this.#known.size === 0) return;
-    for (const each of this.#operations.slice(from)) for (const name of namesOf(each)) this.#touched.add(name);
-  }
-
-  take(operation: Operation): void {
-    const { type } = operation;
-    switch (type) {
-      case "delete":
-      case "exists": {
-        const { database } = operation;
-        for (const key of operation.keys) this.#push({ type, database, keys: [key] });
-        this.#replies.push({ type: "sum", count: operation.keys.length, isWrite: type === "delete" });
-        return;
-      }
-      // Not as GETs, which refuse hashes.
-      case "getMany":
-      case "available":
-        for (const key of operation.keys) this.#push({ type, database: operation.database, keys: [key] });
-        this.#replies.push({ type: "lists", count: operation.keys.length });
-        return;
-      case "hold":
-        return this.#share(shareHold(operation));
-      case "settle":
-        return this.#share(shareSettle(operation, this.#lookAtHold(operation)));
-      case "release":
-        return this.#share(shareRelease(operation, this.#lookAtHold(operation)));
-      case "setMany":
-        this.#setAll(operation);
-        this.#replies.push({ type: "set", count: operation.pairs.length });
-        return;
-      case "rename":
-        return this.#rename(operation);
-      case "runScript":
-      case "readScript":
-        return this.#takeScript(operation);
-      default:
-        if (!eachKey(operation, () => this.#countKey())) {
-          throw refused("a command on a whole database cannot be in a transaction over several shards");
-        }
-        this.#operations.push(operation);
-        this.#replies.push({ type: "same", count: 1 });
-    }
-  }
-
-  /** MSETNX alone: that no key exists is a condition, so no key has to be read first. */
-  setIfNone(operation: Variant<"setMany">): void {
-    this.#setAll(operation);
-    this.#replies.push({ type: "setIfNone", count: operation.pairs.length });
-    for (const each of this.#operations) {
-      if (each.type !== "set") continue;
-      this.#conditions.push({ type: "exists", expected: false, database: each.database, key: each.key });
-    }
-  }
-
-  #setIfNoneKnown(operation: Variant<"setMany">): void {
-    const { database, pairs } = operation;
-    const entries = pairs.map(({ key }) => this.#look({ database, key }));
-    if (entries.every(({ content }) => content === null)) this.#setAll(operation);
-    else for (const { key } of pairs) this.#push({ type: "typeOf", database, key });
-    this.#replies.push({ type: "setIfNone", count: pairs.length });
-  }
-
-  /** A script runs on one shard. Its slots may be on different ones, today or after a split. */
-  #takeScript(operation: Variant<"runScript" | "readScript">): void {
-    if (new Set(operation.keys.map((key) => keySlot(key))).size !== 1) {
-      throw new QuipuError("CROSS_SLOT", "the keys of a script are on different shards; give them the same {hash tag}");
-    }
-    operation.keys.forEach(() => this.#countKey());
-    this.#operations.push(operation);
-    this.#replies.push({ type: "same", count: 1 });
-  }
-
-  #rename(operation: Variant<"rename">): void {
-    const { database, key, target, ifAbsent } = operation;
-    const { content } = this.#look({ database, key });
-    const isTaken = this.#look({ database, key: target }).content !== null;
-    if (content === null || (ifAbsent && isTaken)) {
-      this.#push({ type: "typeOf", database, key });
-      this.#push({ type: "typeOf", database, key: target });
-    } else {
-      this.#push({ type: "delete", database, keys: [key] });
-      this.#push({ type: "putEntry", database, key: target, ...content });
-    }
-    this.#replies.push({ type: "rename", count: 2, ifAbsent });
-  }
-
-  #share({ operations, reply }: HoldShares): void {
-    for (const operation of operations) {
-      eachKey(operation, () => this.#countKey());
-      this.#operations.push(operation);
-    }
-    this.#replies.push(reply);
-  }
-
-  /** The hold as it was when it was read. Its counters never change, so the transaction need not watch it. */
-  #lookAtHold(name: KeyName): KnownHold | null {
-    return this.#known.get(nameOf(name))?.hold ?? null;
-  }
-
-  /** What the key held when it was read. The transaction watches the key, and is done only if it has not changed. */
-  #look(name: KeyName): KnownEntry {
-    const text = nameOf(name);
-    const entry = this.#known.get(text);
-    if (entry === undefined || this.#touched.has(text)) {
-      throw refused("RENAME and MSETNX over several shards cannot follow other operations on the same keys");
-    }
-    this.watch({ ...name, version: entry.version });
-    return entry;
-  }
-
-  #setAll({ database, pairs }: Variant<"setMany">): void {
-    const how = { condition: "always", returnPrevious: false, expiry: { type: "clear" } } as const;
-    for (const { key, value } of pairs) this.#push({ type: "set", database, key, value, ...how });
-  }
-
-  /** `operation` names one key. */
-  #push(operation: Operation): void {
-    this.#countKey();
-    this.#operations.push(operation);
-  }
-
-  #countKey(): void {
-    this.#keys += 1;
-    const { keysMax } = this.#limits;
-    if (this.#keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
-  }
-}
-
-/** The key of an operation of a flat transaction. */
-export function keyOf(operation: Operation): Uint8Array {
-  const key = "key" in operation ? operation.key : "keys" in operation ? operation.keys[0] : undefined;
-  if (key === undefined) throw refused(`${operation.type} has no key`);
-  return key;
-}
-
-function namesOf(operation: Operation): readonly string[] {
-  return "database" in operation && operation.database !== null
-    ? [nameOf({ database: operation.database, key: keyOf(operation) })]
-    : [];
+  const lowest = operationsOf(command)
+    .flatMap(slotsOf)
+    .reduce((least, slot) => Math.min(least, slot), Infinity);
+  return lowest === Infinity ? 0 : lowest;
 }
 
 function refused(message: string): QuipuError {

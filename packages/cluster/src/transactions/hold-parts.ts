@@ -4,11 +4,10 @@
  * replica of the shard does this, its leader first; the answers are harmless if several do.
  */
 import type { Clock, Random } from "@quipu/core";
-import type { Operation, TransactionCommand } from "@quipu/counters";
+import type { KeyName, Operation, TransactionCommand } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
 import { Recurring } from "../recurring.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
-import type { KeyName } from "./known-entries.ts";
 import type { Steps } from "./steps.ts";
 import { itemsOf } from "./outcome-parts.ts";
 

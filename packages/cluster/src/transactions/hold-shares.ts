@@ -8,8 +8,8 @@
  * Parts do not end by themselves: see hold-parts.ts.
  */
 import { holdFingerprint, type KeyName, type Operation, type OutcomeValue, partName } from "@quipu/counters";
-import { keySlot } from "@quipu/routing";
-import type { ReplyPlan } from "./reply-plan.ts";
+import { keySlot, slotCount } from "@quipu/routing";
+import type { Shares } from "./reply-plan.ts";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
@@ -30,17 +30,12 @@ export interface KnownHold {
   }[];
 }
 
-export interface HoldShares {
-  readonly operations: readonly Operation[];
-  readonly reply: ReplyPlan;
-}
-
 /** These commands do not name all keys that they change, so the coordinator has to look at the hold first. */
 export function isHoldCommand(operation: Operation): operation is HoldCommand {
   return operation.type === "settle" || operation.type === "release";
 }
 
-export function shareHold(operation: Variant<"hold">): HoldShares {
+export function shareHold(operation: Variant<"hold">): Shares {
   const { key: id, amounts } = operation;
   const own = keySlot(id);
   const bySlot = new Map<number, { readonly amounts: Amount[]; readonly places: number[] }>([
@@ -54,7 +49,7 @@ export function shareHold(operation: Variant<"hold">): HoldShares {
     share.places.push(place);
   }
   const [anchor, ...others] = [...bySlot].map(([of, share]) => ({ key: of === own ? id : partName(of, id), ...share }));
-  if (anchor === undefined) return { operations: [operation], reply: { type: "same", count: 1 } };
+  if (anchor === undefined) return { operations: [operation], reply: { type: "same" } };
   const request = holdFingerprint(operation);
   const parts = others.map((part) => ({ ...part, counters: part.amounts.map(({ key }) => key) }));
   return {
@@ -76,27 +71,25 @@ export function shareHold(operation: Variant<"hold">): HoldShares {
         spread: { type: "part", anchor: id, request } as const,
       })),
     ],
-    reply: { type: "hold", count: 1 + parts.length, places: [anchor.places, ...parts.map(({ places }) => places)] },
+    reply: { type: "hold", places: [anchor.places, ...parts.map(({ places }) => places)] },
   };
 }
 
-/**
- * `known`: null if there is no such hold, so that the shard of the id refuses the command.
- *
- * Under an idempotency key, the outcomes are stored and repeated later, when the hold may be forgotten. So the reply is
- * made of the outcomes alone, however many there are.
- */
-export function shareRelease(operation: Variant<"release">, known: KnownHold | null): HoldShares {
+/** `known`: null if there is no such hold, so that the shard of the id refuses the command. */
+export function shareRelease(operation: Variant<"release">, known: KnownHold | null): Shares {
   const parts = known?.parts ?? [];
   return {
     operations: [{ ...operation, parts: parts.length }, ...parts.map(({ key }) => ({ ...operation, key, parts: 0 }))],
-    reply: { type: "sum", count: Infinity, isWrite: true },
+    reply: { type: "sum", isWrite: true },
   };
 }
 
-export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): HoldShares {
+export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): Shares {
   const { database, key, amounts } = operation;
-  const { counters, places, parts } = known ?? { counters: [], places: [], parts: [] };
+  // No amounts and too many parts: if the hold has come meanwhile, its shard refuses this, too.
+  if (known === null)
+    return { operations: [{ ...operation, amounts: [], parts: slotCount }], reply: { type: "settle" } };
+  const { counters, places, parts } = known;
   // Only a hold with parts knows the places of its amounts; without, they are in order.
   const own = { key, counters, places: parts.length === 0 ? counters.map((_, place) => place) : places };
   const placed = amounts?.map((amount, place) => ({ amount, place }));
@@ -111,12 +104,11 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
       parts: share === own ? parts.length : 0,
     };
   });
-  // What the hold did not name is an addition like any other.
   const isHeld = (counter: Uint8Array): boolean => [own, ...parts].some((share) => hasKey(share.counters, counter));
   const others = (amounts ?? []).filter((amount) => !isHeld(amount.key));
   return {
-    operations: [...settles, ...others.map((amount) => ({ type: "add", database, ...amount }) as const)],
-    reply: { type: "settle", count: Infinity },
+    operations: [...settles, ...others.map((amount) => ({ type: "book", database, ...amount }) as const)],
+    reply: { type: "settle" },
   };
 }
 

@@ -1,32 +1,77 @@
 /**
  * Makes the replies to a command of the outcomes of its flat transaction (`flat-transaction.ts`): MGET over three shards is one for each key,
- * and its reply one list. There is one plan for each operation of the command.
+ * and its reply one list. There is one plan for each command.
  *
  * A plan needs nothing but the outcomes. A client that repeats a request under an idempotency key gets the stored outcomes of the first
  * time, and so the same reply.
  */
 import { unreachable } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { Operation, OutcomeValue } from "@quipu/counters";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
 
-/** The reply is made of the next `count` outcomes. */
-export type ReplyPlan =
-  /** The outcome itself; `count` is 1. */
-  | { readonly type: "same"; readonly count: number }
+/** How the outcomes of a command's operations become its reply. */
+type Combination =
+  /** The only outcome. */
+  | { readonly type: "same" }
   /** DEL, EXISTS, Q.RELEASE. */
-  | { readonly type: "sum"; readonly count: number; readonly isWrite: boolean }
+  | { readonly type: "sum"; readonly isWrite: boolean }
   /** MGET, Q.AVAILABLE: one list of those that are the outcomes. */
-  | { readonly type: "lists"; readonly count: number }
+  | { readonly type: "lists" }
   /** Q.HOLD: of each outcome the places of its amounts in the reply. */
-  | { readonly type: "hold"; readonly count: number; readonly places: readonly (readonly number[])[] }
+  | { readonly type: "hold"; readonly places: readonly (readonly number[])[] }
   /** Q.SETTLE. */
-  | { readonly type: "settle"; readonly count: number }
+  | { readonly type: "settle" }
   /** MSET. */
-  | { readonly type: "set"; readonly count: number }
-  /** MSETNX: outcomes of SETs; or of TYPEs, if one of the keys exists. */
-  | { readonly type: "setIfNone"; readonly count: number }
-  /** RENAME: outcomes of the deletion and the new entry; or the TYPEs of source and target, if the rename is not possible. */
-  | { readonly type: "rename"; readonly count: number; readonly ifAbsent: boolean };
+  | { readonly type: "set" }
+  /** MSETNX: outcomes of SETs; none if one of the keys exists. */
+  | { readonly type: "setIfNone" }
+  /** RENAME: outcomes of the deletion and the new entry; none if the rename is not possible. */
+  | { readonly type: "rename"; readonly ifAbsent: boolean };
+
+/** The operations that do the work of one command. */
+export interface Shares {
+  readonly operations: readonly Operation[];
+  readonly reply: Combination;
+}
+
+/** The reply is made of the next `count` outcomes, of which the first `probes` are those of probes. */
+export type ReplyPlan = Combination & { readonly probes: number; readonly count: number };
+
+type Refusal = Extract<OutcomeValue, { readonly type: "error" }>;
+
+/** True if the command has several operations that change keys. */
+export function isWholeOrNothing(plan: ReplyPlan): boolean {
+  if (plan.count - plan.probes <= 1 || plan.type === "lists") return false;
+  return plan.type !== "sum" || plan.isWrite;
+}
+
+/** The error that one shard would give for the whole command, if there is one. `own`: its outcomes. */
+export function refusalOf(plan: ReplyPlan, own: readonly (OutcomeValue | undefined)[]): Refusal | undefined {
+  const ofProbes = plan.type === "rename" ? refusalOfRename(own) : firstRefusal(own.slice(0, plan.probes));
+  const done = own.slice(plan.probes);
+  return ofProbes ?? (isCheckedByKind(plan) ? refusalByKind(done) : undefined) ?? firstRefusal(done);
+}
+
+/** True if one shard looks at the types of all keys of the command, then at their rules, and only then at each value. */
+export function isCheckedByKind(plan: ReplyPlan): boolean {
+  return plan.type === "set" || plan.type === "setIfNone" || plan.type === "sum";
+}
+
+function refusalByKind(outcomes: readonly (OutcomeValue | undefined)[]): Refusal | undefined {
+  return firstRefusal(outcomes, "WRONG_TYPE") ?? firstRefusal(outcomes, "ONLY_UP");
+}
+
+function firstRefusal(outcomes: readonly (OutcomeValue | undefined)[], code?: Refusal["code"]): Refusal | undefined {
+  return outcomes.find((each): each is Refusal => each?.type === "error" && (code ?? each.code) === each.code);
+}
+
+/** The error that the probes of a RENAME have found. That the target is absent is none. */
+export function refusalOfRename([source, target, description]: readonly (OutcomeValue | undefined)[]):
+  | Refusal
+  | undefined {
+  const refusal = refusalByKind([source, target]) ?? firstRefusal([target], "KEY_TOO_LARGE");
+  return refusal ?? (source?.type === "error" ? { type: "error", code: "NOT_FOUND" } : firstRefusal([description]));
+}
 
 /**
  * Before the outcomes that a coordinator stores under an idempotency key. No command has this outcome. So a reply that the only shard of the
@@ -55,7 +100,7 @@ export function makeReplies(plans: readonly ReplyPlan[], outcomes: readonly Outc
   return plans.map((plan) => {
     const own = outcomes.slice(from, from + plan.count);
     from += plan.count;
-    return own.find((outcome) => outcome.type === "error") ?? makeReply(plan, own);
+    return refusalOf(plan, own) ?? makeReply(plan, own.slice(plan.probes));
   });
 }
 
@@ -74,10 +119,10 @@ function makeReply(plan: ReplyPlan, own: readonly OutcomeValue[]): OutcomeValue 
     case "set":
       return ok;
     case "setIfNone":
-      return own.every(({ type }) => type === "ok") ? one : zero;
+      return own.length > 0 ? one : zero;
     case "rename":
-      if (own.at(-1)?.type === "ok") return plan.ifAbsent ? one : ok;
-      return numberOf(own[0]) === 0 ? { type: "error", code: "NOT_FOUND" } : zero;
+      if (own.length === 0) return zero;
+      return plan.ifAbsent ? one : ok;
     default:
       return unreachable(plan);
   }
@@ -95,7 +140,7 @@ function inOrder(places: readonly (readonly number[])[], own: readonly OutcomeVa
 /**
  * Each entry of the hold has answered [SETTLED, LATE or GONE, place, value, place, value, …]. If one was late, the whole is; if a counter
  * is gone, the client has to know that first.
- * Integers are outcomes of other additions; they take the places that are left.
+ * Integers are outcomes of amounts that the hold did not name; they take the places that are left.
  */
 function settled(own: readonly OutcomeValue[]): OutcomeValue {
   const values: OutcomeValue[] = [];

@@ -14,12 +14,12 @@ import type {
 import { keySlot } from "@quipu/routing";
 import { Attempt, type AttemptResult, type No } from "./attempt.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
-import { mayWithhold, nothingWithheld, toWithhold, withhold, type Withheld } from "./withholding.ts";
-import { entryOf, type KnownEntries, type KnownEntry, lookAt, type KeyName, nameOf } from "./known-entries.ts";
+import { hasAssumptions, revise } from "./assumptions.ts";
+import { askHold, isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { branchesOf } from "./branches.ts";
-import { makeReplies, storedOutcomes } from "./reply-plan.ts";
-import { Copier, type FlatTransaction, keysToKnow, flatten } from "./flat-transaction.ts";
+import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes } from "./reply-plan.ts";
+import { type Assumption, Copier, type FlatTransaction, flatten, nothingAssumed } from "./flat-transaction.ts";
 import { threePhase } from "./three-phase.ts";
 import type { Tidying } from "./tidying.ts";
 import { replyToImpossible } from "./impossible.ts";
@@ -38,7 +38,6 @@ export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" |
   readonly fail: (error: QuipuError) => void;
 }
 
-const nobody: KnownEntries = new Map();
 const changed: OutcomeValue = { type: "nil" };
 
 export class Request {
@@ -48,11 +47,12 @@ export class Request {
   readonly untilMs: number;
   /** Approximate size of keys and values. */
   readonly bytes: number;
-  readonly #toKnow: readonly KeyName[];
-  #known: KnownEntries = nobody;
-  #flat: FlatTransaction | undefined;
-  /** Places in the flat transaction. */
-  #withheld: Withheld = nothingWithheld;
+  /** That of the present attempt. */
+  #flat: FlatTransaction;
+  /** By command, if they have changed since `#flat` was made. */
+  #revised: readonly Assumption[] | undefined;
+  /** True if all shards vote, also on operations after one that fails, and the coordinator finds the refusal. */
+  #isJoint = false;
   #startedAtMs = 0;
   /** Grows if shards are slow, because another attempt of the same length would fail too. */
   #attemptMs: number;
@@ -68,22 +68,23 @@ export class Request {
     const { command, clock, limits } = options;
     this.#attemptMs = limits.attemptMs;
     this.untilMs = clock.monotonicMs() + limits.requestMs;
-    const isKnown = keysToKnow(command).length === 0;
-    if (isKnown) this.#flat = flatten(command, nobody, limits);
-    const copier = new Copier();
-    this.#command = isKnown ? command : copier.copy(command);
-    this.#toKnow = isKnown ? [] : keysToKnow(this.#command);
-    this.bytes = this.#flat?.bytes ?? copier.bytes;
+    const copier = new Copier(limits.bytesMax);
+    this.#command = copier.copy(command);
+    this.bytes = copier.bytes;
+    this.#flat = flatten(this.#command, limits);
   }
 
   /** Resolves when no step is in progress any more. The answer may come earlier. */
   async run(): Promise<void> {
     const { steps, limits, random } = this.#options;
     let pauseMs = limits.pauseMs;
+    let lessons = 2 * this.#flat.commands.length;
     try {
       while (!this.#isAnswered) {
         const result = await this.#try();
         if (await this.#isOver(result)) return;
+        // Each command may have to learn something. Beyond that, other clients are changing the keys.
+        if (result.type === "again" && result.because === "assumption" && lessons-- > 0) continue;
         await steps.pause(pauseMs + random.below(pauseMs + 1));
         pauseMs = Math.min(pauseMs * 2, limits.pauseMsMax);
       }
@@ -118,24 +119,25 @@ export class Request {
 
   /** Why a shard does not answer. */
   get #unanswered(): "NOQUORUM" | "OVERLOADED" {
-    const slots =
-      this.#attempt?.options.branches.map(({ slot }) => slot) ?? this.#toKnow.map(({ key }) => keySlot(key));
+    const slots = this.#attempt?.options.branches.map(({ slot }) => slot) ?? [this.#flat.anchorSlot];
     return this.#options.steps.isLeaderless(slots) ? "NOQUORUM" : "OVERLOADED";
   }
 
   async #try(): Promise<AttemptResult> {
     const { limits, steps, tidying, once, clock, random, nextId } = this.#options;
-    if (this.#toKnow.length > 0) {
-      const known = await this.#look();
-      if (known === undefined || this.#isAnswered) return { type: "again", because: "loss" };
-      this.#known = known;
-      this.#flat = flatten(this.#command, known, limits);
+    if (this.#command.type !== "transaction" && isHoldCommand(this.#command)) {
+      const head = await steps.ask(keySlot(this.#command.key), askHold(this.#command));
+      if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
+      this.#revised = [{ probed: [head], withheld: [] }];
     }
-    const flat = this.#flat as FlatTransaction;
-    const isJoint = mayWithhold(flat);
-    // With two phases, the anchor would refuse an operation only when it decides.
+    const revised = this.#revised;
+    if (revised !== undefined) this.#flat = flatten(this.#command, limits, (index) => revised[index] ?? nothingAssumed);
+    this.#revised = undefined;
+    const flat = this.#flat;
+    const isJoint = (this.#isJoint ||= hasAssumptions(flat));
+    // With two phases, the anchor would show its outcomes only when it decides.
     const protocol = isJoint ? "three" : this.#options.protocol;
-    const branches = branchesOf(withhold(flat, this.#withheld), steps.map);
+    const branches = branchesOf(isJoint ? { ...flat, atomicity: "each" } : flat, steps.map);
     const beganMs = clock.monotonicMs();
     const attemptMs = this.#attemptMs;
     const nowMs = steps.stampNowMs(branches.map(({ slot }) => slot));
@@ -165,26 +167,9 @@ export class Request {
   }
 
   #objection(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
-    const withheld = toWithhold(flat, outcomes);
-    if ("type" in withheld) return withheld;
-    const before = this.#withheld;
-    this.#withheld = withheld;
-    const isSame = before.size === withheld.size && [...withheld].every((place) => before.has(place));
-    return isSame ? undefined : { type: "again", because: "refusal" };
-  }
-
-  /** Reads the keys that decide what the transaction has to do. Undefined: a shard did not answer. */
-  async #look(): Promise<KnownEntries | undefined> {
-    const entries = await Promise.all(
-      this.#toKnow.map((name) => this.#options.steps.ask(keySlot(name.key), lookAt(name))),
-    );
-    const known = new Map<string, KnownEntry>();
-    for (const [index, answer] of entries.entries()) {
-      const entry = answer === undefined ? undefined : entryOf(answer);
-      if (entry === undefined) return undefined;
-      known.set(nameOf(this.#toKnow[index] as KeyName), entry);
-    }
-    return known;
+    const { assumptions, no } = revise(flat, outcomes);
+    this.#revised = assumptions;
+    return no;
   }
 
   /** False: make a new attempt. */
@@ -210,22 +195,24 @@ export class Request {
         return true;
       }
       case "changed":
-        // The changed key may be one that the coordinator watches to know what to do, and not one of the client.
-        if (this.#toKnow.length > 0 && !(await this.#isAsKnown())) return false;
         return await this.#refuse(changed);
       case "refused": {
         // The hold was made, or a transaction has claimed its counters, after the coordinator had looked at it.
         if (no.code === "CONFLICT") return false;
+        if (!this.#isJoint && this.#mayHideOther(no)) {
+          this.#isJoint = true;
+          return false;
+        }
         const { code, detail } = no;
         const failure: OutcomeValue = detail === undefined ? { type: "error", code } : { type: "error", code, detail };
         const isUnmet = no.place < 0 && code === "PRECONDITION_FAILED";
-        return await this.#refuse(isUnmet ? (this.#flat?.unmet ?? failure) : failure);
+        return await this.#refuse(isUnmet ? this.#flat.unmet : failure);
       }
       case "pending":
         await this.#carryOn(no);
         return false;
       case "again":
-        this.#hadConflict ||= no.because === "conflict";
+        this.#hadConflict ||= no.because === "conflict" || no.because === "assumption";
         if (no.because === "late") this.#attemptMs = Math.min(this.#attemptMs * 2, this.#options.limits.attemptMsMax);
         return false;
       default:
@@ -233,13 +220,12 @@ export class Request {
     }
   }
 
-  async #isAsKnown(): Promise<boolean> {
-    const known = await this.#look();
-    if (known === undefined) return false;
-    return [...known].every(([name, { version }]) => {
-      const before = this.#known.get(name)?.version;
-      return before?.lsn === version.lsn && before.index === version.index;
-    });
+  /** A shard stops at its first error, but one machine may have found another error of the same command first. */
+  #mayHideOther({ place, code }: Extract<No, { readonly type: "refused" }>): boolean {
+    let end = 0;
+    const plan = this.#flat.replies.find(({ count }) => place < (end += count));
+    if (plan === undefined || place < 0 || code === "WRONG_TYPE" || code === "OVERLOADED") return false;
+    return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#command.type !== "release";
   }
 
   /** A refusal is stored under the idempotency key too. If there is a stored reply already, that one counts. */
@@ -276,7 +262,13 @@ export class Request {
   }
 
   #shape(outcomes: readonly OutcomeValue[]): OutcomeValue {
-    const flat = this.#flat as FlatTransaction;
+    // Stored outcomes are those of an earlier request. Its probes say which operations it had.
+    const flat = this.#flat.replies.every(({ probes }) => probes === 0)
+      ? this.#flat
+      : flatten(this.#command, this.#options.limits, (_, place, probes) => ({
+          probed: outcomes.slice(place, place + probes),
+          withheld: [],
+        }));
     const items = makeReplies(flat.replies, outcomes);
     return flat.isArray ? { type: "array", items } : (items[0] as OutcomeValue);
   }

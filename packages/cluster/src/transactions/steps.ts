@@ -2,6 +2,7 @@
 import type { Clock, Int64, QuipuError } from "@quipu/core";
 import {
   decodeStepAnswer,
+  type Operation,
   type OutcomeValue,
   type StepAnswer,
   type TransactionCommand,
@@ -124,7 +125,7 @@ export class Steps {
   }
 
   /** Sends a command to one shard. Undefined: no answer. */
-  ask(slot: number, command: TransactionCommand): Promise<OutcomeValue | undefined> {
+  ask(slot: number, command: Operation | TransactionCommand): Promise<OutcomeValue | undefined> {
     return new Promise((resolve) => {
       this.doorOf(slot).submit(new StepCaller(resolve, () => resolve(undefined)), 0, { type: "write", command });
     });

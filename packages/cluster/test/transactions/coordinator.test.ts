@@ -8,11 +8,15 @@ import type {
   OutcomeValue,
   TransactionCommand,
 } from "@quipu/counters";
+import { commandText } from "@quipu/counters/testing";
+import { effort } from "@quipu/processes/testing";
 import { describe as suite, expect, test } from "vitest";
 import { Coordinator } from "../../src/mod.ts";
 import { describe, RecordingCaller } from "../recording-caller.ts";
-import { boundFrom, bytes, compoundFrom, keyNames, transactionFrom } from "./random-commands.ts";
+import { boundFrom, bytes, compoundFrom, keyNames, mixedFrom, onHoldFrom, transactionFrom } from "./random-commands.ts";
 import { type TestShards, testShards } from "./test-shards.ts";
+
+const seeds = Array.from({ length: effort(12) }, (_, at) => at + 1);
 
 type Request = Operation | TransactionCommand | OnceCommand;
 
@@ -59,23 +63,45 @@ async function whole(shards: TestShards, command: Command): Promise<string> {
 }
 
 suite.each(["two", "three"] as const)("%s phases", (protocol) => {
-  test.each([1, 2, 3])("behaves like a single machine, seed %i", async (seed) => {
+  test.each(seeds)("behaves like a single machine, seed %i", async (seed) => {
     const random = new SeededRandom(seed);
     const [one, several] = [testShards(1), new World(protocol)];
-    let compared = 0;
     for (let step = 0; step < 200; step++) {
-      const command = [compoundFrom, transactionFrom, transactionFrom, boundFrom][random.below(4)]?.(
-        random,
-      ) as Operation;
+      const holdId = `hold-${step >> 3}`;
+      const kinds = [compoundFrom, transactionFrom, mixedFrom, mixedFrom, mixedFrom, onHoldFrom, boundFrom];
+      const inner = kinds[random.below(kinds.length)]?.(random, holdId) as Operation;
+      const once = { type: "once", id: bytes(`${step}`), retentionMs: 60_000, bornAtMs: null, command: inner } as const;
+      const command = random.chance(1, 4) ? once : inner;
       const answer = await several.run(command);
-      if (answer.startsWith("!!INVALID_ARGUMENT")) continue;
-      compared += 1;
-      expect(answer, JSON.stringify(command)).toBe(await whole(one, command));
+      expect(answer, `step ${step}: ${commandText(command)}`).toBe(await whole(one, command));
+      if (command === once) expect(await several.run(command), `step ${step} again`).toBe(answer);
     }
-    expect(compared).toBeGreaterThan(130);
     await several.pass(() => several.shards.inProgress().length === 0);
     expect(several.shards.inProgress()).toEqual([]);
     for (const name of keyNames) expect(several.shards.read(name)).toBe(one.read(name));
+  });
+
+  test("RENAME takes what earlier commands of its transaction have made, while time passes", async () => {
+    const world = new World(protocol);
+    const [a, b] = [
+      { database: 0, key: bytes("a") },
+      { database: 0, key: bytes("b") },
+    ];
+    const how = { condition: "always", returnPrevious: false, expiry: { type: "in", ms: 9_000 } } as const;
+    const operations: Operation[] = [
+      { type: "set", ...a, value: bytes("0"), ...how },
+      { type: "rename", ...a, target: b.key, ifAbsent: true },
+      { type: "add", ...b, delta: 1 },
+      { type: "timeToLive", ...b, unit: "s", absolute: false },
+    ];
+    const { shards } = world;
+    const door = shards.door.bind(shards);
+    shards.door = (shard) => {
+      shards.clock.nowMs += 1;
+      return door(shard);
+    };
+    const multi = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
+    expect(await world.run(multi)).toBe("[ok 1 1 9]");
   });
 
   test("MSET in a MULTI sets all of its keys or none, and the other commands still run", async () => {

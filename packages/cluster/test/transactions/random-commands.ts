@@ -1,6 +1,7 @@
 /** Random commands of clients, from a seed. They use few keys, so that they conflict, and these keys are on several shards. */
+import { createHash } from "node:crypto";
 import type { Random } from "@quipu/core";
-import type { Operation, TransactionCommand } from "@quipu/counters";
+import { fieldName, type Operation, type TransactionCommand } from "@quipu/counters";
 
 const encoder = new TextEncoder();
 
@@ -55,6 +56,63 @@ export function compoundFrom(random: Random): Operation {
 export function boundFrom(random: Random): Operation {
   const maximum = 20 + random.below(60);
   return { type: "bound", database, key: keyFrom(random), minimum: "keep", maximum, force: true };
+}
+
+/** They run on KEYS[1]. The second fails half way, and the last has no keys. */
+const scripts = [
+  "return redis.call('HINCRBY', KEYS[1], 'f', 3)",
+  "redis.call('DEL', KEYS[1]) redis.call('HSET', KEYS[1], 'g', 1) error('no')",
+  "redis.call('DEL', KEYS[1]) return redis.call('HSET', KEYS[1], 'g', 2)",
+  "return 3",
+].map((text) => ({
+  source: bytes(text),
+  hash: new Uint8Array(createHash("sha1").update(text).digest()),
+  hasKey: text.includes("KEYS"),
+}));
+
+function onHashFrom(random: Random): Operation {
+  const key = keyFrom(random);
+  const field = fieldName(database, key, bytes(random.chance(1, 2) ? "f" : "g"));
+  switch (random.below(6)) {
+    case 0:
+      return { type: "add", ...field, delta: 2 };
+    case 1:
+      return { type: "setFields", database: field.database, pairs: [{ key: field.key, value: valueFrom(random) }] };
+    case 2:
+      return { type: "delete", database: field.database, keys: [field.key] };
+    case 3:
+      return { type: "fields", database, key, what: "all" };
+    default: {
+      const { hasKey, ...script } = scripts[random.below(scripts.length)] as (typeof scripts)[number];
+      return { type: "runScript", database, ...script, keys: hasKey ? [key] : [], args: [] };
+    }
+  }
+}
+
+/** `id`: of the hold. An id cannot be used again, so it has to change from time to time. */
+export function onHoldFrom(random: Random, id: string): Operation {
+  const name = { database, key: bytes(id) };
+  const amounts = [{ key: keyFrom(random), delta: 1 + random.below(30) }];
+  const settle = { type: "settle", ...name, counters: [], places: [], parts: 0 } as const;
+  switch (random.below(6)) {
+    case 0:
+      return { ...settle, amounts: null };
+    case 1:
+      return { ...settle, amounts: amounts.map(({ key, delta }) => ({ key, delta: random.chance(1, 3) ? 0 : delta })) };
+    case 2:
+      return { type: "release", ...name, parts: 0 };
+    default:
+      return { type: "hold", ...name, amounts, lifetimeMs: 3_600_000, owner: null, upTo: false, spread: null };
+  }
+}
+
+/** A transaction in which hashes, scripts and holds meet the other commands. */
+export function mixedFrom(random: Random, holdId: string): TransactionCommand {
+  const draw = (): Operation => {
+    const kind = random.below(5);
+    return kind < 2 ? operationFrom(random) : kind < 4 ? onHashFrom(random) : onHoldFrom(random, holdId);
+  };
+  return { ...transactionFrom(random), operations: Array.from({ length: 1 + random.below(5) }, draw) };
 }
 
 export function operationFrom(random: Random): Operation {

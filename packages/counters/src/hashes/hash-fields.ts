@@ -10,7 +10,7 @@ import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { Float64Column, Int32Column } from "../columns.ts";
 import type { ByteTable } from "../byte-table.ts";
 import { fieldFlags, fieldNextOfSlot, fieldPreviousOfSlot, isOfHash } from "../counter-fields.ts";
-import { keyText, type Position, samePosition } from "../keys.ts";
+import { keyText, type Position } from "../keys.ts";
 import { positionEnd, SlotLists } from "../slot-lists.ts";
 import {
   clientDatabaseOf,
@@ -50,6 +50,13 @@ interface Ending {
   removing: number;
 }
 
+/** The place of an entry in a hash, as the undo journal saves it. */
+export interface HashLink {
+  readonly list: number;
+  /** Set if the entry owns the list, as a hash or a leftover. Null: it is a field. */
+  readonly birth: Position | null;
+}
+
 export class HashFields {
   /** Hashes that exist. */
   size = 0;
@@ -66,7 +73,10 @@ export class HashFields {
   readonly #owners: number[] = [];
   /** By list: the first version of the hash. Later fields of the same name are newer, earlier ones are older. */
   readonly #births = new Float64Column(2);
+  /** Lists that were free when they came here. A rollback may have given them back to their owners since. */
   readonly #free: number[] = [];
+  /** By list: true if it is in `#free`. */
+  readonly #isListedFree: boolean[] = [];
   /** Hashes that may have no fields any more. */
   #emptied: number[] = [];
   #ending: Ending = { list: -1, from: 0, ids: [], removing: -1 };
@@ -143,8 +153,27 @@ export class HashFields {
   /** Makes the entry a hash or a leftover without fields, unless it is one. */
   open(id: number): void {
     if (this.#listOf.get(id) !== 0) return;
-    this.#own(id, this.#free.pop() ?? this.#owners.length);
+    this.#own(id, this.#takeFreeList());
     this.setBirth(id, { lsn: 0 as Lsn, index: 0 });
+  }
+
+  #takeFreeList(): number {
+    for (let list = this.#free.pop(); list !== undefined; list = this.#free.pop()) {
+      this.#isListedFree[list] = false;
+      if (this.#isFree(list)) return list;
+    }
+    this.#isListedFree.push(false);
+    return this.#owners.length;
+  }
+
+  #isFree(list: number): boolean {
+    return this.#owners[list] === -1 && this.lists.sizeOf(list) === 0;
+  }
+
+  #releaseIfFree(list: number): void {
+    if (!this.#isFree(list) || this.#isListedFree[list] === true) return;
+    this.#isListedFree[list] = true;
+    this.#free.push(list);
   }
 
   #own(id: number, list: number): void {
@@ -234,26 +263,43 @@ export class HashFields {
     this.leftoverCame();
   }
 
-  /** The entry goes. */
+  /** The entry goes. With the last field of a list, its hash or leftover goes too. */
   leave(id: number): void {
-    const list = this.listOf(id);
-    if (list < 0) return;
-    this.#listOf.set(id, 0);
-    const owner = this.#owners[list] as number;
-    if (owner === id) return this.#close(id, list);
-    this.lists.remove(list, id);
-    if (this.#ending.list === list && this.#ending.removing !== id) this.#ending.list = -1;
-    if (this.lists.sizeOf(list) > 0) return;
-    if (owner < 0) this.#free.push(list);
-    else if (isLeftoverDatabase(this.#store.database(owner))) this.#store.drop(owner);
+    const owner = this.ownerOf(id);
+    this.detach(id);
+    if (owner < 0 || this.count(owner) > 0) return;
+    if (isLeftoverDatabase(this.#store.database(owner))) this.#store.drop(owner);
     else this.#emptied.push(owner);
   }
 
-  #close(id: number, list: number): void {
-    if (isLeftoverDatabase(this.#store.database(id))) this.leftovers--;
-    else this.size--;
-    this.#owners[list] = -1;
-    if (this.lists.sizeOf(list) === 0) this.#free.push(list);
+  /** Takes a field out of its list, or the list from its owner. Changes no other entry. */
+  detach(id: number): void {
+    const list = this.listOf(id);
+    if (list < 0) return;
+    this.#listOf.set(id, 0);
+    if (this.#owners[list] !== id) {
+      this.lists.remove(list, id);
+      if (this.#ending.list === list && this.#ending.removing !== id) this.#ending.list = -1;
+    } else {
+      if (isLeftoverDatabase(this.#store.database(id))) this.leftovers--;
+      else this.size--;
+      this.#owners[list] = -1;
+    }
+    this.#releaseIfFree(list);
+  }
+
+  /** Null: the entry has nothing to do with a hash. */
+  linkOf(id: number): HashLink | null {
+    const list = this.listOf(id);
+    return list < 0 ? null : { list, birth: this.#owners[list] === id ? this.#birthOf(list) : null };
+  }
+
+  /** Reverses {@link HashFields.detach}. */
+  attach(id: number, { list, birth }: HashLink): void {
+    if (this.#ending.list === list) this.#ending.list = -1;
+    if (birth === null) return this.#link(id, list);
+    this.#own(id, list);
+    this.setBirth(id, birth);
   }
 
   get hasEmptied(): boolean {
@@ -267,21 +313,6 @@ export class HashFields {
     for (const id of emptied) {
       if (this.#store.isPresent(id) && this.isHash(id) && this.count(id) === 0) this.#store.remove(id, lsn, index);
     }
-  }
-
-  /** Gives a hash that was put back the fields that it had, if it was deleted just before. */
-  takeBack(id: number): void {
-    const store = this.#store;
-    const own = this.listOf(id);
-    const name = leftoverName({ database: store.database(id), key: store.key(id) }, this.#birthOf(own));
-    const leftover = store.find(name.database, name.key);
-    if (leftover < 0) return;
-    const list = this.listOf(leftover);
-    this.#listOf.set(leftover, 0);
-    this.leftovers--;
-    this.#close(id, own);
-    this.#own(id, list);
-    store.drop(leftover);
   }
 
   /** Removes the next field of a leftover, and with the last one the leftover. The order is the same on all replicas. */
@@ -359,16 +390,4 @@ function readBirth(bytes: Uint8Array): Position {
   const reader = new ByteReader();
   reader.reset(bytes);
   return { lsn: reader.varint() as Lsn, index: reader.varint() };
-}
-
-/** True if an entry must go before this one can be put under its key: it is another hash, or the field of one that was deleted. */
-export function isInTheWay(
-  fields: HashFields,
-  id: number,
-  { value, heldMark }: { readonly value: Int64 | Uint8Array; readonly heldMark: Position | null },
-): boolean {
-  if (fields.isLeft(id)) return true;
-  const birth = fields.isHash(id) ? fields.birth(id) : null;
-  if (birth === null) return value === hashValue;
-  return value !== hashValue || heldMark === null || !samePosition(birth, heldMark);
 }

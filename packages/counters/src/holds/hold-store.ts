@@ -380,15 +380,19 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** The whole entry, to be restored by {@link HoldStore.putImage}; null if there is none. */
-  image(database: number, name: Uint8Array): Uint8Array | null {
-    const id = this.#size === 0 ? -1 : this.find(database, name);
-    return id < 0 ? null : this.storeValue(id);
+  image(id: number): Uint8Array | null {
+    return this.isPresent(id) ? this.storeValue(id) : null;
   }
 
-  /** Removes the entry. What it holds comes back. */
+  /** Removes the hold with this name, if there is one. What it holds comes back. */
   drop(database: number, name: Uint8Array): void {
     const id = this.find(database, name);
-    if (id < 0) return;
+    if (id >= 0) this.dropEntry(id);
+  }
+
+  /** Removes the entry, if it is present. What it holds comes back. */
+  dropEntry(id: number): void {
+    if (!this.isPresent(id)) return;
     if (this.isOpen(id)) this.giveBack(id, this.content(id).amounts);
     this.#remove(id);
   }

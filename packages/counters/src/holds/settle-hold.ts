@@ -37,7 +37,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   const { amounts: held, spread } = holds.content(id);
   if (partsOf(spread) !== parts) return spreadHold(name);
   if (before === holdOpen) holds.giveBack(id, held);
-  const bookings = plan(state, id, held, amounts ?? held);
+  const bookings = plan(state, database, amounts ?? held, { id, held });
   const outcome = Array.isArray(bookings)
     ? outcomeOf(before === holdExpired, bookings, places)
     : (bookings as OutcomeValue);
@@ -49,6 +49,15 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   for (const booking of bookings) book(state, database, booking);
   holds.close(id, holdSettled, state.clockMs);
   return outcome;
+}
+
+/** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */
+export function bookAmount(state: State, database: number, amount: Amount): OutcomeValue {
+  const bookings = plan(state, database, [amount], { id: -1, held: [] });
+  if (!Array.isArray(bookings)) return bookings as OutcomeValue;
+  const booking = bookings[0] as Booking;
+  book(state, database, booking);
+  return integer(booking.next as Int64);
 }
 
 /**
@@ -68,13 +77,12 @@ function outcomeOf(isLate: boolean, bookings: readonly Booking[], places: readon
 /** The amounts of the hold are given back already. Returns an error if one of the additions is not possible. */
 function plan(
   state: State,
-  id: number,
-  held: readonly HeldAmount[],
+  database: number,
   amounts: readonly Amount[],
+  { id, held }: { readonly id: number; readonly held: readonly HeldAmount[] },
 ): Booking[] | OutcomeValue {
   const { holds, counters } = state;
-  const isOpen = holds.isOpen(id) || state.mutation === "late-settle-without-room";
-  const database = holds.database(id);
+  const isOpen = (held.length > 0 && holds.isOpen(id)) || state.mutation === "late-settle-without-room";
   const bookings: Booking[] = [];
   let newKeys = 0;
   let newBytes = 0;

@@ -4,8 +4,6 @@
  * It may use only the keys that it names, because rights, claims of transactions and the choice of the shard depend on them.
  */
 import { invariant } from "@quipu/core";
-import type { EntryImage } from "../counter-entry.ts";
-import { restoreImages, takeImage } from "../entry-images.ts";
 import { clientKeyOf } from "../hashes/field-name.ts";
 import { Interpreter } from "../lua/interpreter.ts";
 import { LuaTable, type LuaFunction, type Value } from "../lua/table.ts";
@@ -42,10 +40,6 @@ interface Compiled {
 interface Run {
   readonly call: ScriptCall;
   readonly keys: NameList;
-  /** Of the keys that it has changed, as they were before. */
-  readonly images: EntryImage[];
-  /** The names of these. */
-  readonly changed: NameList;
   readonly isReadOnly: boolean;
   /** Undefined: the script is part of the log. Otherwise it only reads, at this time. */
   readonly nowMs: number | undefined;
@@ -135,20 +129,22 @@ export class StateScriptRunner implements ScriptRunner {
     const { index, outcomeBytesLeft } = state;
     const keys = new NameList();
     for (const key of call.keys) keys.add(call.database, key);
-    const run: Run = { call, keys, images: [], changed: new NameList(), isReadOnly, nowMs, calls: 0 };
+    const run: Run = { call, keys, isReadOnly, nowMs, calls: 0 };
     this.#run = run;
     const { globals } = this.#lua;
     globals.set("KEYS", new LuaTable(call.keys.map(stringOfBytes)));
     globals.set("ARGV", new LuaTable(call.args.map(stringOfBytes)));
     let outcome: OutcomeValue;
     state.counters.fields.beginScript();
+    state.journal.begin();
     try {
       const [value] = this.#lua.run(script, state.lsn + index);
       outcome = textOutcome(ReplyWriter.of(value, replyBytesMax));
       if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
       if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
+      state.journal.commit();
     } catch (error) {
-      restoreImages(state, run.images);
+      state.journal.rollBack();
       outcome = this.#failed(error, call);
     }
     state.counters.fields.endScript();
@@ -184,7 +180,6 @@ export class StateScriptRunner implements ScriptRunner {
     let outcome: OutcomeValue;
     if (run.nowMs !== undefined && isReading) outcome = evaluateRead(state, operation, replyBytesMax, run.nowMs);
     else {
-      if (!isReading) this.#remember(run, operation);
       // All of them have the place of the script in the record.
       state.index -= 1;
       outcome = applyOperation(state, operation);
@@ -192,12 +187,6 @@ export class StateScriptRunner implements ScriptRunner {
     }
     runtime.spend(bytesOf(operation, outcome) >> 3);
     return outcome;
-  }
-
-  #remember({ images, changed }: Run, operation: Operation): void {
-    eachKey(operation, (database, key) => {
-      if (changed.add(database, key)) images.push(takeImage(this.#state, { database, key }));
-    });
   }
 }
 

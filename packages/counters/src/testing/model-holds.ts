@@ -164,6 +164,17 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   return array(text(word), ...placed);
 }
 
+/** An amount of a counter that the settled hold did not name. */
+export function book(state: ModelState, { database, key: name, delta: amount }: Variant<"book">): Expected {
+  const [key, delta] = [textOf(name), BigInt(amount)];
+  const refused = refusalOfAdd(state, database, key, delta);
+  if (refused !== undefined && !mayOverdraw(state, database, key, delta, refused)) return refused;
+  const counter = state.get(database, key);
+  const next = ((counter?.value ?? 0n) as bigint) + delta;
+  if (delta !== 0n) state.put(database, key, next, counter?.expiresAtMs);
+  return integer(next);
+}
+
 /** What is used is used: a rule may let it be booked past the bounds, as far as there is room in 64 bits. */
 function mayOverdraw(state: ModelState, database: number, key: string, delta: bigint, refused: Expected): boolean {
   if (refused.type !== "error" || refused.code !== "OUT_OF_BOUNDS") return false;

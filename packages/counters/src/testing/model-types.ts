@@ -7,7 +7,19 @@ import { hashOf, keysOf, textOf } from "./text.ts";
 /** They look at keys whatever these are, or their keys are names of holds and locks. */
 const onAnything: readonly string[] = [
   ...["delete", "exists", "expire", "persist", "timeToLive", "typeOf", "versionOf", "ruleOf", "getMany", "measure"],
-  ...["hold", "settle", "release", "extend", "followAnchor", "holdHead", "lock", "unlock", "renewLock", "awaitLock"],
+  ...[
+    "hold",
+    "settle",
+    "release",
+    "extend",
+    "followAnchor",
+    "book",
+    "holdHead",
+    "lock",
+    "unlock",
+    "renewLock",
+    "awaitLock",
+  ],
   "deliverWarnings",
   ...["enterWindows", "runScript", "readScript"],
 ];

@@ -13,7 +13,7 @@ import {
 } from "./decimals.ts";
 import { adoptRules } from "./model-adopt-rules.ts";
 import { heldOf } from "./model-held.ts";
-import { extend, followAnchor, hold, release, settle } from "./model-holds.ts";
+import { book, extend, followAnchor, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
 import { answerRead } from "./model-reads.ts";
 import { callScript, loadModelScript } from "./model-scripts.ts";
@@ -29,7 +29,7 @@ type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { re
 const freeTypes: readonly string[] = [
   ...["add", "addDecimal", "bound", "persist", "enterWindows", "runScript", "loadScript"],
   // They check the additions that they make.
-  ...["hold", "settle", "release", "extend", "followAnchor"],
+  ...["hold", "settle", "release", "extend", "followAnchor", "book"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
 ];
 
@@ -116,6 +116,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return release(state, operation);
     case "extend":
       return extend(state, operation);
+    case "book":
+      return book(state, operation);
     case "followAnchor":
       return followAnchor(state, operation);
     case "lock":

@@ -4,24 +4,17 @@
  * move to other shards. Each slot's entry also contains the head of the branch.
  */
 import type { Int64 } from "@quipu/core";
-import type { EntryImage } from "../counter-entry.ts";
 import type { KeyName } from "../keys.ts";
 import type { Age } from "./age.ts";
 import type { PlacedOutcome } from "./answers.ts";
+import type { KeyChanges, ReservedRoom } from "./key-changes.ts";
 import type { CommitProtocol, TransactionId, TransactionOnce } from "./transaction-id.ts";
 import type { OfTransaction } from "./transaction-map.ts";
 
-/** The memory that a reservation takes of the limits. */
-export interface ReservedRoom {
-  readonly keys: number;
-  readonly bytes: number;
-}
-
 export type Reservation = KeyName & { readonly room: ReservedRoom } & (
     | { readonly mode: "add"; readonly delta: Int64; readonly place: number }
-    | { readonly mode: "read" }
-    /** Null: the transaction does not change the key. */
-    | { readonly mode: "write"; readonly image: EntryImage | null }
+    | { readonly mode: "read" | "fields" }
+    | ({ readonly mode: "write" } & KeyChanges)
   );
 
 /** The part of a branch that belongs to one slot. */

@@ -11,8 +11,17 @@ import type { Database, KeyName } from "../keys.ts";
 import { type Age, oldestOf } from "./age.ts";
 import type { TransactionId } from "./transaction-id.ts";
 
-/** `add`: additions, which never conflict with each other. `read`: shared. `write`: exclusive. */
-export type ClaimMode = "add" | "read" | "write";
+/**
+ * Transactions share a key if they claim it in the same mode, unless that is `write`.
+ *
+ * - `read`: nobody changes the key.
+ * - `add`: additions to a counter.
+ * - `fields`: additions to fields of a hash. Each such field is claimed too, with `add`.
+ * - `write`: exclusive.
+ *
+ * With `read` and `write`, the claim on a hash stands for all its fields.
+ */
+export type ClaimMode = "add" | "fields" | "read" | "write";
 
 export interface Need extends KeyName {
   mode: ClaimMode;

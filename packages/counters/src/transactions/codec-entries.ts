@@ -1,5 +1,5 @@
 /** Encodes the entries of a branch: for each slot the head of the branch, and what belongs to the slot. */
-import { type ByteReader, type ByteWriter, DecodeError, type Lsn } from "@quipu/core";
+import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import {
   itemsMax,
   readDatabase,
@@ -11,17 +11,19 @@ import {
   writeOptionalBytes,
 } from "../codec-fields.ts";
 import { readOutcome, writeOutcome } from "../codec-outcome.ts";
-import { type EntryImage, readContent, writeContent } from "../counter-entry.ts";
-import type { KeyName } from "../keys.ts";
+import { readContent, writeContent } from "../counter-entry.ts";
 import type { PlacedOutcome } from "./answers.ts";
 import { readOnce, readProtocol, readSlots, writeOnce, writeSlots } from "./transaction-id.ts";
 import type { TransactionId, TransactionOnce } from "./transaction-id.ts";
 import { Branch, type BranchHead, type BranchSlot, type Reservation } from "./branch.ts";
+import type { EntryChange } from "./key-changes.ts";
 
 const branchStates: readonly Branch["state"][] = ["prepared", "committed", "aborted"];
-const modes: readonly Reservation["mode"][] = ["add", "read", "write"];
+const modes: readonly Reservation["mode"][] = ["add", "read", "write", "fields"];
 /** A mode, a database, a length and the room. */
 const reservationBytesMin = 5;
+/** A database, a length and two flags. */
+const changeBytesMin = 4;
 /** A place and an outcome. */
 const outcomeBytesMin = 2;
 
@@ -93,8 +95,9 @@ function writeReservation(writer: ByteWriter, reservation: Reservation): void {
     writer.int64(reservation.delta);
     writer.varint(reservation.place);
   } else if (reservation.mode === "write") {
-    writeFlag(writer, reservation.image !== null);
-    if (reservation.image !== null) writeImage(writer, reservation.image);
+    writeItemCount(writer, reservation.entries.length);
+    for (const change of reservation.entries) writeChange(writer, change);
+    writeOptionalBytes(writer, reservation.hold);
   }
 }
 
@@ -104,24 +107,23 @@ function readReservation(reader: ByteReader): Reservation {
   const database = readDatabase(reader);
   const key = reader.bytes().slice();
   const room = { keys: reader.varint(), bytes: reader.varint() };
-  if (mode === "read") return { mode, database, key, room };
+  if (mode === "read" || mode === "fields") return { mode, database, key, room };
   if (mode === "add") return { mode, database, key, room, delta: reader.int64(), place: reader.varint() };
-  return { mode, database, key, room, image: readFlag(reader) ? readImage(reader, { database, key }) : null };
+  const entries = Array.from({ length: reader.itemCount(itemsMax, changeBytesMin) }, () => readChange(reader));
+  return { mode, database, key, room, entries, hold: readOptionalBytes(reader)?.slice() ?? null };
 }
 
-function writeImage(writer: ByteWriter, { content, removal, hold }: EntryImage): void {
-  writer.varint(removal.lsn);
-  writer.varint(removal.index);
+function writeChange(writer: ByteWriter, { database, key, wasRemoved, content }: EntryChange): void {
+  writeDatabase(writer, database);
+  writer.bytesWithLength(key);
+  writeFlag(writer, wasRemoved);
   writeFlag(writer, content !== null);
   if (content !== null) writeContent(writer, content);
-  writeOptionalBytes(writer, hold);
 }
 
-function readImage(reader: ByteReader, name: KeyName): EntryImage {
-  const lsn = reader.varint() as Lsn; // A varint is a safe integer >= 0: all that an Lsn asks for.
-  const removal = { lsn, index: reader.varint() };
-  const content = readFlag(reader) ? readContent(reader) : null;
-  return { ...name, removal, content, hold: readOptionalBytes(reader)?.slice() ?? null };
+function readChange(reader: ByteReader): EntryChange {
+  const name = { database: readDatabase(reader), key: reader.bytes().slice() };
+  return { ...name, wasRemoved: readFlag(reader), content: readFlag(reader) ? readContent(reader) : null };
 }
 
 export function writePlacedOutcomes(writer: ByteWriter, outcomes: readonly PlacedOutcome[]): void {

@@ -2,8 +2,7 @@
  * The anchor's work and the decision, in one record (the last participant's vote is the decision: Gray, 1978); and what the anchor
  * says to whoever asks afterwards.
  */
-import { imagesBefore, removeOverdueOfAll, runOperations } from "../apply-transaction.ts";
-import { restoreImages } from "../entry-images.ts";
+import { removeOverdueOfAll, runOrUndo } from "../apply-transaction.ts";
 import type { State } from "../state.ts";
 import type { StepAnswer } from "./answers.ts";
 import { copied } from "./codec-entries.ts";
@@ -38,12 +37,8 @@ function commit(state: State, step: DecideCommand): StepAnswer {
   if (state.hasOverdue) removeOverdueOfAll(state, work);
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;
-  const before = work.atomicity === "all" ? (imagesBefore(state, work.operations) ?? []) : [];
-  const { outcomes, failedAt } = runOperations(state, work.operations, work.atomicity);
-  if (failedAt >= 0) {
-    restoreImages(state, before);
-    return refusedAt(outcomes, work.places, failedAt);
-  }
+  const { outcomes, failedAt } = runOrUndo(state, work.operations, work.atomicity);
+  if (failedAt >= 0) return refusedAt(outcomes, work.places, failedAt);
   const decidedAtMs = state.logTimeMs;
   const placed = placedOutcomes(outcomes, work.places);
   state.decisions.add(transaction, deadlineMs, {

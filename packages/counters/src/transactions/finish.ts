@@ -1,11 +1,8 @@
 /** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
 import type { Int64 } from "@quipu/core";
-import { dropHolds, putCounter, putHolds } from "../entry-images.ts";
-import { removalPlace } from "../removals.ts";
 import { afterSteps } from "../fold.ts";
 import { endHoldIfDue } from "../holds/known-hold.ts";
 import { presentLock } from "../locks/present-lock.ts";
-import { samePosition } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { integer } from "../outcomes.ts";
 import { createCounter } from "../rules/windows.ts";
@@ -14,6 +11,7 @@ import type { StepAnswer } from "./answers.ts";
 import type { CompleteCommand, FinishCommand, ForgetCommand } from "./commands.ts";
 import type { TransactionId } from "./transaction-id.ts";
 import type { Branch, Reservation } from "./branch.ts";
+import { redoEntries } from "./key-changes.ts";
 import { answerAgain } from "./prepare.ts";
 import { storeReply } from "./replies.ts";
 
@@ -53,30 +51,41 @@ function fence(state: State, transaction: TransactionId, deadlineMs: number, dec
 
 /** Ends all reservations. If the transaction is committed, they become values. */
 function settle(state: State, branch: Branch, commit: boolean): void {
-  const names = branch.slots.flatMap(({ reservations }) => reservations);
-  const images = names.flatMap((each) => (commit && each.mode === "write" && each.image !== null ? [each.image] : []));
-  const changedHolds = dropHolds(state, images);
-  for (const slot of branch.slots) {
-    for (const reservation of slot.reservations) {
-      const claim = state.branches.release(branch, reservation);
-      state.index++;
-      const outcome = commit ? become(state, reservation) : undefined;
-      if (outcome !== undefined && reservation.mode === "add") {
-        state.branches.addOutcome(slot, { place: reservation.place, outcome });
-      }
-      // Other transactions that claim the key rely on it until they are complete; no new one joins them (`isOverdue`).
-      if (!claim.isOwned) expireIfDue(state, reservation);
-      state.line.changed(claim);
-    }
-    slot.reservations = [];
+  const reservations = branch.slots.flatMap((slot) => slot.reservations);
+  if (commit) applyReservations(state, branch, reservations);
+  else state.index += reservations.length;
+  // Only now, because a hash must not expire before its fields have changed.
+  for (const reservation of reservations) {
+    const claim = state.branches.release(branch, reservation);
+    // Other transactions that claim the key rely on it until they are complete; no new one joins them (`isOverdue`).
+    if (!claim.isOwned) expireIfDue(state, reservation);
+    state.line.changed(claim);
   }
+  for (const slot of branch.slots) slot.reservations = [];
   state.branches.settled(branch);
-  putHolds(state, changedHolds);
-  state.counters.fields.removeEmptied(state.lsn, state.index);
-  for (const name of names) {
+  for (const name of reservations) {
     endHoldIfDue(state, name);
     presentLock(state, name);
   }
+}
+
+/** Each reservation takes an index of the record. */
+function applyReservations(state: State, branch: Branch, reservations: readonly Reservation[]): void {
+  const holds = reservations.flatMap((each) =>
+    each.mode === "write" && each.hold !== null ? [{ ...each, hold: each.hold }] : [],
+  );
+  // Holds take from counters, so they go before the counters change, and come back afterwards.
+  for (const { database, key } of holds) state.holds.drop(database, key);
+  for (const slot of branch.slots) {
+    for (const reservation of slot.reservations) {
+      state.index++;
+      const outcome = become(state, reservation);
+      if (outcome !== undefined && reservation.mode === "add") {
+        state.branches.addOutcome(slot, { place: reservation.place, outcome });
+      }
+    }
+  }
+  for (const { database, key, hold } of holds) state.holds.putImage(database, key, hold);
 }
 
 /** Applies a reservation. Returns the outcome of an addition. */
@@ -92,25 +101,7 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
     counters.write(id, value, state.lsn, state.index);
     return integer(value);
   }
-  if (reservation.mode === "read" || reservation.image === null) return undefined;
-  const { image } = reservation;
-  const before = counters.find(database, key);
-  const isAbsent = before < 0;
-  // The record that has prepared the transaction may have warned of the counter afterwards.
-  const warned = isAbsent ? 0 : counters.warned(before);
-  const content = image.content && { ...image.content, warned };
-  const isChanged =
-    isAbsent ||
-    counters.versionLsn(before) !== content?.versionLsn ||
-    counters.versionIndex(before) !== content.versionIndex;
-  putCounter(state, { ...image, content });
-  // The change is seen from now on. Under the position of its preparation, readers of events that are past it would miss it.
-  if (content !== null && isChanged) counters.setVersion(counters.find(database, key), state.lsn, state.index);
-  // The transaction created and deleted the key. Clients that watch it have to see a change.
-  const place = removalPlace(reservation);
-  if (isAbsent && content === null && !samePosition(counters.removals.get(place), image.removal)) {
-    counters.removals.set(place, state.lsn, state.index);
-  }
+  if (reservation.mode === "write") redoEntries(state, reservation.entries);
   return undefined;
 }
 

@@ -4,7 +4,7 @@ import { readCommand } from "../codec.ts";
 import { type Command, operationsOf } from "../command.ts";
 import { firstFieldDatabase, hashNameOf } from "../hashes/field-name.ts";
 import { type Database, type KeyName, keyText } from "../keys.ts";
-import { eachImpliedKey, eachKey, isFinal, modeOf, type Operation } from "../operations.ts";
+import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "../operations.ts";
 import type { LinePlace } from "../resumed.ts";
 import { opcodeRun, readRun } from "../run-layout.ts";
 import type { State } from "../state.ts";
@@ -43,7 +43,7 @@ export function needsNow(state: State, command: Command): Needs {
 export function needsOfAdd(database: Database, key: Uint8Array): Needs {
   const add: Need = { database, key, mode: "add" };
   if (database < firstFieldDatabase) return { keys: [add], everything: false };
-  return { keys: [{ ...hashNameOf({ database, key }), mode: "read" }, add], everything: false };
+  return { keys: [{ ...hashNameOf({ database, key }), mode: "fields" }, add], everything: false };
 }
 
 /** The needs of a waiting command, from its bytes in the record. Without those that it implied when it came. */
@@ -60,29 +60,42 @@ export function needsOfBytes(bytes: Uint8Array): Needs {
 }
 
 /**
- * The needs of a branch, each key once, until the finish. A key with two additions, or an addition and a read, is
- * needed exclusively. Undefined: an operation is on a whole database, which cannot be reserved.
+ * The needs of a branch, each key once, until the finish. A counter with two additions, or an addition and a read, is
+ * needed exclusively; if it is a field, its hash is. Undefined: an operation cannot be undone, and so not be reserved.
  */
 export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
   const add = onlyAddOf(work);
   if (add !== undefined) return [{ database: add.database, key: add.key, mode: "add" }];
   const needs = new Map<string, Need>();
-  const take = (database: Database, key: Uint8Array, mode: ClaimMode): void => {
+  const take = (database: Database, key: Uint8Array, mode: ClaimMode): Need => {
     const text = keyText(database, key);
     const present = needs.get(text);
-    if (present === undefined) needs.set(text, { database, key, mode });
-    else if (mode !== "read" || present.mode !== "read") present.mode = "write";
+    const need = present ?? { database, key, mode };
+    if (present === undefined) needs.set(text, need);
+    else if (mode !== present.mode || mode === "add") need.mode = "write";
+    return need;
   };
-  for (const { database, key } of [...work.watches, ...work.conditions]) take(database, key, "read");
+  const fields: { readonly field: Need; readonly hash: Need }[] = [];
+  const takeEntry = (database: Database, key: Uint8Array, mode: ClaimMode): void => {
+    if (database < firstFieldDatabase) return void take(database, key, mode);
+    const name = hashNameOf({ database, key });
+    const hash = take(name.database, name.key, mode === "add" ? "fields" : mode);
+    if (mode !== "add") return;
+    const field = take(database, key, mode);
+    if (field.mode === "write") hash.mode = "write";
+    fields.push({ field, hash });
+  };
+  for (const { database, key } of [...work.watches, ...work.conditions]) takeEntry(database, key, "read");
   for (const operation of work.operations) {
+    if (!canBeUndone(operation)) return undefined;
     const mode = modeOf(operation);
-    const takeKey = (database: Database, key: Uint8Array, own?: ClaimMode): void => {
-      // Holds are taken exclusively, with all that they name.
-      const isOfField = (operation.database ?? 0) >= firstFieldDatabase;
-      take(database, key, isOfField ? (own ?? mode) : mode);
-    };
-    if (isFinal(operation) || !eachKey(operation, takeKey)) return undefined;
+    const isOnFields = (operation.database ?? 0) >= firstFieldDatabase;
+    // Holds are taken exclusively, with all that they name.
+    eachKey(operation, (database, key) => {
+      if (!isOnFields || database >= firstFieldDatabase) takeEntry(database, key, mode);
+    });
   }
+  for (const { field, hash } of fields) if (hash.mode === "write") needs.delete(keyText(field.database, field.key));
   return [...needs.values()];
 }
 

@@ -6,13 +6,10 @@ import { invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { refusalOfAdd } from "../apply-run.ts";
 import { isMet, isUnchanged, refusalOfCondition, removeOverdueOfAll, runOperations } from "../apply-transaction.ts";
-import type { EntryImage } from "../counter-entry.ts";
-import { isChanged, restoreImages, takeImage } from "../entry-images.ts";
-import { firstFieldDatabase } from "../hashes/field-name.ts";
-import { type KeyName, keyText } from "../keys.ts";
+import { keyText } from "../keys.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations.ts";
+import type { Add } from "../operations/add.ts";
 import type { OutcomeValue } from "../outcome.ts";
-import { failure } from "../outcomes.ts";
 import { entriesOfNew, type State } from "../state.ts";
 import { compareBytes } from "../store-key.ts";
 import type { PlacedOutcome, StepAnswer } from "./answers.ts";
@@ -20,7 +17,8 @@ import { copied } from "./codec-entries.ts";
 import type { PrepareCommand, BranchWork } from "./commands.ts";
 import type { Need } from "./claims.ts";
 import { needsOfWork, onlyAddOf } from "./needs.ts";
-import { Branch, type Reservation, type ReservedRoom } from "./branch.ts";
+import { Branch } from "./branch.ts";
+import { changesInJournal, type ReservedRoom } from "./key-changes.ts";
 import { replyKnown } from "./replies.ts";
 import { Stall, stallOf } from "./stall.ts";
 
@@ -33,7 +31,8 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
   const reply = once === null ? null : replyKnown(state, transaction, once);
   if (reply !== null) return reply;
   const needs = needsOfWork(work);
-  if (needs === undefined || needs.length === 0) return { type: "failed", code: "INVALID_ARGUMENT" };
+  if (needs === undefined || needs.length + work.operations.length === 0)
+    return { type: "failed", code: "INVALID_ARGUMENT" };
   const stall = stallOf(state, { keys: needs, everything: false });
   if (stall !== undefined) return stall.lets(step) ? stall : { type: "die" };
   if (state.hasOverdue) removeOverdueOfAll(state, work);
@@ -43,7 +42,7 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
   if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
   if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
   const add = onlyAddOf(work);
-  return add === undefined ? reserve(state, step, needs) : reserveAdd(state, step, add);
+  return (add === undefined ? undefined : reserveAdd(state, step, add)) ?? reserve(state, step, needs);
 }
 
 /** True if the operations change nothing but the keys that they name, and claim those for more than one addition. */
@@ -90,48 +89,40 @@ export function hasRoom({ branches, decisions, limits }: State): boolean {
  */
 function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
   const { operations, places, atomicity } = step.work;
-  // A hash that is claimed for reading changes with its fields.
-  const hasFields = needs.some(({ database }) => database >= firstFieldDatabase);
-  const before = needs.map((need) => (need.mode === "read" && !hasFields ? null : takeImage(state, need)));
-  const taken = before.filter((image) => image !== null);
+  state.journal.begin();
   const { outcomes, failedAt } = runOperations(state, operations, atomicity);
-  const after = needs.map((need) => (need.mode === "write" ? takeImage(state, need) : null));
-  restoreImages(state, taken);
+  const changes = changesInJournal(state);
+  state.journal.rollBack();
   if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
 
   const branch = branchOf(step);
-  const adds = new Map<string, number>();
+  const modes = new Map(needs.map(({ database, key, mode }) => [keyText(database, key), mode]));
+  for (const [text, { entries }] of changes) {
+    invariant(entries.length === 0 || (modes.get(text) ?? "read") !== "read", "changed a key that is not claimed");
+  }
+  for (const need of needs) {
+    const { database, mode } = need;
+    const { reservations } = branch.in(keySlot(need.key));
+    const key = need.key.slice();
+    if (mode === "read" || mode === "fields") reservations.push({ mode, database, key, room: noRoom });
+    if (mode === "write") reservations.push({ mode, database, key, ...(changes.get(keyText(database, key)) ?? same) });
+  }
   for (const [index, operation] of operations.entries()) {
     const outcome = outcomes[index] as OutcomeValue;
-    const name = firstKeyOf(operation);
-    if (operation.type === "add" && outcome.type === "integer")
-      adds.set(keyText(operation.database, operation.key), index);
-    branch.in(keySlot(name.key)).outcomes.push({ place: places[index] as number, outcome });
-  }
-  for (const [index, need] of needs.entries()) {
-    const slot = branch.in(keySlot(need.key));
-    const { database } = need;
-    const key = need.key.slice();
-    if (need.mode === "read") slot.reservations.push({ mode: "read", database, key, room: noRoom });
-    else if (need.mode === "write") {
-      slot.reservations.push(writeReservation(before[index] as EntryImage, after[index] as EntryImage));
-    } else {
-      const at = adds.get(keyText(database, key));
-      if (at === undefined) continue; // A bound refused this addition, which does not stop the others.
-      const operation = operations[at] as Extract<Operation, { readonly type: "add" }>;
-      const place = places[at] as number;
-      // Its outcome is known at the finish, because other additions may come before.
-      slot.outcomes.splice(
-        slot.outcomes.findIndex((known) => known.place === place),
-        1,
-      );
-      const entries = before[index]?.content === null ? entriesOfNew(database) : 0;
-      const room = { keys: entries, bytes: entries * key.length };
-      slot.reservations.push({ mode: "add", database, key, room, delta: operation.delta, place });
-    }
+    const place = places[index] as number;
+    // An addition stays a delta, because others go on meanwhile. So its outcome is known only at the finish.
+    const isDelta = operation.type === "add" && modes.get(keyText(operation.database, operation.key)) === "add";
+    if (isDelta && outcome.type === "integer") addDelta(state, branch, operation, place);
+    else branch.in(slotOf(operation) ?? step.transaction.anchorSlot).outcomes.push({ place, outcome });
   }
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };
+}
+
+function addDelta({ counters }: State, branch: Branch, { database, key, delta }: Add, place: number): void {
+  const entries = counters.find(database, key) < 0 ? entriesOfNew(database) : 0;
+  const room = entries === 0 ? noRoom : { keys: entries, bytes: entries * key.length };
+  branch.in(keySlot(key)).reservations.push({ mode: "add", database, key: key.slice(), room, delta, place });
 }
 
 function branchOf(step: PrepareCommand): Branch {
@@ -140,21 +131,13 @@ function branchOf(step: PrepareCommand): Branch {
   return new Branch({ transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once });
 }
 
-/** As {@link reserve}, for a single addition, which does not have to be tried. */
-function reserveAdd(state: State, step: PrepareCommand, add: Extract<Operation, { readonly type: "add" }>): StepAnswer {
-  const { database, delta } = add;
-  const place = step.work.places[0] as number;
-  const id = state.counters.lookup(database, add.key, 0, add.key.length);
-  const refusal = refusalOfAdd(state, id, add);
+/** As {@link reserve}, for a single addition, which does not have to be tried. Undefined: it would be refused. */
+function reserveAdd(state: State, step: PrepareCommand, add: Add): StepAnswer | undefined {
+  const id = state.counters.lookup(add.database, add.key, 0, add.key.length);
+  if (refusalOfAdd(state, id, add) !== null) return undefined;
   state.index++;
-  if (refusal !== null && step.work.atomicity === "all") return { type: "refused", place, code: refusal };
   const branch = branchOf(step);
-  const slot = branch.in(keySlot(add.key));
-  if (refusal === null) {
-    const key = add.key.slice();
-    const room = id < 0 || !state.counters.isPresent(id) ? { keys: 1, bytes: key.length } : noRoom;
-    slot.reservations.push({ mode: "add", database, key, room, delta, place });
-  } else slot.outcomes.push({ place, outcome: failure(refusal) });
+  addDelta(state, branch, add, step.work.places[0] as number);
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };
 }
@@ -171,24 +154,12 @@ export function placedOutcomes(outcomes: readonly OutcomeValue[], places: readon
 }
 
 const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
+/** A key that the transaction claims exclusively, and does not change. */
+const same = { entries: [], hold: null, room: noRoom } as const;
 
-function writeReservation(before: EntryImage, after: EntryImage): Reservation {
-  const { database } = before;
-  const key = before.key.slice();
-  if (!isChanged(before, after)) return { mode: "write", database, key, room: noRoom, image: null };
-  const isNew = before.content === null && after.content !== null;
-  const bytes = textBytes(after) - textBytes(before) + (isNew ? key.length : 0);
-  const room = { keys: isNew ? 1 : 0, bytes: Math.max(0, bytes) };
-  return { mode: "write", database, key, room, image: { ...after, key } };
-}
-
-function textBytes({ content }: EntryImage): number {
-  return typeof content?.value === "object" ? content.value.length : 0;
-}
-
-/** The key under whose slot the outcome is stored. */
-function firstKeyOf(operation: Operation): KeyName {
-  let first: KeyName | undefined;
-  eachKey(operation, (database, key) => void (first ??= { database, key }));
-  return first ?? { database: 0, key: new Uint8Array(0) };
+/** The slot under which the outcome is stored. Undefined: a script without keys, which runs on the anchor. */
+function slotOf(operation: Operation): number | undefined {
+  let first: number | undefined;
+  eachKey(operation, (_, key) => void (first ??= keySlot(key)));
+  return first;
 }

@@ -164,6 +164,10 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
     { weight: 2, arbitrary: ofUser(fc.record({ type: fc.constant("extend" as const), ...on, lifetimeMs })) },
     {
       weight: 1,
+      arbitrary: fc.record({ type: fc.constant("book" as const), ...on, key: fields.key, delta: fields.int64 }),
+    },
+    {
+      weight: 1,
       arbitrary: fc.record({
         type: fc.constant("followAnchor" as const),
         ...on,

@@ -1,0 +1,53 @@
+/**
+ * Checks what the coordinator has assumed of the commands of a transaction against the votes of the shards.
+ *
+ * - The operations of a RENAME, for example, are made for the outcomes that its probes are assumed to have
+ *   (`command-shares.ts`).
+ * - In a MULTI each command is done as a whole or not at all: an MSET of which the second value is out of bounds sets
+ *   nothing, and the commands behind it are done. So if a shard refuses an operation, the others of the same command
+ *   are withheld.
+ *
+ * All shards vote before anything is decided. If an assumption was wrong, the coordinator begins a new attempt with what
+ * it has learned. The first wrong one is right then, unless another client has changed its keys.
+ */
+import type { OutcomeValue } from "@quipu/counters";
+import type { No } from "./attempt.ts";
+import { hasSameShares, type Probed } from "./command-shares.ts";
+import type { Assumption, FlatTransaction } from "./flat-transaction.ts";
+import { isWholeOrNothing, refusalOf } from "./reply-plan.ts";
+
+/** True if the coordinator has to see the outcomes of all shards before the transaction may commit. */
+export function hasAssumptions({ atomicity, replies }: FlatTransaction): boolean {
+  return replies.some((plan) => plan.probes > 0 || (atomicity === "each" && isWholeOrNothing(plan)));
+}
+
+export interface Revision {
+  /** For the next attempt, by command. */
+  readonly assumptions: readonly Assumption[];
+  /** Undefined: the attempt may commit. */
+  readonly no: No | undefined;
+}
+
+/** `outcomes`: of the votes, by place; undefined for additions that have succeeded. */
+export function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[]): Revision {
+  const assumptions: Assumption[] = [];
+  let no: No | undefined;
+  let from = 0;
+  for (const [index, plan] of flat.replies.entries()) {
+    const { operation, assumption } = flat.commands[index] as FlatTransaction["commands"][number];
+    const own = outcomes.slice(from, from + plan.count);
+    const probed = own.slice(0, plan.probes) as Probed;
+    const isAsAssumed = plan.probes === 0 || hasSameShares(operation, assumption.probed, probed);
+    const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
+    const isPartly = refusal !== undefined && isWholeOrNothing(plan);
+    // Without the others there would be room for it: each attempt would undo what the last one found.
+    if (refusal !== undefined && (flat.atomicity === "all" || (isPartly && refusal.code === "OVERLOADED"))) {
+      no ??= { ...refusal, type: "refused", place: from };
+    }
+    const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];
+    if (!isAsAssumed || withheld.join() !== assumption.withheld.join()) no ??= { type: "again", because: "assumption" };
+    assumptions.push({ probed: isAsAssumed ? assumption.probed : probed, withheld });
+    from += plan.count;
+  }
+  return { assumptions, no };
+}

@@ -1,0 +1,129 @@
+/**
+ * Divides one command of a client into operations that each have their keys in one slot.
+ *
+ * What some commands do on one shard depends on what another shard has: RENAME, MSETNX, Q.SETTLE and Q.RELEASE. Their
+ * shares begin with *probes*, operations that change nothing and return those facts. The other operations are those
+ * that fit the outcomes which the probes are assumed to have (`assumptions.ts`).
+ */
+import type { Int64 } from "@quipu/core";
+import { eachKey, type Operation, type OutcomeValue } from "@quipu/counters";
+import { keySlot } from "@quipu/routing";
+import { askHold, knownHoldOf, shareHold, shareRelease, shareSettle } from "./hold-shares.ts";
+import { itemsOf, numberOf } from "./outcome-parts.ts";
+import { refusalOfRename, type Shares } from "./reply-plan.ts";
+
+type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
+
+/** The outcomes of the probes of a command, in their order. Empty: they are not known yet. */
+export type Probed = readonly OutcomeValue[];
+
+/** The slots of the keys that the operation names, each once. */
+export function slotsOf(operation: Operation): readonly number[] {
+  const slots = new Set<number>();
+  eachKey(operation, (_, key) => void slots.add(keySlot(key)));
+  return [...slots];
+}
+
+/** The probes of a command in a transaction. They depend on nothing but the command. */
+export function probesOf(operation: Operation): readonly Operation[] {
+  if (operation.type === "settle" || operation.type === "release") return [askHold(operation)];
+  const isSetIfNone = operation.type === "setMany" && operation.ifNoneExists;
+  if ((operation.type !== "rename" && !isSetIfNone) || slotsOf(operation).length === 1) return [];
+  const { database } = operation;
+  if (operation.type === "setMany") return operation.pairs.map(({ key }) => ({ type: "typeOf", database, key }));
+  const { key, target } = operation;
+  return [
+    // RENAMENX of a key to itself changes nothing, and is refused for the same reasons as the whole command.
+    { type: "rename", database, key, target: key, ifAbsent: true },
+    { type: "rename", database, key: target, target, ifAbsent: true },
+    { type: "describe", database, key },
+    { type: "timeToLive", database, key, unit: "ms", absolute: false },
+  ];
+}
+
+/** The operations that follow the probes, and how the reply is made. */
+export function sharesOf(operation: Operation, probed: Probed): Shares {
+  const whole = { operations: [operation], reply: { type: "same" } } as const;
+  switch (operation.type) {
+    case "hold":
+      return shareHold(operation);
+    case "settle":
+      return shareSettle(operation, knownHoldOf(probed[0]));
+    case "release":
+      return shareRelease(operation, knownHoldOf(probed[0]));
+    case "delete":
+    case "exists":
+    case "getMany":
+    case "available":
+      return slotsOf(operation).length === 1 ? whole : shareByKey(operation);
+    case "setMany":
+      return slotsOf(operation).length === 1 ? whole : shareSetMany(operation, probed);
+    case "rename":
+      return slotsOf(operation).length === 1 ? whole : shareRename(operation, probed);
+    default:
+      return whole;
+  }
+}
+
+function shareByKey(operation: Variant<"delete" | "exists" | "getMany" | "available">): Shares {
+  const { type, database, keys } = operation;
+  // An MGET does not become GETs, which refuse hashes.
+  const operations = keys.map((key) => ({ type, database, keys: [key] }));
+  if (type === "getMany" || type === "available") return { operations, reply: { type: "lists" } };
+  return { operations, reply: { type: "sum", isWrite: type === "delete" } };
+}
+
+function shareSetMany({ database, pairs, ifNoneExists }: Variant<"setMany">, probed: Probed): Shares {
+  const reply = { type: ifNoneExists ? "setIfNone" : "set" } as const;
+  if (probed.some((type) => numberOf(type) !== 0)) return { operations: [], reply };
+  const how = { condition: "always", returnPrevious: false, expiry: { type: "clear" } } as const;
+  return { operations: pairs.map(({ key, value }) => ({ type: "set", database, key, value, ...how })), reply };
+}
+
+function shareRename({ database, key, target, ifAbsent }: Variant<"rename">, probed: Probed): Shares {
+  const reply = { type: "rename", ifAbsent } as const;
+  const [, ofTarget, description] = probed;
+  const isTaken = ifAbsent && ofTarget?.type === "integer";
+  if (description?.type !== "array" || isTaken || refusalOfRename(probed) !== undefined) {
+    return { operations: [], reply };
+  }
+  const [value, , , , expiry, minimum, maximum] = itemsOf(description);
+  const entry = {
+    value: value?.type === "bytes" ? value.value : (integerOf(value) ?? 0),
+    minimum: integerOf(minimum),
+    maximum: integerOf(maximum),
+    expiresAtMs: numberOf(expiry),
+  };
+  return {
+    operations: [
+      { type: "delete", database, keys: [key] },
+      { type: "putEntry", database, key: target, ...entry },
+    ],
+    reply,
+  };
+}
+
+function integerOf(outcome: OutcomeValue | undefined): Int64 | null {
+  return outcome?.type === "integer" ? outcome.value : null;
+}
+
+/** True if the operations that were made for `assumed` are right for `probed`, too. */
+export function hasSameShares(operation: Operation, assumed: Probed, probed: Probed): boolean {
+  // After `SET a 1 EX 9`, the key ends a moment later in each attempt. The end of any of them is right.
+  const ignoresEnd = operation.type === "rename" && isEqual(assumed[3], probed[3]);
+  const operationsFor = (outcomes: Probed): readonly Operation[] =>
+    sharesOf(operation, outcomes).operations.map((each) =>
+      ignoresEnd && each.type === "putEntry" ? { ...each, expiresAtMs: 0 } : each,
+    );
+  return isEqual(operationsFor(assumed), operationsFor(probed));
+}
+
+/** Compares plain data with everything in it. */
+function isEqual(left: unknown, right: unknown): boolean {
+  if (left === right) return true;
+  if (typeof left !== "object" || typeof right !== "object" || left === null || right === null) return false;
+  if (left instanceof Uint8Array) return right instanceof Uint8Array && Buffer.compare(left, right) === 0;
+  const entries = Object.entries(left);
+  const others = right as Readonly<Record<string, unknown>>;
+  return entries.length === Object.keys(right).length && entries.every(([name, each]) => isEqual(each, others[name]));
+}
