@@ -5,7 +5,7 @@ import { positionText } from "./keys.ts";
 import { applyOperation } from "./operations.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { array, failure, textOutcome, zero } from "./outcomes.ts";
-import { decodeReply, encodeReply } from "./session-reply.ts";
+import { encodeReply, repeatReply } from "./session-reply.ts";
 import type { State } from "./state.ts";
 
 export function applySession(state: State, command: SessionCommand): OutcomeValue {
@@ -27,7 +27,7 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   }
   if (command.number < sessions.lowestOpen(found)) return failure("SESSION_NUMBER_USED");
   const reply = sessions.reply(found, command.number);
-  if (reply !== undefined) return decodeReply(reply);
+  if (reply !== undefined) return repeatReply(reply, command.operations);
   // Also if the batch is then refused, because only acknowledged replies make room.
   sessions.acknowledge(found, command.lowestOpen);
   const full =

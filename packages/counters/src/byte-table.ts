@@ -14,8 +14,15 @@ import { ContentHash, KeyHasher, shortKeyBytesMax } from "./hash.ts";
 import { KeyArena } from "./key-arena.ts";
 import { compareBytes } from "./store-key.ts";
 
-/** Longest key. Its length shares a word with the name space. */
-export const tableKeyBytesMax = 65_535;
+/** Bits of a name space: a database or a slot. The length of the key has the other bits of the same word. */
+const spaceBits = 15;
+const spaceMax = 2 ** spaceBits - 1;
+
+/**
+ * Longest key. It is twice as long as the keys of clients may be, which leaves room for the names that are made of
+ * them, such as the leftover of a hash.
+ */
+export const tableKeyBytesMax: number = 2 ** (32 - spaceBits) - 1;
 
 // The first words of an entry. The owner's fields follow, then the words of a short key.
 const fieldHash = 0;
@@ -23,7 +30,7 @@ const fieldHash = 0;
 const fieldNext = 1;
 /** Reference of the key in the arena, if it is there. */
 const fieldKey = 2;
-/** Length of the key << 16 | name space. */
+/** Length of the key << spaceBits | name space. */
 export const shapeField = 3;
 /** The owner's first word. */
 export const ownerField = 4;
@@ -83,14 +90,14 @@ export class ByteTable implements KeyOrder {
     return this.#idLimit;
   }
 
-  /** The id of `bytes[start, end)` in name space `space` (16 bits), or -1. `known`: its hash, if known. */
+  /** The id of `bytes[start, end)` in name space `space` (15 bits), or -1. `known`: its hash, if known. */
   find(space: number, bytes: Uint8Array, start: number, end: number, known?: number): number {
     const length = end - start;
     if (length > tableKeyBytesMax) return -1; // The key is too long for the table.
     const hash = known ?? this.#hasher.hash(space, bytes, start, end);
     if (known !== undefined) this.#hasher.lay(bytes, start, end);
     const { entries } = this;
-    const shape = (length << 16) | space;
+    const shape = (length << spaceBits) | space;
     const words = (length + 3) >>> 2;
     this.#soughtHash = hash;
     this.#soughtShape = shape;
@@ -140,7 +147,7 @@ export class ByteTable implements KeyOrder {
     for (let index = 0; index < count; index++) {
       const link = links[index] as number;
       if (link === 0) continue;
-      const words = ((entries.word(link - 1, shapeField) >>> 16) + 3) >>> 2;
+      const words = ((entries.word(link - 1, shapeField) >>> spaceBits) + 3) >>> 2;
       if (words <= this.#inlineWords || words > longestArenaWords) continue;
       seen ^= this.#arena.firstWord(entries.word(link - 1, fieldKey), words);
     }
@@ -151,12 +158,12 @@ export class ByteTable implements KeyOrder {
   insert(space: number, bytes: Uint8Array, start: number, end: number): number {
     const length = end - start;
     invariant(length <= tableKeyBytesMax, `key of ${length} bytes, limit ${tableKeyBytesMax}`);
-    invariant(space >= 0 && space <= 0xffff, `name space ${space}`);
-    invariant(this.#soughtShape === ((length << 16) | space), "inserted a key that was not sought just before");
+    invariant(space >= 0 && space <= spaceMax, `name space ${space}`);
+    invariant(this.#soughtShape === ((length << spaceBits) | space), "inserted a key that was not sought just before");
     const hash = this.#soughtHash;
     const id = this.#takeId();
     this.entries.setWord(id, fieldHash, hash);
-    this.entries.setWord(id, shapeField, (length << 16) | space);
+    this.entries.setWord(id, shapeField, (length << spaceBits) | space);
     this.#storeKey(id, bytes, start, end);
     this.#link(id, this.#bucketOf(hash));
     this.#size++;
@@ -184,11 +191,11 @@ export class ByteTable implements KeyOrder {
   }
 
   space(id: number): number {
-    return this.entries.word(id, shapeField) & 0xffff;
+    return this.entries.word(id, shapeField) & spaceMax;
   }
 
   keyLength(id: number): number {
-    return this.entries.word(id, shapeField) >>> 16;
+    return this.entries.word(id, shapeField) >>> spaceBits;
   }
 
   /** A copy of the key. */

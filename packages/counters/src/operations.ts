@@ -291,6 +291,11 @@ export function eachImpliedKey(
   kind.impliedKeys?.(state, operation, (key) => take(database, key));
 }
 
+/** The first byte of the operation in a record. */
+export function opcodeOf(operation: Operation): number {
+  return kinds[operation.type].opcode;
+}
+
 export function writeOperation(writer: ByteWriter, operation: Operation): void {
   const kind = kinds[operation.type];
   writer.u8(kind.opcode);

@@ -1,14 +1,14 @@
 /**
- * The stored reply to a batch of an SDK session: `position with length | varint count | (u16 slot | outcome) for each
- * operation`. If the shard is split, each half keeps the outcomes of its slots (decision 0041).
+ * The stored reply to a batch of an SDK session: `position with length | varint count | (u16 slot | u8 opcode |
+ * outcome) for each operation`. If the shard is split, each half keeps the outcomes of its slots (decision 0041).
  */
 import { ByteReader, ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { readOutcome, writeOutcome } from "./codec-outcome.ts";
 import { itemsMax } from "./codec-fields.ts";
-import { eachKey, type Operation } from "./operations.ts";
+import { eachKey, opcodeOf, type Operation } from "./operations.ts";
 import type { OutcomeValue } from "./outcome.ts";
-import { array, bytes, one } from "./outcomes.ts";
+import { array, bytes, failure, one } from "./outcomes.ts";
 
 /** Stands for the slot of an operation without keys. */
 const noSlot = 0xffff;
@@ -33,15 +33,24 @@ export function encodeReply(
   writer.bytesWithLength(position);
   writer.varint(outcomes.length);
   for (const [at, outcome] of outcomes.entries()) {
-    writer.u16(slotOf(operations[at] as Operation));
+    const operation = operations[at] as Operation;
+    writer.u16(slotOf(operation));
+    writer.u8(opcodeOf(operation));
     writeOutcome(writer, outcome);
   }
   return writer.copy();
 }
 
-/** As the reply is repeated: with `replayed` 1. */
-export function decodeReply(reply: Uint8Array): OutcomeValue {
+/**
+ * The reply to a repetition of the batch, with `replayed` 1. IDEMPOTENCY_MISMATCH if the repetition differs in the
+ * number, the kinds or the slots of its operations: the stored outcomes would not fit them. Arguments are not compared,
+ * because a fingerprint of each operation would slow down every batch.
+ */
+export function repeatReply(reply: Uint8Array, operations: readonly Operation[]): OutcomeValue {
   const { position, outcomes } = read(reply);
+  const fits = (operation: Operation, at: number): boolean =>
+    outcomes[at]?.opcode === opcodeOf(operation) && outcomes[at].slot === slotOf(operation);
+  if (operations.length !== outcomes.length || !operations.every(fits)) return failure("IDEMPOTENCY_MISMATCH");
   return array([bytes(position), one, array(outcomes.map(({ outcome }) => outcome))]);
 }
 
@@ -54,8 +63,9 @@ export function cutReply(reply: Uint8Array, has: (slot: number | undefined) => b
   writer.reset();
   writer.bytesWithLength(position);
   writer.varint(own.length);
-  for (const { slot, outcome } of own) {
+  for (const { slot, opcode, outcome } of own) {
     writer.u16(slot);
+    writer.u8(opcode);
     writeOutcome(writer, outcome);
   }
   return writer.copy();
@@ -63,13 +73,17 @@ export function cutReply(reply: Uint8Array, has: (slot: number | undefined) => b
 
 interface Read {
   readonly position: Uint8Array;
-  readonly outcomes: readonly { readonly slot: number; readonly outcome: OutcomeValue }[];
+  readonly outcomes: readonly { readonly slot: number; readonly opcode: number; readonly outcome: OutcomeValue }[];
 }
 
 function read(reply: Uint8Array): Read {
   reader.reset(reply);
   const position = reader.bytes().slice();
-  const count = reader.itemCount(itemsMax, 3);
-  const outcomes = Array.from({ length: count }, () => ({ slot: reader.u16(), outcome: readOutcome(reader) }));
+  const count = reader.itemCount(itemsMax, 4);
+  const outcomes = Array.from({ length: count }, () => ({
+    slot: reader.u16(),
+    opcode: reader.u8(),
+    outcome: readOutcome(reader),
+  }));
   return { position, outcomes };
 }

@@ -88,7 +88,7 @@ export class State implements EndContext, Meta {
     this.limits = limits;
     this.mutation = mutation;
     this.expiresLazily = mutation === "expire-lazily-on-read";
-    invariant(limits.keyBytesMax <= tableKeyBytesMax, `keyBytesMax ${limits.keyBytesMax} > ${tableKeyBytesMax}`);
+    invariant(2 * limits.keyBytesMax < tableKeyBytesMax, `keys of ${limits.keyBytesMax} bytes leave no room for names`);
     const writer = new ByteWriter(1_024);
     const tables: StateTable[] = [];
     const store = <Table extends StateTable>(table: Table): Table => {

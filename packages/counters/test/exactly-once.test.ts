@@ -132,7 +132,8 @@ describe("sessions", () => {
     expect(batch(bench, 2, 1)).toEqual(["4-1", "0", ["4"]]);
     expect(batch(bench, 4, 3)).toEqual(["5-1", "0", ["5"]]);
     expect(batch(bench, 2, 1)).toBe("SESSION_NUMBER_USED");
-    expect(batch(bench, 3, 3)).toEqual(["3-1", "1", ["2", "3"]]);
+    expect(batch(bench, 3, 3)).toBe("IDEMPOTENCY_MISMATCH");
+    expect(batch(bench, 3, 3, [add(1), add(1)])).toEqual(["3-1", "1", ["2", "3"]]);
     expect(bench.get("k")).toBe("5");
   });
 

@@ -1,7 +1,7 @@
 /** Hashes: large ones go in steps, rules hold for their fields, and scripts may delete and create one under the same key. */
 import { expect, test } from "vitest";
 import type { Command } from "../src/command.ts";
-import { fieldName } from "../src/hashes/field-name.ts";
+import { fieldName, fieldNameBytes } from "../src/hashes/field-name.ts";
 import { CounterMachine } from "../src/machine.ts";
 import { sha1 } from "../src/scripts/sha1.ts";
 import { keySlot, slotCount, tagOfSlot, slot } from "@quipu/routing";
@@ -136,4 +136,20 @@ test("a script that deletes a hash and creates it again: a restored machine has 
   const all = { type: "fields", database: 0, key: bytesOf("h"), what: "all" } as const;
   for (const machine of [feed.machine, restored]) expect(replyText(machine.read(all))).toBe("[b:d,i:4]");
   expect(restored.stateHash()).toBe(feed.machine.stateHash());
+});
+
+test("a hash with the longest possible key is deleted, and its leftover is stored and loaded", () => {
+  const feed = new Feed(new CounterMachine({ expiriesPerRecordMax: 0 }));
+  const key = "k".repeat(65_535 - fieldNameBytes - 1);
+  expect(feed.apply([add(key, "f"), add(key, "g"), add(key, "too")], 10).map(replyText)).toEqual([
+    "i:1",
+    "i:1",
+    "e:KEY_TOO_LARGE",
+  ]);
+  expect(feed.apply([remove(key)], 11).map(replyText)).toEqual(["i:1"]);
+  const copy = new CounterMachine();
+  for (const entry of feed.machine.snapshot()) copy.loadEntry(entry.key, entry.value);
+  copy.finishLoad();
+  expect(copy.statistics.keys).toBe(3);
+  expect(copy.stateHash()).toBe(feed.machine.stateHash());
 });

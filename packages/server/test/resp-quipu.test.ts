@@ -31,6 +31,12 @@ describe("Q.ONCE", () => {
     expect(await caller.ask("Q.ONCE k INCRBY a 5")).toMatch(/^-IDEMPOTENCYMISMATCH /);
   });
 
+  test("refuses a negative time", async () => {
+    const caller = await connected();
+    expect(await caller.ask("Q.ONCE k AT -1 INCR a")).toMatch(/^-ERR the time of an idempotency key /);
+    expect(await caller.ask("GET a")).toBe("$-1\r\n");
+  });
+
   test("stores errors too", async () => {
     const caller = await connected();
     await caller.ask("SET a text");
@@ -133,6 +139,16 @@ describe("Q.SESSION and Q.BATCH", () => {
     expect(Number.parseInt(match?.[1] ?? "", 16)).toBe(Number(match?.[2]));
     return reply.slice(reply.indexOf("\r\n$45\r\n") + 7, reply.indexOf("\r\n:"));
   }
+
+  test("a repetition that differs from the first batch is refused, and changes nothing", async () => {
+    const caller = await connected();
+    const id = await session(caller);
+    await caller.ask(`Q.BATCH ${id} 1 1 ADD a 1 ADD b 1`);
+    for (const other of ["ADD a 1 ADD b 1 ADD c 1", "ADD a 1", "ADD a 1 ADD c 1", "ADD a 1 GET b"]) {
+      expect(await caller.ask(`Q.BATCH ${id} 1 1 ${other}`)).toMatch(/^-IDEMPOTENCYMISMATCH /);
+    }
+    expect(await caller.ask("MGET a b c")).toBe("*3\r\n$1\r\n1\r\n$1\r\n1\r\n$-1\r\n");
+  });
 
   test("a batch has one reply per operation, and a repetition gets the same replies", async () => {
     const caller = await connected();

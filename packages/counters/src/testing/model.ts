@@ -51,7 +51,11 @@ interface SessionEntry {
 
 interface SessionReply {
   readonly position: string;
-  readonly outcomes: readonly { readonly slot: number | undefined; readonly outcome: Expected }[];
+  readonly outcomes: readonly {
+    readonly type: string;
+    readonly slot: number | undefined;
+    readonly outcome: Expected;
+  }[];
 }
 
 export class Model {
@@ -251,14 +255,20 @@ export class Model {
     }
     if (command.number < session.lowestOpen) return error("SESSION_NUMBER_USED");
     const seen = session.replies.get(command.number);
-    if (seen !== undefined)
+    const shapes = command.operations.map((operation) => {
+      const [first] = keysOf(operation);
+      return { type: operation.type, slot: first && slotOf(textOf(first)) };
+    });
+    if (seen !== undefined) {
+      const isSame = JSON.stringify(seen.outcomes.map(({ type, slot }) => ({ type, slot }))) === JSON.stringify(shapes);
+      if (!isSame) return error("IDEMPOTENCY_MISMATCH");
       return array(text(seen.position), integer(1), array(...seen.outcomes.map(({ outcome }) => outcome)));
+    }
     session.lowestOpen = Math.max(session.lowestOpen, command.lowestOpen);
     for (const number of [...session.replies.keys()]) if (number < session.lowestOpen) session.replies.delete(number);
     const position = `${this.#lsn}-${this.#index + 1}`; // Of its first operation.
     const outcomes = command.operations.map((operation, place) => {
-      const [first] = keysOf(operation);
-      return { slot: first && slotOf(textOf(first)), outcome: this.#operation(operation, place) };
+      return { type: operation.type, slot: shapes[place]?.slot, outcome: this.#operation(operation, place) };
     });
     session.replies.set(command.number, { position, outcomes });
     return array(text(position), integer(0), array(...outcomes.map(({ outcome }) => outcome)));

@@ -24,7 +24,8 @@ function readHeader(args: CommandArguments): OnceHeader {
   const hasTime = args.length > 2 && isWord(args[2] as Uint8Array, "at");
   if (hasTime && args.length < 5) throw syntaxError();
   const bornAtMs = hasTime ? integerAt(args, 3) : timeOfUuid7(id, 0, id.length);
-  return { id, bornAtMs: bornAtMs ?? null, inner: args.slice(hasTime ? 4 : 2) };
+  if (bornAtMs !== null && bornAtMs < 0) throw new Refusal("ERR the time of an idempotency key must not be negative");
+  return { id, bornAtMs, inner: args.slice(hasTime ? 4 : 2) };
 }
 
 function once(table: CommandTable, connection: RespConnection, args: CommandArguments): void {
