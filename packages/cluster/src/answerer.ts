@@ -3,11 +3,12 @@
  * places between them, and the callers' own replies. The hot loop of the whole server.
  */
 import { invariant, type Lsn, type QuipuError } from "@quipu/core";
-import { commandHasOutcome, commandWaits, commandWasRun, type ReadOperation, type RunOutcome } from "@quipu/counters";
+import { commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/counters";
 import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
-import type { Caller } from "./caller.ts";
+import type { Caller, ReadRequest } from "./caller.ts";
 import type { RememberedRecords } from "./guest/remembered-records.ts";
 import type { AppliedCommands } from "./guest/results.ts";
+import type { HeldReads } from "./held-reads.ts";
 import { OwedReplies, type Reply, replyOfRun, tell } from "./owed-replies.ts";
 import { refusal, type RunResult, runResult, valueAt } from "./run-result.ts";
 import type { WriteTimes } from "./write-times.ts";
@@ -41,12 +42,13 @@ export class Answerer {
     nowMs: () => number,
     times: WriteTimes | undefined,
     remembered?: RememberedRecords,
+    heldReads?: HeldReads,
   ) {
     this.#machine = machine;
     this.#remembered = remembered;
     this.#nowMs = nowMs;
     this.#times = times;
-    this.owed = new OwedReplies(machine, nowMs);
+    this.owed = new OwedReplies(machine, nowMs, heldReads);
   }
 
   /** `beginRecord` said "apply", for the record at `position`. Applies every command and answers every item, in order. */
@@ -93,6 +95,8 @@ export class Answerer {
   /** Behind the last command of any record: whoever waited may have an outcome now. */
   endRecord(): void {
     const machine = this.#machine;
+    // Before the commands that have waited: they may be later ones of the same callers.
+    if (!this.owed.isEmpty) this.owed.releaseReads();
     const remembered = this.#remembered?.awaitsCommands === true ? this.#remembered : undefined;
     if (!this.owed.isEmpty || remembered !== undefined) {
       for (let resumed = machine.resumeNext(); resumed !== undefined; resumed = machine.resumeNext()) {
@@ -103,7 +107,7 @@ export class Answerer {
     machine.endRecord();
   }
 
-  /** While nobody waits. Ends behind the first command that has to. */
+  /** While nobody waits. Ends behind the first command or read that has to. */
   #answerDirectly(batch: Batch, position: Lsn, progress: Progress): void {
     const machine = this.#machine;
     let applied = 0;
@@ -137,7 +141,8 @@ export class Answerer {
       } else if (place === placeRide) {
         caller.ride(tag);
       } else if (place === placeRead) {
-        caller.deliver(tag, machine.read(batch.reads[readsAnswered++] as ReadOperation));
+        this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
+        if (!this.owed.isEmpty) break;
       } else {
         caller.fail(tag, batch.failures[failuresAnswered++] as QuipuError);
       }
@@ -156,6 +161,7 @@ export class Answerer {
       const tag = batch.tag(item);
       if (last !== undefined && last !== caller) this.#flush(last);
       last = caller;
+      this.owed.releaseReads(caller);
       const place = batch.place(item);
       if (place >= progress.applied) {
         progress.applied += 1;
@@ -172,8 +178,8 @@ export class Answerer {
         else this.#reply(caller, tag, replyOfRun(run, run.next++), true);
       } else if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
       else if (place === placeRead) {
-        this.#read(caller, tag, batch.reads[progress.readsAnswered++] as ReadOperation);
-      } else this.#fail(caller, tag, batch.failures[progress.failuresAnswered++] as QuipuError);
+        this.read(caller, tag, batch.reads[progress.readsAnswered++] as ReadRequest);
+      } else this.fail(caller, tag, batch.failures[progress.failuresAnswered++] as QuipuError);
     }
     if (last !== undefined) this.#flush(last);
   }
@@ -183,12 +189,13 @@ export class Answerer {
     this.owed.wait({ lsn, command: place }, caller, tag, !batch.isStep(place));
   }
 
-  #read(caller: Caller, tag: number, operation: ReadOperation): void {
-    if (this.owed.owes(caller)) this.owed.read(caller, tag, operation);
-    else caller.deliver(tag, this.#machine.read(operation));
+  /** A read whose position is reached. It may still have to wait for a transaction, or for its caller's earlier replies. */
+  read(caller: Caller, tag: number, request: ReadRequest): void {
+    if (!this.owed.takesRead(caller, tag, request)) caller.deliver(tag, this.#machine.read(request.operation));
   }
 
-  #fail(caller: Caller, tag: number, error: QuipuError): void {
+  /** Behind what the caller is owed already. */
+  fail(caller: Caller, tag: number, error: QuipuError): void {
     this.#reply(caller, tag, { type: "failure", error }, true);
   }
 
@@ -204,8 +211,8 @@ export class Answerer {
     let failuresAnswered = 0;
     forEachItem(batch, (caller, tag, place) => {
       if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
-      else if (place === placeRead) this.#read(caller, tag, batch.reads[readsAnswered++] as ReadOperation);
-      else this.#fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
+      else if (place === placeRead) this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
+      else this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
     });
   }
 
@@ -217,8 +224,8 @@ export class Answerer {
     let failuresAnswered = 0;
     forEachItem(batch, (caller, tag, place) => {
       if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
-      else if (place === placeRead) this.#fail(caller, tag, ofReads);
-      else if (place === placeFailure) this.#fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
+      else if (place === placeRead) this.fail(caller, tag, ofReads);
+      else if (place === placeFailure) this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
       else {
         this.#reply(
           caller,

@@ -5,7 +5,7 @@
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, isStep, type ReadOperation, RecordBuilder } from "@quipu/counters";
-import type { Caller, OnceAddRequest } from "./caller.ts";
+import type { Caller, OnceAddRequest, ReadRequest } from "./caller.ts";
 import { tooLarge } from "./log-errors.ts";
 
 /** `places[i]` when item i is not a command of the record. */
@@ -29,7 +29,7 @@ export class Batch {
   #places: Int32Array = new Int32Array(firstItems);
   #itemCount = 0;
   /** For the items at `placeRead` and `placeFailure`, in item order. */
-  readonly reads: ReadOperation[] = [];
+  readonly reads: ReadRequest[] = [];
   readonly failures: QuipuError[] = [];
   /** Places of steps of transactions: their answers have no order. */
   readonly #steps = new Set<number>();
@@ -158,10 +158,10 @@ export class Batch {
     return this.#loggedReads.has(place);
   }
 
-  pushRead(caller: Caller, tag: number, operation: ReadOperation): void {
+  pushRead(caller: Caller, tag: number, { type, operation, ifReserved }: ReadRequest): void {
     // A later add must not be folded into a run before this place: the read would see it.
     this.builder.endRuns();
-    this.reads.push(operation);
+    this.reads.push({ type, operation, ifReserved });
     this.#readBytes += keyBytesOf(operation);
     this.push(caller, tag, placeRead);
   }

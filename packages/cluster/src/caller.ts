@@ -82,9 +82,13 @@ export interface RideRequest {
  * `read`: linearizable, for a caller with no unfinished write: waits until applied >= a tail begun after this call. One tail
  * serves all reads then waiting. A caller must not submit a write, ride or readInOrder before its pending reads are
  * answered (it would overtake them).
+ *
+ * Both then wait for the prepared transactions that change their keys, and fail with CONFLICT if these do not end in time.
  */
 export interface ReadRequest {
   readonly type: "read" | "readInOrder";
+  /** Instead of waiting for a prepared transaction: "ignore" it (read modes `session` and `stale`), or "refuse" with CONFLICT at once. */
+  readonly ifReserved?: "ignore" | "refuse" | undefined;
   readonly operation: ReadOperation;
 }
 
@@ -112,7 +116,7 @@ export interface CounterDoor {
   submit(caller: Caller, tag: number, request: DoorRequest): void;
   /**
    * The machine, where a linearizable read may be evaluated on it right now, without waiting: the engine knows its
-   * tail without I/O and everything below it is applied. Else undefined: use {@link read}.
+   * tail without I/O, everything below it is applied, and no key is reserved. Else undefined: use {@link read}.
    */
   readableNow(): CounterMachine | undefined;
   /** The machine for `stale` reads, whatever its position; undefined where there are several. Do not change it. */

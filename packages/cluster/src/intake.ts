@@ -122,7 +122,7 @@ export class Intake implements Admitted {
         else batch.pushCommand(caller, tag, request.command, this.#limits.commandBytesMax);
         return;
       default:
-        if (this.#options.logsReads !== true) batch.pushRead(caller, tag, request.operation);
+        if (this.#options.logsReads !== true) batch.pushRead(caller, tag, request);
         else batch.pushLoggedRead(caller, tag, request.operation, this.#limits.commandBytesMax);
     }
   }

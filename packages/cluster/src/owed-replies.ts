@@ -1,14 +1,16 @@
 /**
- * Callers whose commands wait behind a transaction over shards. What such a caller asked for later is answered behind it, so that its
+ * Callers whose commands or reads wait behind a transaction over shards. What such a caller asked for later is answered behind it, so that its
  * replies keep their order; but steps of transactions do not wait for other replies.
  *
  * A read behind a command that waits is made once that command, and all others that stand in line for its keys, were done: its
- * caller has to see them. Where it names several keys it is made behind the last of them.
+ * caller has to see them. Where it names several keys it is made behind the last of them. Any read may also wait for
+ * prepared transactions (`held-reads.ts`).
  */
 import { type Int64, invariant, type QuipuError } from "@quipu/core";
-import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/counters";
-import type { Caller } from "./caller.ts";
+import { commandOf, type LinePlace, type OutcomeValue, type Resumed } from "@quipu/counters";
+import type { Caller, ReadRequest } from "./caller.ts";
 import type { AppliedCommands } from "./guest/results.ts";
+import { type HeldReads, reservedError } from "./held-reads.ts";
 import { type RunResult, runResult, valueAt } from "./run-result.ts";
 import type { TakenBack } from "./taken-back.ts";
 
@@ -33,8 +35,8 @@ interface Owed {
 
 interface WaitingRead {
   readonly owed: Owed;
-  readonly operation: ReadOperation;
-  /** Commands that it stands behind. */
+  readonly request: ReadRequest;
+  /** Commands that it stands behind, and 1 more while it waits for prepared transactions. */
   ahead: number;
 }
 
@@ -46,11 +48,16 @@ export class OwedReplies {
   /** By place in the log: who waits for that command; folded adds have one each, in order. */
   readonly #commands = new Map<string, Owed[]>();
   readonly #reads = new Map<string, WaitingRead[]>();
+  /** Undefined at a guest, which has no state to read. */
+  readonly #heldReads: HeldReads | undefined;
+  /** Reads that wait for prepared transactions, the oldest first. */
+  readonly #held = new Set<WaitingRead>();
   #size = 0;
   /** Commands that a split has returned, in their order, each with the reads behind it. */
   #takenBack: TakenBack[] = [];
 
-  constructor(machine: AppliedCommands, nowMs: () => number) {
+  constructor(machine: AppliedCommands, nowMs: () => number, heldReads: HeldReads | undefined) {
+    this.#heldReads = heldReads;
     this.#machine = machine;
     this.#nowMs = nowMs;
   }
@@ -79,12 +86,43 @@ export class OwedReplies {
     this.#owe(caller, tag, { isWrite: false, isInOrder: true }).reply = reply;
   }
 
-  read(caller: Caller, tag: number, operation: ReadOperation): void {
-    const places = this.#machine.lineBefore(operation);
-    if (places.length === 0) return this.put(caller, tag, { type: "outcome", outcome: this.#machine.read(operation) });
+  /** False: nothing delays the reply to this read, so the caller of this method gives it. */
+  takesRead(caller: Caller, tag: number, request: ReadRequest): boolean {
+    const { type, operation, ifReserved } = request;
+    const isReserved = ifReserved !== "ignore" && this.#heldReads?.mustWait(operation) === true;
+    const isBehind = this.#size > 0 && this.owes(caller);
+    if (!isReserved && !isBehind) return false;
     const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
-    const waiting = { owed, operation, ahead: places.length };
-    for (const place of places) append(this.#reads, placeText(place), waiting);
+    const places = isBehind && type === "readInOrder" ? this.#machine.lineBefore(operation) : [];
+    const read = { owed, request, ahead: places.length + 1 };
+    for (const place of places) append(this.#reads, placeText(place), read);
+    const end = (error?: QuipuError): void => {
+      this.#held.delete(read);
+      if (error !== undefined) owed.reply ??= { type: "failure", error };
+      this.#advance(read);
+      this.#deliver(owed);
+    };
+    if (!isReserved) end();
+    else if (ifReserved === "refuse") end(reservedError());
+    else {
+      this.#held.add(read);
+      this.#heldReads?.hold(caller, operation, end);
+    }
+    return true;
+  }
+
+  /** Makes the reads whose transactions have finished: those of one caller, or all. */
+  releaseReads(caller?: Caller): void {
+    if (this.#held.size === 0) return;
+    if (caller === undefined) this.#heldReads?.releaseAll();
+    else this.#heldReads?.release(caller);
+  }
+
+  /** One of the things for which the read waits is over. */
+  #advance(read: WaitingRead): void {
+    read.ahead -= 1;
+    // If it was given up meanwhile, it has a reply already.
+    if (read.ahead === 0) read.owed.reply ??= { type: "outcome", outcome: this.#machine.read(read.request.operation) };
   }
 
   #owe(caller: Caller, tag: number, what: { readonly isWrite: boolean; readonly isInOrder: boolean }): Owed {
@@ -94,9 +132,18 @@ export class OwedReplies {
     return owed;
   }
 
-  /** What a split has returned. */
+  /** What a split has returned. Reads that waited for no command come first: commands on their keys are later ones. */
   takeBack(): readonly TakenBack[] {
-    return this.#takenBack.splice(0);
+    const reads = [...this.#held].filter(({ owed }) => owed.reply === undefined);
+    this.#forgetHeld();
+    for (const { owed } of reads) owed.reply = { type: "none" };
+    for (const { owed } of reads) this.#deliver(owed);
+    return [...reads.map(({ owed, request }) => ({ ...owed, request })), ...this.#takenBack.splice(0)];
+  }
+
+  #forgetHeld(): void {
+    this.#held.clear();
+    this.#heldReads?.clear();
   }
 
   #returned(text: string, bytes: Uint8Array): void {
@@ -106,8 +153,7 @@ export class OwedReplies {
     const reads = (this.#reads.get(text) ?? []).filter(({ owed }) => owed.reply === undefined);
     this.#reads.delete(text);
     for (const owed of callers) this.#takenBack.push({ ...owed, request: { type: "write", command } });
-    for (const { owed, operation } of reads)
-      this.#takenBack.push({ ...owed, request: { type: "readInOrder", operation } });
+    for (const { owed, request } of reads) this.#takenBack.push({ ...owed, request });
     const gone = [...callers, ...reads.map(({ owed }) => owed)];
     for (const owed of gone) owed.reply = { type: "none" };
     for (const owed of gone) this.#deliver(owed);
@@ -126,18 +172,14 @@ export class OwedReplies {
     }
     const reads = this.#reads.get(text) ?? [];
     this.#reads.delete(text);
-    for (const read of reads) {
-      read.ahead -= 1;
-      // Given up meanwhile, it has a reply already.
-      if (read.ahead > 0 || read.owed.reply !== undefined) continue;
-      read.owed.reply = { type: "outcome", outcome: this.#machine.read(read.operation) };
-    }
+    for (const read of reads) this.#advance(read);
     for (const owed of [...callers, ...reads.map((read) => read.owed)]) this.#deliver(owed);
   }
 
   /** Everything that is owed since `sinceMs` or longer: `ofWrites` where the log has the command, and may still bring it. */
   giveUp(sinceMs: number, ofWrites: QuipuError, ofReads: QuipuError): void {
     const late = (owed: Owed): boolean => owed.reply === undefined && owed.sinceMs <= sinceMs;
+    if (sinceMs === Infinity) this.#forgetHeld();
     const given: Owed[] = [];
     for (const [text, callers] of this.#commands) {
       if (!callers.some(late)) continue;

@@ -3,14 +3,14 @@
  * `session` ones for a position.
  */
 import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
-import type { CounterMachine, ReadOperation } from "@quipu/counters";
-import type { Caller } from "./caller.ts";
+import type { ReadOperation } from "@quipu/counters";
+import type { Caller, ReadRequest } from "./caller.ts";
 import type { TakenBack } from "./taken-back.ts";
 
 interface WaitingRead {
   readonly caller: Caller;
   readonly tag: number;
-  readonly operation: ReadOperation;
+  readonly request: ReadRequest;
   /** Of a `session` read: the position that it waits for. */
   readonly after?: Lsn;
 }
@@ -23,6 +23,14 @@ interface ReadGroup {
   readonly deadlineMs: number;
   /** What its callers are told after that. */
   readonly lateText: string;
+}
+
+/** Answers the reads whose positions are reached. */
+export interface ReadAnswerer {
+  read(caller: Caller, tag: number, request: ReadRequest): void;
+  fail(caller: Caller, tag: number, error: QuipuError): void;
+  /** Replies that it has not given yet. */
+  readonly owed: { readonly size: number };
 }
 
 /** Reads waiting at once; beyond it the newcomer is refused. */
@@ -39,7 +47,7 @@ export class ReadQueue {
   #cancelDeadline: (() => void) | undefined;
   /** When the timer of the deadlines fires. */
   #watchedUntilMs = Infinity;
-  readonly #machine: CounterMachine;
+  readonly #answerer: ReadAnswerer;
   readonly #tail: () => Promise<{ readonly tail: Lsn }>;
   readonly #deadlineMs: number;
   readonly #late: (text: string) => QuipuError;
@@ -63,7 +71,8 @@ export class ReadQueue {
    * have waited for too long.
    */
   constructor(
-    machine: CounterMachine,
+    answerer: ReadAnswerer,
+    appliedLsn: Lsn,
     clock: Pick<Clock, "monotonicMs" | "setTimer">,
     tail: () => Promise<{ readonly tail: Lsn }>,
     deadlineMs: number,
@@ -71,10 +80,10 @@ export class ReadQueue {
   ) {
     this.#late = late;
     this.#deadlineMs = deadlineMs;
-    this.#machine = machine;
+    this.#answerer = answerer;
     this.#clock = clock;
     this.#tail = tail;
-    this.#nextPosition = machine.appliedLsn + 1;
+    this.#nextPosition = appliedLsn + 1;
   }
 
   /** Reads since the start. */
@@ -83,9 +92,9 @@ export class ReadQueue {
   }
 
   /** A linearizable read. */
-  add(caller: Caller, tag: number, operation: ReadOperation): void {
+  add(caller: Caller, tag: number, { operation, ifReserved }: ReadRequest): void {
     if (!this.#admit(caller, tag)) return;
-    this.#waiting.push({ caller, tag, operation });
+    this.#waiting.push({ caller, tag, request: { type: "read", operation, ifReserved } });
     this.#startTail();
   }
 
@@ -98,7 +107,9 @@ export class ReadQueue {
   addAfter(caller: Caller, tag: number, after: Lsn, operation: ReadOperation): void {
     const position = lsn(Math.max(after, this.#seenElsewhere()));
     if (!this.#admit(caller, tag)) return;
-    const reads = [{ caller, tag, operation, after: position }];
+    const reads = [
+      { caller, tag, request: { type: "read", operation, ifReserved: "ignore" }, after: position } as const,
+    ];
     if (position < this.#nextPosition && !this.#isHeld) return this.#answer(reads);
     const deadlineMs = this.#clock.monotonicMs() + positionWaitMsMax;
     const lateText = `position ${position} was not reached within ${positionWaitMsMax} ms`;
@@ -141,11 +152,11 @@ export class ReadQueue {
     this.#waiting = [];
     this.#tailUnderWay = undefined;
     this.#count -= reads.length;
-    return reads.map(({ caller, tag, operation, after }) => {
-      const request =
-        after === undefined ? ({ type: "read" } as const) : ({ type: "readAfter", position: after } as const);
-      return { caller, tag, request: { ...request, operation } };
-    });
+    return reads.map(({ caller, tag, request, after }) => ({
+      caller,
+      tag,
+      request: after === undefined ? request : { type: "readAfter", position: after, operation: request.operation },
+    }));
   }
 
   /** Whoever waits is told `error`, and so is whoever comes later. */
@@ -189,7 +200,7 @@ export class ReadQueue {
   }
 
   #admit(caller: Caller, tag: number): boolean {
-    if (this.#count < waitingReadsMax && this.#closedBecause === undefined) {
+    if (this.#count + this.#answerer.owed.size < waitingReadsMax && this.#closedBecause === undefined) {
       this.#count += 1;
       return true;
     }
@@ -238,12 +249,12 @@ export class ReadQueue {
   #answer(reads: readonly WaitingRead[]): void {
     this.#count -= reads.length;
     this.#answered += reads.length;
-    forEach(reads, ({ caller, tag, operation }) => caller.deliver(tag, this.#machine.read(operation)));
+    forEach(reads, ({ caller, tag, request }) => this.#answerer.read(caller, tag, request));
   }
 
   #fail(reads: readonly WaitingRead[], error: QuipuError): void {
     this.#count -= reads.length;
-    forEach(reads, ({ caller, tag }) => caller.fail(tag, error));
+    forEach(reads, ({ caller, tag }) => this.#answerer.fail(caller, tag, error));
   }
 }
 

@@ -15,6 +15,7 @@ import type { Caller, DoorRequest, ReplicaDoor } from "./caller.ts";
 import { firstTail } from "./first-tail.ts";
 import { defaultHostLimits } from "./guest/limits.ts";
 import { RememberedRecords } from "./guest/remembered-records.ts";
+import { HeldReads } from "./held-reads.ts";
 import { Intake } from "./intake.ts";
 import { KnownLevel } from "./known-level.ts";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits } from "./limits.ts";
@@ -94,7 +95,9 @@ export class Replica implements ReplicaDoor {
       hostLimits,
       options.hostMutation === "guest-outcomes-without-number",
     );
-    this.#answerer = new Answerer(options.machine, () => clock.monotonicMs(), options.writeTimes, this.remembered);
+    const heldReads = new HeldReads(options.machine, clock, () => this.#intake.checkDrained());
+    const nowMs = (): number => clock.monotonicMs();
+    this.#answerer = new Answerer(options.machine, nowMs, options.writeTimes, this.remembered, heldReads);
     this.#intake = new Intake({
       log,
       clock,
@@ -115,8 +118,9 @@ export class Replica implements ReplicaDoor {
     const tail = (): Promise<{ readonly tail: Lsn }> =>
       mutation === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
     const late = (text: string): QuipuError => notInTime(log, text);
-    this.#reads = new ReadQueue(options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
-    this.#nextPosition = options.machine.appliedLsn + (mutation === "snapshot-position-off-by-one" ? 2 : 1);
+    const { appliedLsn } = options.machine;
+    this.#reads = new ReadQueue(this.#answerer, appliedLsn, clock, tail, this.#limits.requestDeadlineMs, late);
+    this.#nextPosition = appliedLsn + (mutation === "snapshot-position-off-by-one" ? 2 : 1);
     this.#ticker = new Ticker({
       clock,
       machine: options.machine,
@@ -186,7 +190,7 @@ export class Replica implements ReplicaDoor {
   submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
     switch (request.type) {
       case "read":
-        this.#reads.add(caller, tag, request.operation);
+        this.#reads.add(caller, tag, request);
         return;
       case "readAfter":
         this.#reads.addAfter(caller, tag, request.position, request.operation);
@@ -197,7 +201,7 @@ export class Replica implements ReplicaDoor {
   }
 
   readableNow(): CounterMachine | undefined {
-    if (this.#stoppedBecause !== undefined || this.#isDividing) return undefined;
+    if (this.#isOver || this.machine.claimedKeys > 0) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }

@@ -33,8 +33,8 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack
     const command = commands[place];
     if (place === placeRide) requests.push({ caller, tag, request: { type: "ride" } });
     else if (place === placeRead) {
-      const operation = batch.reads[reads++];
-      if (operation !== undefined) requests.push({ caller, tag, request: { type: "readInOrder", operation } });
+      const request = batch.reads[reads++];
+      if (request !== undefined) requests.push({ caller, tag, request });
     } else if (place === placeFailure) {
       const error = batch.failures[failures++];
       if (error !== undefined) requests.push({ caller, tag, request: { type: "refused", error } });

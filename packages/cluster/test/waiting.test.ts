@@ -10,6 +10,7 @@ import {
 } from "@quipu/counters";
 import { expect, test } from "vitest";
 import { memoryShards, type MemoryShards } from "./memory-shards.ts";
+import { finishStep, prepareStep } from "./prepared-steps.ts";
 import { RecordingCaller } from "./recording-caller.ts";
 
 const key = (name: string): { readonly database: 0; readonly key: Uint8Array } => ({
@@ -23,11 +24,6 @@ const set = (name: string, value: string): Operation => ({
   condition: "always",
   returnPrevious: false,
   expiry: { type: "clear" },
-});
-const transaction = (number: number): TransactionStep & { type: "resolve" } => ({
-  type: "resolve",
-  transaction: { anchorSlot: 0, node: 9, incarnation: 1, number },
-  deadlineMs: 0,
 });
 
 interface World extends MemoryShards {
@@ -68,25 +64,8 @@ async function world(): Promise<World> {
         end: name.length,
         delta: 1,
       }),
-    prepare: (number, ...operations) =>
-      step({
-        ...transaction(number),
-        type: "prepare",
-        deadlineMs,
-        startedAtMs: number,
-        work: {
-          watches: [],
-          conditions: [],
-          atomicity: "all",
-          operations,
-          places: operations.map((_, place) => place),
-        },
-        protocol: "two",
-        participants: [0, 1],
-        remembers: false,
-        once: null,
-      }),
-    finish: (number) => step({ ...transaction(number), type: "finish", deadlineMs, commit: true, decidedAtMs: 1 }),
+    prepare: (number, ...operations) => step(prepareStep(number, deadlineMs, operations)),
+    finish: (number) => step(finishStep(number, deadlineMs)),
   };
 }
 

@@ -20,6 +20,7 @@ import type { WindowSearch } from "./rules/window-search.ts";
 import type { State } from "./state.ts";
 import { storeKeySlot } from "./store-key.ts";
 import { lineBefore } from "./transactions/needs.ts";
+import { hasPreparedChange } from "./transactions/prepared-changes.ts";
 import { type TransactionInProgress, transactionsInProgress } from "./transactions/view.ts";
 import { versionAt } from "./version.ts";
 import type { ChangeSearch, FoundChange } from "./watch/change-search.ts";
@@ -93,6 +94,24 @@ export abstract class MachineView {
   /** The last waiting command for each key that the read names. A caller that has commands there reads after them. */
   lineBefore(operation: ReadOperation): readonly LinePlace[] {
     return lineBefore(this.state.claims, operation);
+  }
+
+  /** The number of transactions over shards that this replica has prepared. It only grows, and is not a part of the state. */
+  get preparedCount(): number {
+    return this.state.branches.preparedCount;
+  }
+
+  /** The same for those that it has committed or aborted. */
+  get finishedCount(): number {
+    return this.state.branches.finishedCount;
+  }
+
+  /**
+   * True if a prepared transaction would change what the read sees. `preparedCount`: an earlier {@link MachineView.preparedCount}; transactions
+   * that were prepared since then are ignored.
+   */
+  hasPreparedChange(operation: ReadOperation, preparedCount: number = Infinity): boolean {
+    return hasPreparedChange(this.state, operation, preparedCount);
   }
 
   /** True if this replica knows that all counters of the hold are on its shard. */

@@ -15,7 +15,14 @@ export {
 export { compareDecimals, type Decimal, type DecimalFailure, formatDecimal, parseDecimal } from "./decimal.ts";
 export { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
 export { globMatches } from "./glob.ts";
-export { clientKeyOf, fieldName, fieldNameBytes, firstFieldDatabase, writeFieldKey } from "./hashes/field-name.ts";
+export {
+  clientDatabaseOf,
+  clientKeyOf,
+  fieldName,
+  fieldNameBytes,
+  firstFieldDatabase,
+  writeFieldKey,
+} from "./hashes/field-name.ts";
 export { hashValue } from "./hashes/hash-value.ts";
 export type { Database, KeyName, Position } from "./keys.ts";
 export { defaultLimits, type MachineLimits } from "./limits.ts";

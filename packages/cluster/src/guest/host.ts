@@ -6,7 +6,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, DecodeError, type Int64, type Lsn, QuipuError } from "@quipu/core";
-import { type Operation, type OutcomeValue, readRecordId, type ReadOperation, type RecordId } from "@quipu/counters";
+import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/counters";
 import type { VirtualLog } from "@quipu/log";
 import { type HostRequest, hostBytesMax } from "@quipu/protocol";
 import type { Caller, DoorRequest, ReplicaDoor } from "../caller.ts";
@@ -99,7 +99,7 @@ export class Host implements RememberedListener {
       case "reads":
         // Some of the slots may have left the shard.
         if (asked.epoch < this.#door.machine.epoch) return this.#answer(asker, { type: "split", lastNumber: 0 });
-        return this.#read(asker, asked.after, asked.operations);
+        return this.#read(asker, asked);
       case "waiting":
         return this.#await(asker, asked.places.map(placeText), remembered);
       case "search":
@@ -182,7 +182,7 @@ export class Host implements RememberedListener {
 
   // Reads
 
-  #read(asker: Asker, after: Lsn | undefined, operations: readonly ReadOperation[]): void {
+  #read(asker: Asker, { after, waits, operations }: Extract<GuestRequest, { readonly type: "reads" }>): void {
     if (this.#reads + operations.length > this.#limits.readsMax) return this.#refuse(asker, busy());
     this.#reads += operations.length;
     const caller = new GatheredOutcomes(operations.length, (outcomes) => {
@@ -191,9 +191,10 @@ export class Host implements RememberedListener {
     });
     const door = this.#door;
     const mutation = this.#options.hostMutation;
+    const ifReserved = waits ? undefined : "refuse";
     for (const [tag, operation] of operations.entries()) {
       if (mutation === "host-reads-without-tail") caller.deliver(tag, door.machine.read(operation));
-      else if (after === undefined) door.submit(caller, tag, { type: "read", operation });
+      else if (after === undefined) door.submit(caller, tag, { type: "read", operation, ifReserved });
       else door.submit(caller, tag, { type: "readAfter", position: after, operation });
     }
   }

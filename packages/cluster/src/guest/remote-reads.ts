@@ -1,6 +1,9 @@
 /**
  * A guest's reads that are not logged: linearizable ones are sent to the host together, those for a position each for itself. A read may be
- * repeated at another host. Linearizable reads are answered in the order in which they came.
+ * repeated at another host. The linearizable reads of a caller are answered in the order in which they came.
+ *
+ * A read that has to wait for a prepared transaction would delay all that were sent with it. So the host refuses it, and it is sent again with
+ * only the later reads of its own caller.
  */
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/counters";
@@ -18,6 +21,8 @@ interface WaitingRead {
 
 interface Group {
   readonly after: Lsn | undefined;
+  /** The host lets the reads wait for prepared transactions. */
+  readonly waits: boolean;
   /** Under which the reads were sent. */
   readonly epoch: number;
   readonly reads: readonly WaitingRead[];
@@ -27,8 +32,8 @@ interface Group {
   position: Lsn;
 }
 
-/** Longer than a host waits for a position. */
-const positionReplyMsMax = 6_000;
+/** Longer than a host waits for a position, or for a transaction. */
+const waitingReplyMsMax = 6_000;
 /** Pause before a read is repeated. */
 const repeatMs = 20;
 
@@ -51,6 +56,8 @@ export class RemoteReads {
   #waiting: WaitingRead[] = [];
   /** Linearizable reads that were sent, in order. */
   readonly #sent: Group[] = [];
+  /** Callers with reads that wait for a transaction at the host, and their reads that are sent after those. */
+  readonly #behind = new Map<Caller, WaitingRead[]>();
   #isSendScheduled = false;
   #count = 0;
   #answered = 0;
@@ -101,10 +108,11 @@ export class RemoteReads {
     return readCommand(this.#reader) as ReadOperation;
   }
 
-  #groupOf(reads: readonly WaitingRead[], after: Lsn | undefined): Group {
+  #groupOf(reads: readonly WaitingRead[], after: Lsn | undefined, waits: boolean = false): Group {
     const { clock, deadlineMs, epoch } = this.#options;
     return {
       after,
+      waits,
       reads,
       epoch: epoch(),
       untilMs: clock.monotonicMs() + deadlineMs,
@@ -126,11 +134,11 @@ export class RemoteReads {
   async #ask(group: Group): Promise<Group> {
     const { link, clock, late } = this.#options;
     const operations = group.reads.map(({ operation }) => operation);
-    const replyMsMax = group.after === undefined ? undefined : positionReplyMsMax;
+    const replyMsMax = group.after === undefined && !group.waits ? undefined : waitingReplyMsMax;
     while (group.outcomes === undefined) {
       try {
-        const { after, epoch } = group;
-        const { answer, word } = await link.ask({ type: "reads", after, epoch, operations }, replyMsMax);
+        const { after, epoch, waits } = group;
+        const { answer, word } = await link.ask({ type: "reads", after, epoch, waits, operations }, replyMsMax);
         if (answer.type === "split") group.outcomes = "returned";
         if (answer.type !== "reads" || answer.outcomes.length !== operations.length) continue;
         group.position = word.position;
@@ -148,8 +156,35 @@ export class RemoteReads {
   }
 
   #answerInOrder(): void {
-    while (this.#sent[0]?.outcomes !== undefined) this.#answer(this.#sent.shift() as Group);
+    while (this.#sent[0]?.outcomes !== undefined) this.#answer(this.#withoutReserved(this.#sent.shift() as Group));
     this.#send();
+  }
+
+  /** Takes out the reads that have to be sent again. */
+  #withoutReserved(group: Group): Group {
+    const { reads, outcomes } = group;
+    if (typeof outcomes !== "object" || (this.#behind.size === 0 && !outcomes.some(isReserved))) return group;
+    const newcomers: Caller[] = [];
+    const isAnswered = reads.map((read, at) => {
+      if (isReserved(outcomes[at]) && !this.#behind.has(read.caller)) {
+        this.#behind.set(read.caller, []);
+        newcomers.push(read.caller);
+      }
+      return this.#behind.get(read.caller)?.push(read) === undefined;
+    });
+    for (const caller of newcomers) void this.#askAlone(caller, group.epoch);
+    const answered = (_: unknown, at: number): boolean => isAnswered[at] === true;
+    return { ...group, reads: reads.filter(answered), outcomes: outcomes.filter(answered) };
+  }
+
+  /** `epoch`: under which the keys of the first reads were on this shard. */
+  async #askAlone(caller: Caller, epoch: number): Promise<void> {
+    const reads = this.#behind.get(caller) ?? [];
+    while (reads.length > 0) {
+      const group = this.#groupOf(reads.splice(0, this.#options.limits.readsOfRequestMax), undefined, true);
+      this.#answer(await this.#ask({ ...group, epoch }));
+    }
+    this.#behind.delete(caller);
   }
 
   #answer({ reads, outcomes = [], position, after, epoch }: Group): void {
@@ -173,4 +208,8 @@ export class RemoteReads {
       if (reads[at + 1]?.caller !== caller) caller.flush();
     }
   }
+}
+
+function isReserved(outcome: OutcomeValue | QuipuError | undefined): boolean {
+  return outcome instanceof QuipuError && outcome.code === "CONFLICT";
 }

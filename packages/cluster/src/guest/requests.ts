@@ -26,6 +26,8 @@ export type GuestRequest =
       readonly type: "reads";
       readonly after: Lsn | undefined;
       readonly epoch: number;
+      /** False: a read whose key is reserved gets CONFLICT at once, so that it does not delay the others. */
+      readonly waits: boolean;
       readonly operations: readonly ReadOperation[];
     }
   /** Commands whose outcomes come after that of their records. The reply comes when the first one is known. */
@@ -100,6 +102,7 @@ export function encodeRequest(request: GuestRequest): Uint8Array {
   if (request.type === "reads") {
     writer.varint(request.after ?? 0);
     writer.varint(request.epoch);
+    writer.u8(request.waits ? 1 : 0);
     writer.varint(request.operations.length);
     for (const operation of request.operations) writeOperation(writer, operation);
   }
@@ -123,9 +126,9 @@ export function decodeRequest(reader: ByteReader): GuestRequest {
     case requestTags.record:
       return { type: "record", record: reader.bytes() };
     case requestTags.reads: {
-      const [after, epoch] = [reader.varint(), reader.varint()];
+      const [after, epoch, waits] = [reader.varint(), reader.varint(), reader.u8() !== 0];
       const operations = Array.from({ length: reader.itemCount(itemsMax, 1) }, () => readRead(reader));
-      return { type: "reads", after: after === 0 ? undefined : lsn(after), epoch, operations };
+      return { type: "reads", after: after === 0 ? undefined : lsn(after), epoch, waits, operations };
     }
     case requestTags.waiting: {
       const count = reader.itemCount(itemsMax, 2);

@@ -1,9 +1,11 @@
 /** One shard of the cell that a replica cell follows, and its door, which answers reads only. */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
+import { Answerer } from "../answerer.ts";
 import { recordsOf } from "../backup/content.ts";
 import { understoodHeader } from "../backup/restored-machine.ts";
 import type { Caller, DoorRequest, ReplicaDoor } from "../caller.ts";
+import { HeldReads } from "../held-reads.ts";
 import { ReadQueue } from "../read-queue.ts";
 import type { TakenBack } from "../taken-back.ts";
 
@@ -26,6 +28,7 @@ export class FollowedShard implements ReplicaDoor {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly #options: FollowedShardOptions;
+  readonly #answerer: Answerer;
   readonly #reads: ReadQueue;
   /** While the state is divided. */
   #held: TakenBack[] | undefined;
@@ -43,7 +46,9 @@ export class FollowedShard implements ReplicaDoor {
       return { tail: lsn(machine.appliedLsn + 1) };
     };
     const late = (text: string): QuipuError => new QuipuError("NOT_READY", text);
-    this.#reads = new ReadQueue(machine, clock, tail, readDeadlineMs, late);
+    const heldReads = new HeldReads(machine, clock, () => undefined);
+    this.#answerer = new Answerer(machine, () => clock.monotonicMs(), undefined, undefined, heldReads);
+    this.#reads = new ReadQueue(this.#answerer, machine.appliedLsn, clock, tail, readDeadlineMs, late);
   }
 
   /** Applies the records that are new here, up to a split. Throws LOG_CORRUPT, VERSION_TOO_OLD. */
@@ -56,6 +61,7 @@ export class FollowedShard implements ReplicaDoor {
       if (commandCount > 0) this.changedMs = machine.logTimeMs;
       if (machine.division !== undefined) break;
     }
+    if (!machine.isDividing) this.#answerer.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
     // No checkpoint is written here. That needs no memory beyond the entries: each counts as changed once, and a removed one goes at once.
     if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
@@ -63,7 +69,7 @@ export class FollowedShard implements ReplicaDoor {
 
   /** The shard was split, and its state is being divided: requests wait. */
   beginDivision(): void {
-    this.#held = [...this.#reads.takeBack()];
+    this.#held = [...this.#answerer.owed.takeBack(), ...this.#reads.takeBack()];
   }
 
   /** Returns what has waited. It has to find its way anew. */
@@ -74,6 +80,7 @@ export class FollowedShard implements ReplicaDoor {
   }
 
   close(error: QuipuError): void {
+    this.#answerer.owed.giveUp(Infinity, error, error);
     this.#reads.close(error);
   }
 
@@ -84,7 +91,7 @@ export class FollowedShard implements ReplicaDoor {
     switch (request.type) {
       case "read":
       case "readInOrder":
-        return this.#reads.add(caller, tag, request.operation);
+        return this.#reads.add(caller, tag, request);
       case "readAfter":
         return this.#reads.addAfter(caller, tag, request.position, request.operation);
       case "ride":

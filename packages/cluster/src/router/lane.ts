@@ -5,12 +5,13 @@
  *   place   0 1 2 3 4 5
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
  */
-import { type Int64, QuipuError } from "@quipu/core";
+import { type Int64, type Lsn, QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/counters";
 import type { SlotSet } from "@quipu/routing";
-import type { Caller } from "../caller.ts";
+import type { Caller, DoorRequest, OneShardDoor } from "../caller.ts";
 import type { TakenBack } from "../taken-back.ts";
 import { Crossings, slotNone } from "./crossings.ts";
+import { OpenReads } from "./open-reads.ts";
 
 export interface LaneOwner {
   /** The slot of the request whose reply is being delivered. */
@@ -47,6 +48,8 @@ export class Lane implements Caller {
   #owesFlush = false;
   /** Set only while a command over several shards is in progress. */
   #crossings: Crossings | undefined;
+  /** Set from the first read in order on. */
+  #openReads: OpenReads | undefined;
   /** Commands behind one that is sent alone, in their order. */
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
   /** Those that are sent alone, by place. More than one only if shards are split again meanwhile. Undefined: it has been sent. */
@@ -80,6 +83,21 @@ export class Lane implements Caller {
   admits(slot: number): boolean {
     if (this.#crossings === undefined || slot <= slotNone) return true;
     return this.#alone.size === 0 && this.#crossings.admits(slot);
+  }
+
+  /** Sends the request at `place` to the only shard that it needs. */
+  send(door: OneShardDoor, place: number, request: DoorRequest<Lsn>): void {
+    const slot = this.#slots[place & this.#mask] as number;
+    if (request.type === "readInOrder") {
+      if (request.ifReserved === undefined)
+        (this.#openReads ??= new OpenReads()).add(place, this.user, door, slot, request.operation);
+    } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
+    door.submit(this, place, request);
+  }
+
+  /** Keeps a write on `slot` from overtaking earlier reads. {@link Lane.send} does this itself. */
+  beforeWrite(slot: number): void {
+    this.#openReads?.beforeWrite(slot);
   }
 
   /** True if commands over several shards are in progress or waiting. */
@@ -164,10 +182,11 @@ export class Lane implements Caller {
   }
 
   deliver(place: number, outcome: OutcomeValue): void {
-    this.#answer(place, outcome);
+    this.#answer(place, this.#openReads?.end(place) ?? outcome);
   }
 
   fail(place: number, error: QuipuError): void {
+    this.#openReads?.end(place);
     this.#answer(place, error);
   }
 

@@ -28,6 +28,7 @@ import {
   type DoorRequest,
   type OnceAddRequest,
   type OneShardDoor,
+  type ReadRequest,
   type ShardPositions,
   type ShardSummary,
   summaryOf,
@@ -115,7 +116,7 @@ export class Router implements CounterDoor, LaneOwner {
       case "read":
         return this.#readAmongReads(caller, tag, request.operation, this.#read);
       case "readInOrder":
-        return this.#readInOrder(caller, tag, request.operation);
+        return this.#readInOrder(caller, tag, request);
       case "readAfter":
         return this.#readAfter(caller, tag, request.position, request.operation);
     }
@@ -126,7 +127,7 @@ export class Router implements CounterDoor, LaneOwner {
     const lane = this.#laneOf(caller);
     const slot = keySlot(bytes, start, end);
     const place = lane.take(tag, slot);
-    if (lane.admits(slot)) this.#doorOf(database, slot).submit(lane, place, request);
+    if (lane.admits(slot)) lane.send(this.#doorOf(database, slot), place, request);
     else this.#park(lane, place, slot, commandOf(request));
   }
 
@@ -176,7 +177,8 @@ export class Router implements CounterDoor, LaneOwner {
     lane.flush();
   }
 
-  #readInOrder(caller: Caller, tag: number, operation: ReadOperation): void {
+  #readInOrder(caller: Caller, tag: number, request: ReadRequest): void {
+    const { operation, ifReserved } = request;
     const lane = this.#laneOf(caller);
     if (isWhole(operation)) return this.#spreadInOrder(lane, lane.take(tag, slotMany), operation);
     const reach = reachOf(this.#presentMap(), operation);
@@ -184,9 +186,11 @@ export class Router implements CounterDoor, LaneOwner {
     if (only === undefined) return this.#cross(lane, lane.take(tag, slotNone), operation, reach);
     const slot = slotOf(reach);
     const place = lane.take(tag, slot);
-    if (lane.admits(slot)) return this.#presentDoor(only).submit(lane, place, { type: "readInOrder", operation });
+    if (lane.admits(slot)) return lane.send(this.#presentDoor(only), place, request);
     this.#parked.park(lane, slot, operation, (copy) =>
-      lane.sendInTurn(place, () => resend(this.#ways, lane, place, { type: "readInOrder", operation: copy })),
+      lane.sendInTurn(place, () =>
+        resend(this.#ways, lane, place, { type: "readInOrder", operation: copy, ifReserved }),
+      ),
     );
   }
 
@@ -304,7 +308,7 @@ export class Router implements CounterDoor, LaneOwner {
     laneOf: (caller) => this.#laneOf(caller),
     owner: this,
     submit: (caller, tag, request) => this.submit(caller, tag, request),
-    toShard: (shard, lane, place, request) => this.#presentDoor(shard).submit(lane, place, request),
+    toShard: (shard, lane, place, request) => lane.send(this.#presentDoor(shard), place, request),
     toEveryShard: (lane, place, operation) => this.#spread(lane, place, operation, this.#inOrder),
     asShares: (lane, place, command) => {
       const shares = sessionShares(this.#presentMap(), command);
@@ -337,7 +341,7 @@ export class Router implements CounterDoor, LaneOwner {
   }
 
   #writeTo(shard: number, lane: Lane, place: number, slot: number, command: Command): void {
-    if (lane.admits(slot)) this.#presentDoor(shard).submit(lane, place, { type: "write", command });
+    if (lane.admits(slot)) lane.send(this.#presentDoor(shard), place, { type: "write", command });
     else this.#park(lane, place, slot, command);
   }
 
@@ -478,6 +482,7 @@ export class Router implements CounterDoor, LaneOwner {
     this.#presentDoor(shard).submit(from, 0, { type: "write", command });
 
   #writeShares(lane: Lane, place: number, shares: readonly Share<SessionCommand>[]): void {
+    lane.beforeWrite(slotMany);
     this.#gather(lane, place, shares, this.#submitShare, (answers) => joinShares(shares, answers));
   }
 

@@ -34,6 +34,9 @@ export class BranchStore implements EndingTable {
   /** Keys and bytes for which the reservations need room. */
   reservedKeys = 0;
   reservedBytes = 0;
+  /** Branches that this replica has prepared or loaded, and those that it has finished. Not a part of the state. */
+  preparedCount = 0;
+  finishedCount = 0;
   /** Approximate size of the outcomes. */
   #byteLength = 0;
 
@@ -68,6 +71,7 @@ export class BranchStore implements EndingTable {
   }
 
   #reserve(branch: Branch): void {
+    branch.ordinal = ++this.preparedCount;
     if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.add(branch.head);
     const [first] = branch.slots;
     // The deadline has passed when log time is after it.
@@ -116,6 +120,7 @@ export class BranchStore implements EndingTable {
 
   /** The branch is decided, and has no reservations any more. */
   settled(branch: Branch): void {
+    this.finishedCount++;
     if (branch.state === "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
     for (const { entry } of branch.slots) this.entries.expiry.remove(entry);
   }

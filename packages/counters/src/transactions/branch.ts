@@ -41,6 +41,8 @@ export interface BranchHead {
 export class Branch implements Age, OfTransaction<Branch> {
   readonly head: BranchHead;
   state: "prepared" | "committed" | "aborted" = "prepared";
+  /** Its number among the branches that this replica has prepared or loaded, from 1. Not a part of the state. */
+  ordinal = 0;
   /** Set if the branch is committed. */
   decidedAtMs = 0;
   /** Three-phase: the branch ignores lower attempts. */

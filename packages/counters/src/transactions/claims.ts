@@ -9,6 +9,7 @@ import type { Lsn } from "@quipu/core";
 import { ByteTable } from "../byte-table.ts";
 import type { Database, KeyName } from "../keys.ts";
 import { type Age, oldestOf } from "./age.ts";
+import type { Branch } from "./branch.ts";
 import type { TransactionId } from "./transaction-id.ts";
 
 /**
@@ -93,9 +94,9 @@ export class KeyClaim {
   readonly key: Uint8Array;
   /** The mode of all owners. Valid while there is one. */
   mode: ClaimMode = "read";
-  /** One of the owners. Most claims have only one. */
-  #owner: Age | undefined;
-  #others: Set<Age> | undefined;
+  /** The earliest of the owners. Most claims have only one. */
+  #owner: Branch | undefined;
+  #others: Set<Branch> | undefined;
   first: Place | undefined;
   last: Place | undefined;
 
@@ -110,13 +111,18 @@ export class KeyClaim {
     return this.#owner !== undefined;
   }
 
-  claim(owner: Age): void {
+  /** The owner that has claimed the key before all others. */
+  get firstOwner(): Branch | undefined {
+    return this.#owner;
+  }
+
+  claim(owner: Branch): void {
     if (this.#owner === undefined) this.#owner = owner;
     else (this.#others ??= new Set()).add(owner);
   }
 
   /** False: it did not claim the key. */
-  release(owner: Age): boolean {
+  release(owner: Branch): boolean {
     if (this.#owner !== owner) return this.#others?.delete(owner) === true;
     this.#owner = undefined;
     if (this.#others === undefined || this.#others.size === 0) return true;
@@ -135,7 +141,7 @@ export class KeyClaim {
   get oldest(): Age | null {
     // The last command already waits for all others.
     if (this.last !== undefined) return this.last.waiting.oldest;
-    let oldest = this.#owner ?? null;
+    let oldest: Age | null = this.#owner ?? null;
     for (const owner of this.#others ?? []) oldest = oldestOf(oldest, owner);
     return oldest;
   }

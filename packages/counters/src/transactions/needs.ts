@@ -11,19 +11,16 @@ import type { State } from "../state.ts";
 import type { ClaimMode, ClaimTable, Need, Needs } from "./claims.ts";
 import type { BranchWork } from "./commands.ts";
 
-/** The needs of a command that reserves nothing. Single reads need nothing: they return what is committed. */
+/** The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a transaction. */
 export function needsOf(command: Command): Needs {
   const inner = command.type === "once" ? command.command : command;
-  const isTransaction = inner.type === "transaction";
   const keys: Need[] = [];
-  if (isTransaction) {
+  if (inner.type === "transaction") {
     for (const { database, key } of [...inner.watches, ...inner.conditions]) keys.push({ database, key, mode: "read" });
   }
   let everything = false;
   for (const operation of operationsOf(inner)) {
     const mode = modeOf(operation);
-    // Reads of a transaction belong to one moment, so they must not see half of another transaction.
-    if (mode === "read" && !isTransaction) continue;
     const take = (database: Database, key: Uint8Array, own: ClaimMode = mode): void =>
       void keys.push({ database, key, mode: own });
     if (!eachKey(operation, take) && mode !== "read") everything = true;

@@ -461,7 +461,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   read(operation: ReadOperation, tag: number): boolean {
     if (this.pendingOrdered > 0) {
       this.pendingOrdered += 1;
-      this.#replica.submit(this, tag, { type: "readInOrder", operation });
+      const ifReserved = this.client.readMode.type === "linearizable" ? undefined : "ignore";
+      this.#replica.submit(this, tag, { type: "readInOrder", operation, ifReserved });
       return true;
     }
     const machine = this.pendingReads === 0 ? this.#reading.machineNow() : null;
