@@ -133,7 +133,9 @@ export class Attempt {
     // If it is unknown whether the shard received the prepare, the shard may still reserve something.
     if (result.type !== "lost" || result.error.outcome === "definite")
       this.#holders = this.#holders.filter((holder) => holder !== branch);
-    return noOf(result);
+    // The shard counts only its own conditions.
+    const place = result.type === "refused" ? branch.conditionPlaces[-1 - result.place] : undefined;
+    return noOf(result.type === "refused" && place !== undefined ? { ...result, place } : result);
   }
 
   take(outcomes: readonly PlacedOutcome[]): void {

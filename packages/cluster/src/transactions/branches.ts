@@ -12,6 +12,8 @@ export interface Branch {
   /** Of all its keys, the same slot first. After a split they may be on several shards. */
   readonly slots: readonly number[];
   readonly work: BranchWork;
+  /** For each of its conditions, a place before those of all operations: negative, and in the order of the command. */
+  readonly conditionPlaces: readonly number[];
   /** It changes nothing, whatever is decided. */
   readonly isReadOnly: boolean;
 }
@@ -22,6 +24,7 @@ interface OpenBranch {
   isReadOnly: boolean;
   readonly watches: Watch[];
   readonly conditions: Condition[];
+  readonly conditionPlaces: number[];
   readonly operations: Operation[];
   readonly places: number[];
 }
@@ -40,7 +43,8 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
       if (!known.slots.includes(slot)) known.slots.push(slot);
       return known;
     }
-    const branch = { slot, slots: [slot], isReadOnly: true, watches: [], conditions: [], operations: [], places: [] };
+    const work = { watches: [], conditions: [], operations: [], places: [] };
+    const branch = { slot, slots: [slot], isReadOnly: true, conditionPlaces: [], ...work };
     byShard.set(shard, branch);
     return branch;
   };
@@ -58,7 +62,11 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     if (!isRead(operation)) branch.isReadOnly = false;
   });
   for (const watch of flat.watches) branchAt(keySlot(watch.key)).watches.push(watch);
-  for (const condition of flat.conditions) branchAt(keySlot(condition.key)).conditions.push(condition);
+  for (const [index, condition] of flat.conditions.entries()) {
+    const branch = branchAt(keySlot(condition.key));
+    branch.conditions.push(condition);
+    branch.conditionPlaces.push(index - flat.conditions.length);
+  }
   // Other keys of a hold may have lower slots.
   const anchor = flat.operations.length === 0 ? undefined : byShard.get(map.shardOf(flat.anchorSlot));
   if (anchor !== undefined) anchor.slot = flat.anchorSlot;
@@ -68,10 +76,11 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
       Number(right.operations.length > 0) - Number(left.operations.length > 0) ||
       left.slot - right.slot,
   );
-  return branches.map(({ slot, slots, isReadOnly, ...work }) => ({
+  return branches.map(({ slot, slots, isReadOnly, conditionPlaces, ...work }) => ({
     slot,
     slots: slots.length === 1 ? slots : [slot, ...slots.filter((other) => other !== slot)],
     isReadOnly,
+    conditionPlaces,
     work: { ...work, atomicity: flat.atomicity },
   }));
 }

@@ -1,7 +1,7 @@
 /** Random commands of clients, from a seed. They use few keys, so that they conflict, and these keys are on several shards. */
 import { createHash } from "node:crypto";
 import type { Random } from "@quipu/core";
-import { fieldName, type Operation, type TransactionCommand } from "@quipu/counters";
+import { type Condition, fieldName, type Operation, type TransactionCommand } from "@quipu/counters";
 
 const encoder = new TextEncoder();
 
@@ -158,6 +158,12 @@ export function operationFrom(random: Random): Operation {
   }
 }
 
+/** Nobody has a lock, so the two kinds fail with different errors. */
+function conditionFrom(random: Random): Condition {
+  const type = random.chance(1, 4) ? "locked" : "atLeast";
+  return { type, database, key: keyFrom(random), value: random.below(20) - 10 };
+}
+
 export function transactionFrom(random: Random): TransactionCommand {
   const operations = Array.from({ length: 1 + random.below(5) }, () => operationFrom(random));
   const isAll = random.chance(1, 3);
@@ -165,9 +171,7 @@ export function transactionFrom(random: Random): TransactionCommand {
     type: "transaction",
     watches: [],
     conditions:
-      isAll && random.chance(1, 2)
-        ? [{ type: "atLeast", database, key: keyFrom(random), value: random.below(20) }]
-        : [],
+      isAll && random.chance(1, 2) ? Array.from({ length: 1 + random.below(3) }, () => conditionFrom(random)) : [],
     atomicity: isAll ? "all" : "each",
     operations,
   };
