@@ -8,3 +8,4 @@ export { agrees, type Expected, replyText, type Value, valueReply } from "./repl
 export { bytesOf, commandText, textOf } from "./text.ts";
 export { luaSnippets, printable, showing } from "./lua-snippets.ts";
 export { modelScripts } from "./model-scripts.ts";
+export { storedEntries, type StoredEntry, type StoredKey } from "./stored-entries.ts";

@@ -1,0 +1,77 @@
+/** Counts what has really happened in scenarios, so that a test fails if the generator stops reaching something. */
+import { innermost, isFailedScript } from "./comparison.ts";
+import { allCommands } from "./generator.ts";
+import type { KnownDifference } from "./known-differences.ts";
+import type { MemoryNode } from "./memory-node.ts";
+import { isError, type Reply } from "./reply.ts";
+import { headOf, keysOf, linesOf, type Request } from "./request.ts";
+
+/** Commands that cannot succeed here, and why. */
+const alwaysRefused: Readonly<Record<string, string>> = {
+  "script|kill": "scripts end by themselves",
+  "object|idletime": "Quipu does not store when a key was read",
+  "object|freq": "Quipu does not count the reads of a key",
+  "q.why": "the nodes of this test have no archive",
+};
+
+/** `outer > inner`: the inner one has succeeded directly inside the outer one. */
+const nestings = [
+  ...["multi", "q.transaction", "q.batch", "q.once", "q.fence", "eval", "evalsha", "eval_ro"].map((outer) => `${outer} > a command`),
+  ...["multi", "q.transaction", "q.batch", "q.once", "q.fence"].map((outer) => `${outer} > a hold`),
+  ...["multi > eval", "multi > evalsha", "q.once > eval", "q.fence > eval"],
+  ...["q.once > multi", "q.once > q.transaction", "q.once > q.fence", "q.fence > multi", "q.fence > q.transaction"],
+];
+
+const events = [
+  ...["splits", "replays", "loaded checkpoints", "repeated requests", "steps compared between one shard and several"],
+  ...["transactions over shards", "holds over shards", "scripts in transactions over shards", "aborted EXECs"],
+  ...["failed scripts", "writes of a user", "requests that a user may not send", "accepted words of 64 KiB"],
+];
+
+export class Coverage {
+  readonly counts = new Map<string, number>();
+  readonly known = new Map<KnownDifference, number>();
+
+  count(what: string): void {
+    this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
+  }
+
+  countKnown(row: KnownDifference): void {
+    this.known.set(row, (this.known.get(row) ?? 0) + 1);
+  }
+
+  countReply(request: Request, reply: Reply, client: string, node: MemoryNode): void {
+    this.count("requests");
+    const parts = innermost(request, reply);
+    if (parts.some(isFailedScript)) this.count("failed scripts");
+    if (client === "shop" && reply.text.startsWith("NOPERM")) this.count("requests that a user may not send");
+    if (request.type === "multi" && reply.type === "_") this.count("aborted EXECs");
+    const done = parts.filter((part) => !isError(part.reply) && !(part.request.type === "multi" && part.reply.type === "_"));
+    for (const { request: inner, around } of done) {
+      const heads = [...around, inner].map(headOf);
+      const isHold = /^q\.(hold|settle|release)$/.test(headOf(inner));
+      const names = inner.type === "plain" ? heads.with(-1, isHold ? "a hold" : "a command") : heads;
+      for (const head of heads) this.count(`command ${head}`);
+      for (let at = 1; at < names.length; at++) this.count(`${names[at - 1]} > ${names[at]}`);
+    }
+    const lines = done.flatMap((part) => linesOf(part.request));
+    if (client === "shop" && lines.some(([name = ""]) => /^(INCR|SET|HSET)/.test(name))) this.count("writes of a user");
+    if (lines.flat().some(({ length }) => length > 65_000)) this.count("accepted words of 64 KiB");
+    if (headOf(request) === "q.batch" || new Set(lines.flatMap(keysOf).map((key) => node.shardOf(key))).size < 2) return;
+    this.count("transactions over shards");
+    if (headOf(request) === "q.hold") this.count("holds over shards");
+    if (done.some(({ around }) => around.some(({ type }) => type === "script"))) this.count("scripts in transactions over shards");
+  }
+
+  /** What should have happened, and has not. */
+  get missing(): readonly string[] {
+    const commands = allCommands.filter(({ name }) => !(name in alwaysRefused)).map(({ name }) => `command ${name}`);
+    return [...commands, ...nestings, ...events].filter((what) => !this.counts.has(what));
+  }
+
+  /** One line for each count, but for those of single commands. */
+  get summary(): readonly string[] {
+    const names = ["requests", ...events, "steps compared with Redis", ...nestings];
+    return names.map((what) => `${`${this.counts.get(what) ?? 0}`.padStart(9)} ${what}`);
+  }
+}

@@ -1,0 +1,264 @@
+/** Generates scenarios from the command table. A new row of the table is generated without a change here. */
+import { type Random, SeededRandom } from "@quipu/core";
+import { type CommandArgument, readSyntax } from "../../src/resp/command-syntax.ts";
+import { commandTable } from "../../src/resp/command-table.ts";
+import type { CommandEntry } from "../../src/resp/connection-face.ts";
+import {
+  compile,
+  headOf,
+  keyPlaces,
+  keysOf,
+  plain,
+  type PlainCommand,
+  type Request,
+  type Scenario,
+  type Script,
+  type SendStep,
+  type Step,
+  type Words,
+} from "./request.ts";
+import { Values } from "./values.ts";
+
+/** All commands and subcommands that can run. */
+export const allCommands: readonly CommandEntry[] = [...commandTable.entries()].flatMap((entry) => {
+  if (entry.action.type !== "container") return [entry];
+  return entry.action.run === undefined ? entry.action.subcommands : [entry, ...entry.action.subcommands];
+});
+
+const syntaxes = new Map(allCommands.map((entry) => [entry, readSyntax(entry.syntax ?? "")]));
+
+const takes = (entry: CommandEntry, name: string): boolean =>
+  syntaxes.get(entry)?.some((argument) => argument.name === name) === true;
+
+const isWrapper = (entry: CommandEntry): boolean => entry.flags.includes("write") && takes(entry, "command");
+const isList = (entry: CommandEntry): boolean => takes(entry, "operation");
+const isScript = (entry: CommandEntry): boolean => takes(entry, "numkeys");
+const isNesting = (entry: CommandEntry): boolean => isWrapper(entry) || isList(entry) || isScript(entry);
+
+/** After these commands, a connection does not give one reply for each command, or belongs to another user. */
+function changesConnection({ name, group, flags }: CommandEntry): boolean {
+  const isNamed = ["client|reply", "client|kill", "multi", "exec", "discard"].includes(name);
+  return isNamed || group === "cluster" || flags.includes("pubsub") || flags.includes("no_auth");
+}
+
+/** Redis has these too, and their replies are about the data, not about the server. */
+function isComparable({ name, group, since }: CommandEntry): boolean {
+  const isAboutData = ["string", "hash", "generic", "scripting", "transactions"].includes(group);
+  const isInRedis = group !== "quipu" && since <= "7.0.0" && !name.endsWith("|help");
+  return isInRedis && (isAboutData || ["ping", "echo", "select", "dbsize", "flushdb", "flushall"].includes(name));
+}
+
+const luaFunctions = [
+  ..."assert error getmetatable ipairs next pairs pcall rawequal rawget rawset select setmetatable".split(" "),
+  ..."tonumber tostring type unpack xpcall".split(" "),
+  ..."byte char find format gmatch gsub len lower match rep reverse sub".split(" ").map((name) => `string.${name}`),
+  ..."concat foreach getn insert maxn remove sort".split(" ").map((name) => `table.${name}`),
+  ..."abs floor fmod frexp ldexp log max modf pow random randomseed".split(" ").map((name) => `math.${name}`),
+  ..."call pcall error_reply status_reply sha1hex log setresp".split(" ").map((name) => `redis.${name}`),
+];
+const luaValues = "nil true 0 -1 2 0.5 2^31 2^53 -2^63 1/0 0/0 '' 'a' '%' '%s%d' '(' {} {1,'a',{}} r KEYS type".split(" ");
+
+/** Lua that nests `depth` times: in the parser, in calls, in a pattern, in the reply. */
+const luaNestings: readonly ((depth: number) => string)[] = [
+  (depth) => `return ${"(".repeat(depth)}1${")".repeat(depth)}`,
+  (depth) => `return ${"{".repeat(depth)}${"}".repeat(depth)}`,
+  (depth) => `return 1${"+1".repeat(depth)}`,
+  (depth) => `return r${".x".repeat(depth)}`,
+  (depth) => `local function f(n) if n == 0 then return 0 end return 1 + f(n - 1) end return f(${depth})`,
+  (depth) => `return string.find(string.rep('a', ${depth}), string.rep('a?', ${depth}))`,
+  (depth) => `for i = 1, ${depth} do r = {r} end return r`,
+];
+
+class Generator {
+  readonly #random: Random;
+  readonly #values: Values;
+  readonly #isForRedis: boolean;
+  readonly #all: readonly CommandEntry[];
+  /** Commands on named keys. Each scenario prefers some of them (swarm testing). */
+  readonly #onKeys: readonly CommandEntry[];
+  readonly #favourites: readonly CommandEntry[];
+  /** The commands that have not had their turn. */
+  #deck: CommandEntry[] = [];
+  readonly #scripts: Script[] = [];
+  readonly #repeatable: SendStep[] = [];
+
+  constructor(random: Random, isForRedis: boolean) {
+    this.#random = random;
+    this.#isForRedis = isForRedis;
+    this.#values = new Values(random, isForRedis);
+    this.#all = allCommands.filter((entry) => !isForRedis || (isComparable(entry) && !changesConnection(entry)));
+    this.#onKeys = this.#all.filter((entry) => entry.action.type === "state" && entry.keys !== undefined);
+    const writes = this.#onKeys.filter(({ flags }) => flags.includes("write"));
+    const family = this.#pick([/^h|^del$/, /^q\.(hold|settle|release|extend|bound)$/, /^q\.(.*lock|renew)$/, /^(set|incr)/]);
+    this.#favourites = [
+      ...this.#several(6, () => this.#pick(writes)),
+      ...writes.filter(({ name }) => family.test(name)),
+    ];
+  }
+
+  #pick<Item>(items: readonly Item[]): Item {
+    return this.#values.pick(items);
+  }
+
+  #several<Item>(countMax: number, make: () => Item): Item[] {
+    return Array.from({ length: 1 + this.#random.below(countMax) }, make);
+  }
+
+  /** The words of a command, up to where another command or operations follow. */
+  #words(entry: CommandEntry): Words {
+    const words = entry.name.toUpperCase().split("|");
+    const add = (argument: CommandArgument): void => {
+      if (argument.isOptional && !this.#random.chance(1, 3)) return;
+      do {
+        if (argument.token !== undefined) words.push(argument.token);
+        if (argument.type === "oneof") add(this.#pick(argument.parts));
+        else if (argument.type === "block") argument.parts.forEach(add);
+        else if (argument.type !== "pure-token") words.push(this.#values.draw(argument, entry, words));
+      } while (argument.isMultiple && this.#random.chance(1, 2));
+    };
+    for (const argument of syntaxes.get(entry) ?? []) {
+      if (isNesting(entry) && ["command", "operation"].includes(argument.name)) break;
+      add(argument);
+    }
+    return words;
+  }
+
+  /** Sometimes a word is missing, or there is one too many. */
+  #plain(entry: CommandEntry): PlainCommand {
+    const words = this.#words(entry);
+    if (words.length < 2 || !this.#random.chance(1, 50)) return plain(...words);
+    return plain(...(this.#random.chance(1, 2) ? words.slice(0, -1) : [...words, this.#pick(["x", "NX", ""])]));
+  }
+
+  #onKey(): PlainCommand {
+    return this.#plain(this.#pick(this.#random.chance(1, 2) ? this.#favourites : this.#onKeys));
+  }
+
+  /** A command inside another one. */
+  #part(): Request {
+    const dice = this.#random.below(40);
+    if (dice < 7) return this.#script(this.#pick(["EVAL", "EVAL", "EVAL", "EVALSHA", "EVAL_RO"]));
+    const entry = this.#pick(this.#all);
+    return dice === 7 && !changesConnection(entry) && !isNesting(entry) ? this.#plain(entry) : this.#onKey();
+  }
+
+  #script(name: string): Script {
+    if (name.includes("SHA") && this.#scripts.length > 0) {
+      const earlier = this.#pick(this.#scripts);
+      return { ...earlier, name, parts: this.#inOneSlot(earlier.parts, this.#pick(this.#values.keys)) };
+    }
+    const callable = (): PlainCommand => {
+      const command = this.#onKey();
+      const isOwn = headOf(command).includes(".") && this.#random.chance(9, 10);
+      return isOwn ? callable() : command;
+    };
+    const parts = this.#random.chance(1, 10) ? [] : this.#several(4, callable);
+    const call = this.#random.chance(1, 3) ? "pcall" : "call";
+    const script: Script = { type: "script", name, call, parts: this.#inOneSlot(parts), ending: this.#ending() };
+    this.#scripts.push(script);
+    this.#values.scripts.push(compile(script).source);
+    return script;
+  }
+
+  /** Nearly always moves the keys of the commands into one slot: to one key, or to keys with the same hash tag. */
+  #inOneSlot(commands: readonly PlainCommand[], first?: string): readonly PlainCommand[] {
+    if (this.#random.chance(1, 200)) return commands;
+    const keys = [...new Set(commands.flatMap(({ words }) => keysOf(words)))];
+    const tagged = this.#values.keys.filter((key) => key.startsWith("{t}"));
+    const one = first ?? keys[0] ?? "";
+    const others = one.startsWith("{t}") ? [one, ...tagged.filter((key) => key !== one)] : [one];
+    return commands.map(({ words }) => {
+      const places = keyPlaces(words);
+      return plain(...words.map((word, at) => (places.includes(at) ? (others[keys.indexOf(word)] ?? one) : word)));
+    });
+  }
+
+  #ending(): string {
+    const dice = this.#random.below(100);
+    if (dice < 20) return "error('half way')";
+    if (dice < 25) return "return redis.error_reply('RETURNED by the script')";
+    // redis-scripts.deep.test.ts compares the language with Redis.
+    if (dice >= 45 || this.#isForRedis) return "return r";
+    if (dice < 28) return this.#pick(luaNestings)(this.#pick([10, 150, 199, 1_000, 7_000, 20_000]));
+    if (dice === 28 && this.#random.chance(1, 10)) return "while true do end";
+    const values = Array.from({ length: this.#random.below(4) }, () => this.#pick(luaValues));
+    return `${this.#pick(luaFunctions)}(${values.join(",")}) return r`;
+  }
+
+  #multi(): Request {
+    return { type: "multi", parts: this.#several(5, () => this.#part()) };
+  }
+
+  #request(entry: CommandEntry): Request {
+    if (isScript(entry)) return this.#script(entry.name.toUpperCase());
+    if (isList(entry)) {
+      const operations = this.#several(4, () => this.#onKey());
+      const parts = entry.name === "q.batch" ? operations.flatMap((each) => this.#inOneSlot([each])) : operations;
+      return { type: "list", words: this.#words(entry), parts: this.#random.chance(1, 30) ? [...parts, this.#part()] : parts };
+    }
+    if (!isWrapper(entry)) return this.#plain(entry);
+    return { type: "wrapper", words: this.#words(entry), inner: this.#random.chance(1, 2) ? this.#part() : this.#nested() };
+  }
+
+  #nested(): Request {
+    return this.#random.chance(1, 3) ? this.#multi() : this.#request(this.#pick(this.#all.filter(isNesting)));
+  }
+
+  #any(): Request {
+    return this.#random.chance(1, 2) ? this.#onKey() : this.#nested();
+  }
+
+  /** Each command of the table has its turn before any has a second one. */
+  #nextOfTable(): Step {
+    if (this.#deck.length === 0) this.#deck = [...this.#all];
+    const [entry] = this.#deck.splice(this.#random.below(this.#deck.length), 1) as [CommandEntry];
+    if (!changesConnection(entry)) return this.#send([this.#request(entry)]);
+    const before = entry.group === "transactions" && this.#random.chance(2, 3) ? [plain("MULTI"), this.#onKey()] : [];
+    const requests = [...before, this.#plain(entry), this.#onKey()];
+    return { type: "send", client: entry.group === "cluster" ? "cluster-visitor" : "visitor", requests };
+  }
+
+  #send(requests: readonly Request[]): SendStep {
+    const client = !this.#isForRedis && this.#random.chance(1, 6) ? "shop" : "admin";
+    const step = { type: "send", client, requests } as const;
+    for (const request of requests) {
+      if (["q.once", "q.batch"].includes(headOf(request))) this.#repeatable.push({ ...step, requests: [request] });
+    }
+    return step;
+  }
+
+  #steps(): readonly Step[] {
+    const dice = this.#random.below(100);
+    if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
+    if (dice < 3) return [{ type: "restart", hasCheckpoint: this.#random.chance(1, 2) }];
+    if (dice < 6 && !this.#isForRedis) return [{ type: "sleep", ms: this.#pick([1, 600, 4_000, 70_000, 4_000_000]) }];
+    if (dice < 14 && this.#repeatable.length > 0) return [this.#pick(this.#repeatable)];
+    if (dice < 17) {
+      const watch = plain("WATCH", ...this.#several(2, () => this.#pick(this.#values.keys)));
+      return [watch, this.#onKey(), this.#multi()].map((request) => ({ type: "send", client: "admin", requests: [request] }));
+    }
+    if (dice < 19 && !this.#isForRedis) {
+      const command = this.#pick(["q.lock", "q.lock", "q.hold", "q.rule|set"]);
+      return [this.#send([this.#plain(commandTable.findByName(command) as CommandEntry)])];
+    }
+    if (dice < 40) return [this.#nextOfTable()];
+    return [this.#send(dice < 50 ? this.#several(5, () => this.#any()) : [this.#any()])];
+  }
+
+  scenario(length: number): Scenario {
+    const steps: Step[] = this.#random.chance(1, 5) ? [{ type: "send", client: "admin", requests: [plain("HELLO", "3")] }] : [];
+    // Otherwise nearly every fence would refuse its command.
+    const locks = this.#isForRedis ? [] : this.#values.locks.filter(() => this.#random.chance(2, 3));
+    for (const lock of locks) steps.push(this.#send([plain("Q.LOCK", lock, "80000000")]));
+    while (steps.length < length) steps.push(...this.#steps());
+    // Keys and fields are compared after each step. Holds, locks and rules have other entries on several shards.
+    const last = [["Q.HOLDS"], ["Q.LOCKS"], ["Q.RULE", "LIST"], ...this.#values.keys.map((key) => ["Q.INFO", key])];
+    if (!this.#isForRedis) steps.push({ type: "send", client: "admin", requests: last.map((words) => plain(...words)) });
+    return { shards: this.#pick([1, 2, 4, 4]), isForRedis: this.#isForRedis, steps };
+  }
+}
+
+/** Every fourth seed gives a scenario for Redis. */
+export function generate(seed: number): Scenario {
+  return new Generator(new SeededRandom(seed), seed % 4 === 0).scenario(120);
+}

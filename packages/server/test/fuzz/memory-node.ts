@@ -1,0 +1,318 @@
+/** A real node with its RESP ports, in this process: on a disk in memory, and with a clock that moves only when it is told to. */
+import { Duplex } from "node:stream";
+import {
+  CellDoor,
+  CellNode,
+  type CellNodeSettings,
+  type CounterDoor,
+  KeyEvents,
+  machinesOf,
+  requestSplit,
+  watchedShards,
+} from "@quipu/cluster";
+import { type Clock, SeededRandom } from "@quipu/core";
+import type { CounterMachine } from "@quipu/counters";
+import { storedEntries, type StoredEntry } from "@quipu/counters/testing";
+import { keySlot, slotCount, SlotSet } from "@quipu/routing";
+import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { type Log, silentLog } from "../../src/log.ts";
+import type { ClusterView } from "../../src/resp/cluster/cluster-view.ts";
+import { embeddedRespDoor, type RespDoor } from "../../src/resp/door.ts";
+import { keepRules } from "../../src/rules/keep-rules.ts";
+import { User } from "../../src/users/rights.ts";
+import { Users } from "../../src/users/users.ts";
+import { Failure } from "./failure.ts";
+import { encode, Inbox, type Reply } from "./reply.ts";
+import { bytesOf, type SendStep, type Words } from "./request.ts";
+import { adminSecret, shopRights } from "./values.ts";
+
+interface Timer {
+  readonly atMs: number;
+  readonly delayMs: number;
+  readonly callback: () => void;
+}
+
+/** The clock of one life of a node. */
+class SteppedClock implements Clock {
+  nowMs: number;
+  readonly timers = new Set<Timer>();
+  turns: (() => void)[] = [];
+  readonly #originMs: number;
+
+  constructor(nowMs: number) {
+    this.nowMs = nowMs;
+    this.#originMs = nowMs - 1_000;
+  }
+
+  monotonicMs(): number {
+    return this.nowMs - this.#originMs;
+  }
+
+  wallMs(): number {
+    return this.nowMs;
+  }
+
+  setTimer(delayMs: number, callback: () => void): () => void {
+    const timer = { atMs: this.nowMs + Math.ceil(delayMs), delayMs, callback };
+    this.timers.add(timer);
+    return () => void this.timers.delete(timer);
+  }
+
+  endOfTurn(callback: () => void): void {
+    this.turns.push(callback);
+  }
+
+  /** The first timer of those with a delay up to `delayMsMax`. */
+  next(delayMsMax = Infinity): Timer | undefined {
+    let first: Timer | undefined;
+    for (const timer of this.timers) {
+      if (timer.delayMs <= delayMsMax && timer.atMs < (first?.atMs ?? Infinity)) first = timer;
+    }
+    return first;
+  }
+}
+
+/** The server's end of a connection. */
+class MemorySocket extends Duplex {
+  readonly inbox = new Inbox();
+
+  override _read(): void {}
+
+  override _write(chunk: Buffer, _encoding: string, done: () => void): void {
+    this.inbox.receive(chunk);
+    done();
+  }
+
+  destroySoon(): void {
+    this.end(() => this.destroy());
+  }
+}
+
+/**
+ * While a request waits, short timers run early and time stands still. So nodes that need different pauses, such as those between
+ * attempts of a transaction, still give the same expiry times.
+ */
+const shortTimerMs = 20;
+const shortTimersMax = 50;
+/** No request may wait longer, unless it asks for it. */
+const replyMsMax = 2_000;
+
+/** The start of a node fills a file of its log with zeroes, so the files are no larger than the requests need. */
+function logSettings(requestBytesMax: number): CellNodeSettings {
+  const bytesMax = 16 * 1_024 + 3 * requestBytesMax;
+  const frameBytesMax = bytesMax + 16 * 1_024;
+  return {
+    wal: { segmentBytes: 2 ** Math.ceil(Math.log2(2 * frameBytesMax)), frameBytesMax, groupsMax: 20 },
+    raft: { appendBytesMax: bytesMax, persistBytesMax: bytesMax, core: { messageBytesMax: bytesMax } },
+  };
+}
+
+const clusterOfOne: ClusterView = {
+  self: "n",
+  nodes: [{ name: "n", id: "0".repeat(40), host: "127.0.0.1", port: 7_382, isOnline: true, position: 0 }],
+  shards: [{ ranges: [{ first: 0, last: slotCount - 1 }], leader: "n", term: 1, servedBy: ["n"] }],
+};
+
+export interface MemoryNodeOptions {
+  readonly shards: number;
+  readonly nowMs: number;
+  /** Size of the largest step. */
+  readonly requestBytesMax: number;
+  /** Gets what the node throws, or logs as an error. The node stops working when it has an entry. */
+  readonly thrown: unknown[];
+}
+
+/** What a node has between a start and a crash. */
+interface Life {
+  readonly node: CellNode;
+  readonly cellDoor: CellDoor;
+  readonly plain: RespDoor;
+  readonly cluster: RespDoor;
+  readonly admin: User | undefined;
+  readonly sockets: Map<string, MemorySocket>;
+}
+
+export class MemoryNode {
+  /** The last fencing token of each lock. */
+  readonly tokens = new Map<string, string>();
+  readonly #options: MemoryNodeOptions;
+  readonly #random = new SeededRandom(1);
+  #disk = new SimulatedDisk({ random: this.#random, complete: queueMicrotask });
+  #store = new SimulatedKeyValueStore({ random: this.#random, complete: queueMicrotask });
+  #clock: SteppedClock;
+  #life: Life | undefined;
+  readonly #entries = new WeakMap<CounterMachine, { at: string; entries: readonly StoredEntry[] }>();
+
+  constructor(options: MemoryNodeOptions) {
+    this.#options = options;
+    this.#clock = new SteppedClock(options.nowMs);
+  }
+
+  get nowMs(): number {
+    return this.#clock.nowMs;
+  }
+
+  get #up(): Life {
+    if (this.#life === undefined) throw new Error("the node has not started");
+    return this.#life;
+  }
+
+  get machines(): readonly CounterMachine[] {
+    return machinesOf(this.#up.cellDoor.door);
+  }
+
+  /** The stored entries of each shard. */
+  get entries(): readonly (readonly StoredEntry[])[] {
+    return this.machines.map((machine) => {
+      const at = `${machine.appliedLsn} ${machine.epoch}`;
+      if (this.#entries.get(machine)?.at !== at) this.#entries.set(machine, { at, entries: storedEntries(machine) });
+      return this.#entries.get(machine)?.entries ?? [];
+    });
+  }
+
+  shardOf(key: string): number {
+    return this.#up.node.shards.map.shardOf(keySlot(bytesOf(key)));
+  }
+
+  /** Starts the node, or kills it and starts it again. */
+  async start(): Promise<void> {
+    const { shards, requestBytesMax, thrown } = this.#options;
+    const isFirst = this.#life === undefined;
+    if (!isFirst) [this.#disk, this.#store] = [this.#disk.crash("all"), this.#store.crash("all")];
+    const clock = (this.#clock = new SteppedClock(this.nowMs));
+    const random = this.#random;
+    const node = new CellNode({
+      ...{ disk: this.#disk, store: this.#store, clock, random, cell: 7, node: 1, initialEngine: "local" },
+      ...(isFirst ? { shards } : {}),
+      bootstrap: { type: "found", founders: [1] },
+      settings: {
+        ...logSettings(requestBytesMax),
+        checkpoints: { intervalMs: 2 ** 40 },
+        replica: { clockProbationMs: 0 },
+      },
+      onFatal: (error) => thrown.push(error),
+    });
+    await this.#finish(node.start(), "the start");
+    const onDoor = (door: CounterDoor): void => [plain, cluster].forEach((port) => port.serve(door));
+    const cellDoor = new CellDoor({ node, clock, random, protocol: "two", onDoor });
+    const users = new Users([adminSecret]);
+    const log: Log = { ...silentLog, error: (fields, text) => thrown.push(new Error(`${text} ${JSON.stringify(fields)}`)) };
+    const setup = { replica: cellDoor.door, users, clock, random: new SeededRandom(2), bind: "", port: 0, log };
+    const events = new KeyEvents({ shards: () => node.openShards && watchedShards(node.openShards, "7"), clock });
+    const options = { allowFlush: true, events };
+    const plain = embeddedRespDoor({ ...setup, options });
+    const cluster = embeddedRespDoor({ ...setup, options: { ...options, cluster: () => clusterOfOne } });
+    keepRules({
+      clock,
+      get replica() {
+        return cellDoor.door;
+      },
+    });
+    this.#life = { node, cellDoor, plain, cluster, admin: users.find(undefined, adminSecret), sockets: new Map() };
+    await this.#settle();
+  }
+
+  async checkpoint(): Promise<void> {
+    await this.#finish(this.#up.node.checkpoint(), "a checkpoint");
+  }
+
+  /** Gives the key's slot, and the higher ones of its shard, to a new shard. False: it is the first slot of its shard. */
+  async split(key: string): Promise<boolean> {
+    const { node } = this.#up;
+    const { map } = node.shards;
+    const [shard, slot] = [this.shardOf(key), keySlot(bytesOf(key))];
+    const leaving = map.slotsOf(shard).without(SlotSet.of(slot === 0 ? [] : [[0, slot - 1]]));
+    if (map.refusalOfSplit(shard, leaving) !== undefined) return false;
+    await this.#finish(requestSplit(node, shard, leaving), "a split");
+    const isDone = (): boolean => node.shards.map.shards.length > map.shards.length && node.isServing;
+    if (!(await this.#until(isDone, 20_000, 0))) throw new Failure("answered", "a split does not end");
+    // The metadata of the cell learn of the new shard a moment later.
+    await this.sleepUntil(this.nowMs + 300);
+    return true;
+  }
+
+  /**
+   * Sends the commands in one piece, and returns their replies. A visitor gets all replies up to the end of its connection.
+   * `waitMs`: how long the commands may wait on purpose; undefined is returned if they wait longer.
+   */
+  async send(client: SendStep["client"], lines: readonly Words[], waitMs = 0): Promise<readonly Reply[] | undefined> {
+    const { plain, cluster, admin, sockets } = this.#up;
+    const isVisitor = client.endsWith("visitor");
+    let socket = sockets.get(client);
+    if (socket === undefined || socket.destroyed) {
+      socket = new MemorySocket();
+      sockets.set(client, socket);
+      const user = client === "shop" ? new User("shop", shopRights, "0".repeat(64)) : admin;
+      (client === "cluster-visitor" ? cluster : plain).accept(socket, user);
+    }
+    const { replies } = socket.inbox;
+    if (replies.length > 0) throw new Failure("answered", "a reply came without a request");
+    const bytes = encode(isVisitor ? [...lines, ["QUIT"]] : lines);
+    const cut = this.#random.below(bytes.length);
+    for (const piece of [bytes.subarray(0, cut), bytes.subarray(cut)]) if (piece.length > 0) socket.push(piece);
+    const open = socket;
+    const isAnswered = (): boolean => open.destroyed || (!isVisitor && replies.length >= lines.length);
+    if (!(await this.#until(isAnswered, replyMsMax + waitMs))) return undefined;
+    return isVisitor || replies.length === lines.length ? replies.splice(0) : undefined;
+  }
+
+  /** Lets time pass. More than a few seconds pass in one jump, as for a process that was paused. */
+  async sleepUntil(untilMs: number): Promise<void> {
+    const clock = this.#clock;
+    clock.nowMs = Math.max(clock.nowMs, untilMs - 1_000);
+    for (let timer = clock.next(); timer !== undefined && timer.atMs <= untilMs; timer = clock.next()) {
+      await this.#advanceTo(timer.atMs);
+    }
+    clock.nowMs = Math.max(clock.nowMs, untilMs);
+  }
+
+  async #advanceTo(atMs: number): Promise<void> {
+    const clock = this.#clock;
+    clock.nowMs = Math.max(clock.nowMs, atMs);
+    const due = [...clock.timers].filter((timer) => timer.atMs <= clock.nowMs);
+    for (const timer of due) if (clock.timers.delete(timer)) timer.callback();
+    await this.#settle();
+  }
+
+  async #finish(work: Promise<unknown>, what: string): Promise<void> {
+    let isDone = false;
+    work.then(
+      () => (isDone = true),
+      (error: unknown) => this.#options.thrown.push(error),
+    );
+    if (!(await this.#until(() => isDone, 20_000))) throw new Failure("answered", `${what} does not end`);
+  }
+
+  /** False: it has not happened in time. */
+  async #until(isDone: () => boolean, withinMs: number, earlyMax = shortTimersMax): Promise<boolean> {
+    const clock = this.#clock;
+    const deadlineMs = clock.nowMs + withinMs;
+    await this.#settle();
+    for (let round = 0; !isDone(); round++) {
+      const early = round < earlyMax ? clock.next(shortTimerMs) : undefined;
+      if (early === undefined) {
+        const atMs = clock.next()?.atMs ?? Infinity;
+        if (atMs > deadlineMs) return false;
+        await this.#advanceTo(atMs);
+      } else {
+        clock.timers.delete(early);
+        early.callback();
+        await this.#settle();
+      }
+    }
+    return true;
+  }
+
+  /** Runs everything that needs no time. */
+  async #settle(): Promise<void> {
+    const clock = this.#clock;
+    const { thrown } = this.#options;
+    for (let round = 0; ; round++) {
+      await new Promise(setImmediate);
+      if (thrown.length > 0) throw thrown[0];
+      if (clock.turns.length === 0) return;
+      if (round > 10_000) throw new Failure("answered", "the node works without end");
+      for (const turn of clock.turns.splice(0)) turn();
+    }
+  }
+}

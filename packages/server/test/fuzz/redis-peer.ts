@@ -1,0 +1,94 @@
+/** A connection to a real Redis, which can also show its keys and take over those of a node. */
+import { once } from "node:events";
+import { connect, type Socket } from "node:net";
+import type { StoredKey } from "@quipu/counters/testing";
+import { startRedis } from "@quipu/processes";
+import { hasRedis } from "../has-redis.ts";
+import { encode, Inbox, type Reply } from "./reply.ts";
+import type { Words } from "./request.ts";
+
+/** Returns [database, key, field, value, expiry] for each key and field; false for what an entry does not have. */
+const listKeys = `
+local all = {}
+for database = 0, 15 do
+  redis.call('SELECT', database)
+  for _, key in ipairs(redis.call('KEYS', '*')) do
+    local isHash = redis.call('TYPE', key).ok == 'hash'
+    all[#all + 1] = {database, key, false, not isHash and redis.call('GET', key), redis.call('PEXPIRETIME', key)}
+    local fields = isHash and redis.call('HGETALL', key) or {}
+    for at = 1, #fields, 2 do all[#all + 1] = {database, key, fields[at], fields[at + 1], -1} end
+  end
+end
+return all`;
+
+class RedisConnection {
+  readonly socket: Socket;
+  readonly #inbox = new Inbox();
+
+  constructor(port: number) {
+    this.socket = connect({ port, host: "127.0.0.1", noDelay: true });
+    this.socket.on("data", (chunk: Buffer) => this.#inbox.receive(chunk));
+  }
+
+  async send(lines: readonly Words[]): Promise<readonly Reply[]> {
+    this.socket.write(encode(lines));
+    while (this.#inbox.replies.length < lines.length) await once(this.socket, "data");
+    return this.#inbox.replies.splice(0);
+  }
+}
+
+export class RedisPeer {
+  readonly #client: RedisConnection;
+  /** For the test's own commands, so that they leave the client's database and protocol alone. */
+  readonly #control: RedisConnection;
+
+  readonly #server: Awaited<ReturnType<typeof startRedis>>;
+
+  constructor(server: Awaited<ReturnType<typeof startRedis>>) {
+    const [port = 0] = server.ports;
+    this.#server = server;
+    this.#client = new RedisConnection(port);
+    this.#control = new RedisConnection(port);
+  }
+
+  send(lines: readonly Words[]): Promise<readonly Reply[]> {
+    return this.#client.send(lines);
+  }
+
+  async clear(): Promise<void> {
+    await this.send([["RESET"], ["FLUSHALL"], ["SCRIPT", "FLUSH"]]);
+  }
+
+  async keys(): Promise<readonly StoredKey[]> {
+    const [reply] = await this.#control.send([["EVAL", listKeys, "0"]]);
+    return (reply?.items ?? []).map(({ items }) => {
+      const [database, key, field = null, value = null, expiresAtMs] = items.map(({ type, text }) => (type === "_" ? null : text));
+      const unbounded = { minimum: null, maximum: null, held: "0" };
+      return { database: Number(database), key: key ?? "", field, value, expiresAtMs: Number(expiresAtMs), ...unbounded };
+    });
+  }
+
+  /** Replaces all keys. */
+  async load(keys: readonly StoredKey[]): Promise<void> {
+    const inDatabase = (database: number, ...words: Words): Words[] => [["SELECT", `${database}`], words];
+    const values = keys.flatMap(({ database, key, field, value }) => {
+      if (value === null) return [];
+      return field === null ? inDatabase(database, "SET", key, value) : inDatabase(database, "HSET", key, field, value);
+    });
+    const expiries = keys
+      .filter(({ expiresAtMs }) => expiresAtMs >= 0)
+      .flatMap(({ database, key, expiresAtMs }) => inDatabase(database, "PEXPIREAT", key, `${expiresAtMs}`));
+    await this.#control.send([["FLUSHALL"], ...values, ...expiries]);
+  }
+
+  async stop(): Promise<void> {
+    this.#client.socket.destroy();
+    this.#control.socket.destroy();
+    await this.#server.stop();
+  }
+}
+
+/** Undefined: redis-server 7.0 is not installed. */
+export async function startRedisPeer(): Promise<RedisPeer | undefined> {
+  return hasRedis() ? new RedisPeer(await startRedis()) : undefined;
+}

@@ -1,0 +1,361 @@
+/** Runs a scenario on a node with one shard, on a node with several, and on Redis, and checks every step. */
+import { CounterMachine } from "@quipu/counters";
+import type { StoredEntry, StoredKey } from "@quipu/counters/testing";
+import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
+import type { Coverage } from "./coverage.ts";
+import { Failure } from "./failure.ts";
+import { type KnownDifference, knownDifferences, redisToleranceMs } from "./known-differences.ts";
+import { MemoryNode } from "./memory-node.ts";
+import type { RedisPeer } from "./redis-peer.ts";
+import { areEqual, isError, type Reply, shown } from "./reply.ts";
+import {
+  abridged,
+  headOf,
+  isFlagged,
+  linesOf,
+  plain,
+  printed,
+  type Request,
+  type Scenario,
+  type SendStep,
+  type Step,
+  treeOf,
+  withTokens,
+  type Words,
+} from "./request.ts";
+import { shopRights, startMs } from "./values.ts";
+
+export interface RunOptions {
+  /** Undefined: the replies are not compared with those of Redis. */
+  readonly redis?: RedisPeer | undefined;
+  readonly coverage?: Coverage;
+  /** By default all of them. */
+  readonly known?: readonly KnownDifference[];
+  /** False: the scenario does not end with a replay and a loaded checkpoint. */
+  readonly hasEnding?: boolean;
+}
+
+export interface FailedRun {
+  readonly failure: Failure;
+  /** Number of steps that had begun. */
+  readonly steps: number;
+  /** What the node with several shards got, as lines for redis-cli. */
+  readonly transcript: readonly string[];
+}
+
+/** Tables that a refused request may change: writers, stored replies, sessions, scripts, transactions. */
+const bookkeeping = "wisepdq";
+/** Replies are stored for at least this long; refusals for the shorter time. */
+const retentionMs = { reply: 600_000, refusal: 60_000 };
+/** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
+const waitMsMax = 65_000;
+
+const keysOf = (node: MemoryNode): readonly StoredKey[] => node.entries.flat().flatMap(({ content }) => content ?? []);
+
+/** The entries that are in only one of the two states, or have another value, but for those of some tables. */
+function changedEntries(
+  before: MemoryNode["entries"],
+  after: MemoryNode["entries"],
+  ignoredTables: string,
+): readonly StoredEntry[] {
+  const missing = (from: readonly StoredEntry[], within: readonly StoredEntry[] = []): readonly StoredEntry[] => {
+    if (from === within) return [];
+    const values = new Map(within.map(({ storeKey, storeValue }) => [storeKey, storeValue]));
+    return from.filter((entry) => !ignoredTables.includes(entry.table) && values.get(entry.storeKey) !== entry.storeValue);
+  };
+  return before.flatMap((entries, shard) => [...missing(entries, after[shard]), ...missing(after[shard] ?? [], entries)]);
+}
+
+function describeEntry({ content, storeKey, storeValue }: StoredEntry): string {
+  return abridged(JSON.stringify(content ?? { storeKey, storeValue })).slice(0, 300);
+}
+
+function hasChangedNothing(answered: Answered): boolean {
+  const { request, reply, around } = answered;
+  if (request.type === "script") return isFailedScript(answered) || request.name.endsWith("_RO");
+  if (request.type === "multi" && reply.type === "_") return true;
+  const isRead = request.type === "plain" && isFlagged(request.words, "readonly");
+  return isError(reply) || isRead || around.some((outer) => headOf(outer).endsWith("_ro"));
+}
+
+/** The scenario cannot go on, though nothing is wrong. */
+class EndOfScenario extends Error {}
+
+/** One of the two nodes, with the checks that need no other server. */
+class CheckedNode {
+  readonly node: MemoryNode;
+  readonly #name: string;
+  readonly #coverage: Coverage | undefined;
+  /** The first reply to each request with an idempotency key. */
+  readonly #firstReplies = new Map<string, { reply: Reply; untilMs: number }>();
+  readonly #databases = new Map<string, string>();
+
+  constructor(name: string, node: MemoryNode, coverage?: Coverage) {
+    this.#name = name;
+    this.node = node;
+    this.#coverage = coverage;
+  }
+
+  /** Returns one reply for each line. */
+  async send({ client, requests }: SendStep): Promise<readonly Reply[]> {
+    const { node } = this;
+    const [before, beforeMs] = [node.entries, node.nowMs];
+    const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
+    const lines = linesByRequest.flat();
+    const mayWait = lines.some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
+    const replies = await node.send(client, lines, mayWait ? waitMsMax : 0);
+    if (replies === undefined) {
+      if (mayWait) throw new EndOfScenario();
+      throw new Failure("answered", `no reply on ${this.#name}`);
+    }
+    if (client.endsWith("visitor")) {
+      const answered = requests.map((request, at) => ({ request, reply: replies[at], around: [] }));
+      for (const { request, reply } of answered) if (reply !== undefined) this.#coverage?.countReply(request, reply, client, node);
+      return replies;
+    }
+    let end = 0;
+    let mustBeUnchanged = true;
+    let hasUndone = false;
+    for (const [at, request] of requests.entries()) {
+      const own = linesByRequest[at] ?? [];
+      const reply = replies[(end += own.length) - 1] as Reply;
+      const isRepeated = this.#checkRepetition(client, request, own, reply);
+      const parts = innermost(request, reply);
+      mustBeUnchanged &&= isRepeated || parts.every(hasChangedNothing);
+      hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
+      for (const part of parts) this.#note(client, part);
+      this.#coverage?.countReply(request, reply, client, node);
+    }
+    // While time passes, keys expire.
+    if (node.nowMs === beforeMs) this.#checkChanges(before, client, mustBeUnchanged);
+    // If the whole step has changed nothing, its state is as good as the one before.
+    if (hasUndone && !mustBeUnchanged) this.#checkSnapshots();
+    return replies;
+  }
+
+  #note(client: string, { request, reply, around }: Answered): void {
+    if (isError(reply) && /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) && headOf(request) !== "q.why") {
+      throw new Failure("answered", `${this.#name}: ${shown(reply)}`);
+    }
+    if (request.type !== "plain" || isError(reply) || around.some(({ type }) => type === "script")) return;
+    const [, argument = ""] = request.words;
+    const token = reply.items[0] ?? reply;
+    if (headOf(request) === "q.lock" && token.type === ":") this.node.tokens.set(argument, token.text);
+    if (headOf(request) === "select") this.#databases.set(client, argument);
+  }
+
+  /** True: the request was answered before, so it may change nothing. */
+  #checkRepetition(client: string, request: Request, lines: readonly Words[], reply: Reply): boolean {
+    const head = headOf(request);
+    if (head !== "q.once" && head !== "q.batch") return false;
+    const name = JSON.stringify([client, this.#databases.get(client) ?? "0", lines]);
+    const first = this.#firstReplies.get(name);
+    const { nowMs } = this.node;
+    if (first === undefined || first.untilMs <= nowMs) {
+      const isRefused = isError(reply) || reply.type === "_";
+      // Errors from before the log are not stored. Those of the data are.
+      const isStored = !isError(reply) || /^(OUTOFBOUNDS|WRONGTYPE|CONFLICT|ONLYUP|HELD)/.test(reply.text);
+      if (isStored) this.#firstReplies.set(name, { reply, untilMs: nowMs + retentionMs[isRefused ? "refusal" : "reply"] });
+      return false;
+    }
+    const results = (each: Reply): Reply => (head === "q.batch" ? (each.items[2] ?? each) : each);
+    if (!areEqual(results(first.reply), results(reply))) {
+      const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
+      throw new Failure("repeated", `${head} on ${this.#name} gets ${classOf(reply)} after ${classOf(first.reply)}`, details);
+    }
+    this.#coverage?.count("repeated requests");
+    return true;
+  }
+
+  #checkChanges(before: MemoryNode["entries"], client: string, mustBeUnchanged: boolean): void {
+    if (!mustBeUnchanged && client !== "shop") return;
+    const changed = changedEntries(before, this.node.entries, bookkeeping);
+    if (mustBeUnchanged && changed.length > 0) {
+      const summary = `a request that should change nothing changes table ${changed[0]?.table} on ${this.#name}`;
+      throw new Failure("unchanged", summary, changed.slice(0, 4).map(describeEntry));
+    }
+    const isForeign = ({ content }: StoredEntry): boolean =>
+      content !== undefined && !shopRights.write.some((prefix) => content.key.startsWith(prefix));
+    const foreign = changed.find(isForeign);
+    if (foreign !== undefined) throw new Failure("rights", `a user changes a foreign key on ${this.#name}`, [describeEntry(foreign)]);
+  }
+
+  async restart(hasCheckpoint: boolean): Promise<void> {
+    const { node } = this;
+    if (hasCheckpoint) await node.checkpoint();
+    const [before, beforeMs] = [node.entries, node.nowMs];
+    await node.start();
+    this.#databases.clear();
+    const changed = changedEntries(before, node.entries, "w");
+    if (changed.length === 0 || node.nowMs !== beforeMs) return;
+    const summary = `table ${changed[0]?.table} on ${this.#name} differs after ${hasCheckpoint ? "a checkpoint is loaded" : "a replay"}`;
+    throw new Failure("stored", summary, changed.slice(0, 4).map(describeEntry));
+  }
+
+  /** Loads a snapshot of each shard into a new machine. */
+  #checkSnapshots(): void {
+    for (const machine of this.node.machines) {
+      const copy = new CounterMachine();
+      for (const { key, value } of machine.snapshot()) copy.loadEntry(key, value);
+      copy.finishLoad("snapshot");
+      if (copy.stateHash() !== machine.stateHash()) {
+        throw new Failure("stored", `a snapshot of ${this.#name} has another hash when it is loaded`);
+      }
+    }
+  }
+}
+
+/** The beginning of an error, or the type of another reply. */
+function classOf(reply: Reply): string {
+  return isError(reply) ? reply.text.split(" ").slice(0, 5).join(" ").slice(0, 40) : `a reply of type ${reply.type}`;
+}
+
+class Run {
+  readonly transcript: string[] = [];
+  readonly #options: RunOptions;
+  readonly #single: CheckedNode;
+  readonly #sharded: CheckedNode;
+  readonly #redis: RedisPeer | undefined;
+  /** False after a known difference has given the nodes different states. */
+  #areNodesAlike = true;
+  #client = "admin";
+
+  constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
+    this.#options = options;
+    this.#redis = scenario.isForRedis ? options.redis : undefined;
+    const sizeOf = (step: Step): number =>
+      step.type === "send" ? step.requests.flatMap(linesOf).flat().reduce((sum, word) => sum + word.length, 0) : 0;
+    const requestBytesMax = Math.max(0, ...scenario.steps.map(sizeOf));
+    const common = { nowMs: this.#redis === undefined ? startMs : Date.now(), requestBytesMax, thrown };
+    this.#single = new CheckedNode("one shard", new MemoryNode({ ...common, shards: 1 }));
+    const sharded = new MemoryNode({ ...common, shards: scenario.shards });
+    this.#sharded = new CheckedNode("several shards", sharded, options.coverage);
+    this.transcript.push(`# quipu dev --shards ${scenario.shards}`);
+  }
+
+  get #both(): readonly CheckedNode[] {
+    return [this.#single, this.#sharded];
+  }
+
+  async start(): Promise<void> {
+    for (const { node } of this.#both) await node.start();
+    await this.#redis?.clear();
+    await this.#sleep(0);
+  }
+
+  async step(step: Step): Promise<void> {
+    const { coverage } = this.#options;
+    if (step.type === "send") await this.#send(step);
+    else if (step.type === "sleep") this.transcript.push(`# ${step.ms} ms pass`);
+    else if (step.type === "split") {
+      this.transcript.push(`# the shard of ${printed([step.key])} is split at the slot of this key`);
+      if (await this.#sharded.node.split(step.key)) coverage?.count("splits");
+    } else {
+      this.transcript.push(`# the node is killed${step.hasCheckpoint ? " after a checkpoint" : ""}, and started again`);
+      for (const each of this.#both) await each.restart(step.hasCheckpoint);
+      await this.#redis?.send([["RESET"]]);
+      coverage?.count(step.hasCheckpoint ? "loaded checkpoints" : "replays");
+    }
+    await this.#sleep(step.type === "sleep" ? step.ms : 0);
+    const key = this.#areNodesAlike ? differingKey(keysOf(this.#sharded.node), keysOf(this.#single.node), 0) : undefined;
+    if (key !== undefined) throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
+  }
+
+  /** Brings both nodes to the same time, at least `ms` later, at which all holds over shards that are due have ended. */
+  async #sleep(ms: number): Promise<void> {
+    const nodes = this.#both.map(({ node }) => node);
+    const isEnding = (): boolean => this.#sharded.node.machines.some((machine) => [...machine.overdueHoldParts].length > 0);
+    for (let round = 0; round === 0 || isEnding(); round++) {
+      if (round > 50) throw new Failure("shards", "a hold over shards does not end");
+      const untilMs = Math.max(...nodes.map(({ nowMs }) => nowMs)) + (round === 0 ? ms : 100);
+      for (const node of nodes) await node.sleepUntil(untilMs);
+    }
+  }
+
+  async #send(step: SendStep): Promise<void> {
+    if (step.client !== this.#client || step.client.endsWith("visitor")) this.transcript.push(`# as ${step.client}`);
+    this.#client = step.client;
+    if (step.requests.length > 1) this.transcript.push(`# ${step.requests.length} requests in a pipeline`);
+    const lines = step.requests.flatMap(linesOf);
+    this.transcript.push(...lines.map((words) => printed(withTokens(words, this.#sharded.node.tokens))));
+    const single = await this.#single.send(step);
+    const sharded = await this.#sharded.send(step);
+    if (this.#areNodesAlike) {
+      this.#areNodesAlike = this.#compare("shards", step, sharded, single);
+      this.#options.coverage?.count("steps compared between one shard and several");
+    }
+    if (this.#redis !== undefined) await this.#compareWithRedis(this.#redis, step, single);
+  }
+
+  async #compareWithRedis(redis: RedisPeer, step: SendStep, replies: readonly Reply[]): Promise<void> {
+    const isAlike = this.#compare("redis", step, replies, await redis.send(step.requests.flatMap(linesOf)));
+    this.#options.coverage?.count("steps compared with Redis");
+    const keys = keysOf(this.#single.node);
+    const key = differingKey(keys, await redis.keys(), redisToleranceMs);
+    if (key !== undefined && isAlike) throw new Failure("redis", "the keys differ", [`Redis: ${key[1]}`, `Quipu: ${key[0]}`]);
+    if (isAlike) return;
+    await redis.load(keys);
+    // Only in Redis has the load changed watched keys.
+    await redis.send([["UNWATCH"]]);
+    for (const { node } of this.#both) await node.send("admin", [["UNWATCH"]]);
+  }
+
+  /** False: a known difference may have changed the state, so the later replies were not compared. */
+  #compare(other: "shards" | "redis", step: SendStep, replies: readonly Reply[], expected: readonly Reply[]): boolean {
+    const known = (this.#options.known ?? knownDifferences).filter((row) => row.from === other);
+    const none: Reply = { type: "_", text: "no reply", items: [] };
+    const asked = step.requests.flatMap((request) => [...linesOf(request).slice(0, -1).map((words) => plain(...words)), request]);
+    for (let at = 0; at < Math.max(replies.length, expected.length); at++) {
+      const [request, reply] = [asked[at] ?? plain("QUIT"), replies[at] ?? none];
+      const found = differences(request, reply, expected[at] ?? none);
+      // Redis keeps what a failed script has done, so the replies after it are about other keys.
+      const failed = other === "redis" ? innermost(request, reply).find(isFailedScript) : undefined;
+      const order = treeOf(request);
+      for (const difference of found) {
+        if (failed !== undefined && order.indexOf(difference.request) > order.indexOf(failed.request)) break;
+        const row = known.find(({ matches }) => matches?.(difference, this.#sharded.node) === true);
+        if (row === undefined) throw unknownDifference(other, difference);
+        this.#options.coverage?.countKnown(row);
+        if (row.changesState === true) return false;
+      }
+      if (failed !== undefined) return false;
+    }
+    return true;
+  }
+}
+
+function unknownDifference(other: "shards" | "redis", { request, reply, expected }: Difference): Failure {
+  const names = other === "redis" ? ["Redis:", "Quipu:"] : ["one shard:", "several:  "];
+  const subject = isError(reply) ? "a request" : headOf(request);
+  const details = [`${names[0]} ${shown(expected).slice(0, 600)}`, `${names[1]} ${shown(reply).slice(0, 600)}`];
+  return new Failure(other, `${subject} gets ${classOf(reply)} instead of ${classOf(expected)}`, details);
+}
+
+function asFailure(error: unknown): Failure {
+  if (error instanceof Failure) return error;
+  const [summary = "", ...stack] = (error instanceof Error ? (error.stack ?? error.message) : String(error)).split("\n");
+  return new Failure("throws", abridged(summary), stack.slice(0, 5));
+}
+
+/** Undefined: all checks have passed. */
+export async function runScenario(scenario: Scenario, options: RunOptions = {}): Promise<FailedRun | undefined> {
+  const thrown: unknown[] = [];
+  const onThrown = (error: unknown): void => void thrown.push(error);
+  process.on("uncaughtException", onThrown).on("unhandledRejection", onThrown);
+  const run = new Run(scenario, options, thrown);
+  const ending = [false, true].map((hasCheckpoint): Step => ({ type: "restart", hasCheckpoint }));
+  let steps = 0;
+  try {
+    await run.start();
+    for (const step of [...scenario.steps, ...(options.hasEnding === false ? [] : ending)]) {
+      steps += 1;
+      await run.step(step);
+    }
+    return undefined;
+  } catch (error) {
+    return error instanceof EndOfScenario ? undefined : { failure: asFailure(error), steps, transcript: run.transcript };
+  } finally {
+    await new Promise(setImmediate);
+    process.off("uncaughtException", onThrown).off("unhandledRejection", onThrown);
+  }
+}

@@ -1,0 +1,158 @@
+/** Values for the arguments of commands, by the names that they have in the command table: mostly usual ones, sometimes odd ones. */
+import type { Random } from "@quipu/core";
+import { defaultLimits } from "@quipu/counters";
+import type { CommandArgument } from "../../src/resp/command-syntax.ts";
+import { sha1Of, tokenOf, type Words } from "./request.ts";
+
+/** The clocks of the nodes begin here, unless Redis takes part: 2031-03-10, shortly before midnight. */
+export const startMs = Date.UTC(2031, 2, 10, 23, 58);
+/** The id of a session that ends six days later. */
+export const session = `${(startMs + 6 * 86_400_000).toString(16).padStart(12, "0")}-${"0".repeat(32)}`;
+export const adminSecret = "a-secret-of-the-admin";
+/** The rights of the user `shop`. */
+export const shopRights = { read: ["b", "g"], write: ["a", "h", "{t}", "job", "cart"], isAdmin: false };
+
+/** Keys with the tag `{t}` share a slot. The others are spread over the slots. */
+const counterKeys = ["a", "b", "c", "{t}a", "{t}b"];
+const hashKeys = ["h", "g", "{t}h"];
+const lockNames = ["job", "{t}job", "a"];
+const holdIds = ["cart1", "cart2", "{t}cart", "a"];
+
+const words = (text: string): Words => text.split(" ");
+
+const oddNumbers = [
+  ...words("0 -1 -0 +1 01 1.5 1e3 0x10 x inf nan 255 65536 2147483648 4294967296 9007199254740993 4503599627370497"),
+  ...words("9223372036854775807 9223372036854775806 -9223372036854775808 9223372036854775808 -9223372036854775807"),
+  ...["", " 1"],
+];
+const oddTexts = ["", " ", "x\r\ny", "\0", "\xff\xfe", "{}", "{t", "*", "NONE", "~"];
+const amounts = words("1 1 2 3 5 10 -1 -1 -2 -5 0");
+const values = [...amounts, ...words("7 100 x abc 1.5")];
+
+/** The usual values, by the name of the argument. Arguments with other names get values by their type. */
+const usual: Readonly<Record<string, Words>> = {
+  value: values,
+  expected: [...amounts, "~", "~"],
+  increment: amounts,
+  decrement: amounts,
+  integer: amounts,
+  field: words("f f e x"),
+  decimal: words("0.5 1 -1.25 2 10.5 0"),
+  lowerbound: words("0 -5"),
+  upperbound: words("3 100"),
+  minimum: words("0 0 -5 1 NONE RULE"),
+  maximum: words("3 10 100 NONE RULE"),
+  cursor: ["0"],
+  index: words("0 0 0 1"),
+  protover: words("2 3"),
+  pattern: words("* * a* ? {t}* [a-c] *a*b \\a [^a]"),
+  prefix: ["a", "h", "{t}", "b", ""],
+  type: words("string hash"),
+  owner: words("ann bob"),
+  window: words("minute day 10s NONE"),
+  zone: words("UTC Europe/Berlin"),
+  date: ["2031-01-17"],
+  duration: words("10m 2h 7d"),
+  limit: words("2 5 50% NONE"),
+  username: words("admin default"),
+  session: [session],
+  password: [adminSecret],
+  name: words("get slowlog-max-len q.once"),
+  section: words("server keyspace everything"),
+  channel: ["__keyspace@0__:a", "__keyevent@0__:expired"],
+  position: ["0-0", "1-0"],
+  address: ["127.0.0.1:1"],
+  timeout: words("0 1"),
+  "node-id": ["0".repeat(40)],
+  "lowest-open": ["1"],
+  seconds: words("1 2 10 100 100000"),
+  milliseconds: words("1 500 3000 60000 60000 80000000"),
+  "unix-time-seconds": [-10, 3, 100, 100_000].map((seconds) => `${startMs / 1_000 + seconds}`),
+  "unix-time-milliseconds": [-10_000, 0, 3_000, 100_000, 10_000_000].map((ms) => `${startMs + ms}`),
+};
+
+/** The values of one scenario. It uses few of the keys, so that its commands meet. */
+export class Values {
+  /** Sources of the scripts so far. */
+  readonly scripts: string[] = ["return 1"];
+  readonly #random: Random;
+  readonly #isForRedis: boolean;
+  readonly #counters: string[];
+  readonly #hashes: string[];
+  readonly locks: Words;
+  /** One in this many values is odd. */
+  readonly #oddEvery: number;
+  readonly #hasLongWords: boolean;
+  #lastNumber = 1;
+
+  constructor(random: Random, isForRedis: boolean) {
+    this.#random = random;
+    this.#isForRedis = isForRedis;
+    this.#counters = [this.pick(counterKeys), ...counterKeys.filter(() => random.chance(1, 2))];
+    this.#hashes = [this.pick(hashKeys), ...hashKeys.filter(() => random.chance(1, 3))];
+    this.locks = [this.pick(lockNames), this.pick(lockNames)];
+    this.#oddEvery = this.pick([6, 20, 100]);
+    this.#hasLongWords = random.chance(1, 8);
+    if (this.#hasLongWords) this.pick([this.#counters, this.#hashes]).push(this.#long(defaultLimits.keyBytesMax));
+    if (random.chance(1, 6)) this.pick([this.#counters, this.#hashes]).push(this.pick(oddTexts));
+  }
+
+  get keys(): Words {
+    return [...new Set([...this.#counters, ...this.#hashes])];
+  }
+
+  pick<Item>(items: readonly Item[]): Item {
+    return items[this.#random.below(items.length)] as Item;
+  }
+
+  /** A word whose length is near a limit, on either side. */
+  #long(bytesMax: number): string {
+    return "a".repeat(bytesMax + 1 - this.pick([0, 1, 1, 2, this.#random.below(12)]));
+  }
+
+  /** `command`: the name of its row. `before`: the words of the command so far. */
+  draw(argument: CommandArgument, command: { name: string; group: string }, before: Words): string {
+    const { name, type } = argument;
+    const isOdd = this.#random.chance(1, this.#oddEvery);
+    if (type === "key" || name === "counter") return this.#key(command, before, isOdd);
+    // Any small number could be a valid token on one node and not on the other.
+    if (name === "token") return isOdd ? this.pick(words("0 -1 x 888888")) : tokenOf(this.#lockBefore(before));
+    if (this.#isForRedis && /seconds$/.test(name)) return this.#timeForRedis(name, isOdd);
+    if (isOdd) return this.#odd(argument);
+    if (name === "script") return this.pick(this.scripts);
+    if (name === "sha1") return sha1Of(this.pick(this.scripts));
+    if (name === "number" || name === "idempotency-key") {
+      // Now and then an earlier one, for another request.
+      return `${this.#random.chance(1, 8) ? this.#lastNumber : (this.#lastNumber += 1)}`;
+    }
+    return this.pick(usual[name] ?? (type === "integer" ? words("1 2 3 10") : values));
+  }
+
+  #key({ name, group }: { name: string; group: string }, before: Words, isOdd: boolean): string {
+    const isFirst = before.length === 1;
+    if (isOdd && this.#hasLongWords && this.#random.chance(1, 3)) return this.#long(this.pick([255, 65_535]));
+    if (isFirst && /^q\.(lock|renew|unlock|fence|await)$/.test(name)) return this.pick(this.locks);
+    if (isFirst && /^q\.(hold|settle|release|extend)$/.test(name)) return this.pick(holdIds);
+    if (group === "generic" || this.#random.chance(1, 10)) return this.pick(this.keys);
+    return this.pick(group === "hash" ? this.#hashes : this.#counters);
+  }
+
+  #lockBefore(before: Words): string {
+    return before.findLast((word) => this.locks.includes(word)) ?? "";
+  }
+
+  #odd({ name, type }: CommandArgument): string {
+    if (this.#hasLongWords && type !== "integer" && this.#random.chance(1, 3)) {
+      const isValue = name === "value" && this.#random.chance(1, 4);
+      return this.#long(isValue ? defaultLimits.valueBytesMax : this.pick([255, 1_024, 65_535]));
+    }
+    return this.pick(this.#random.chance(1, 5) ? oddTexts : oddNumbers);
+  }
+
+  /** Redis has a real clock. So a key ends at once or not during the test, and no two lifetimes are nearly equal. */
+  #timeForRedis(name: string, isOdd: boolean): string {
+    if (isOdd) return this.pick(["0", "-1", "x", "", "1.5", "9223372036854775807", "-9223372036854775808"]);
+    const seconds = 1_000 * (100 + this.#random.below(1_000_000)) + (name.startsWith("unix") ? 5_000_000_000 : 0);
+    return `${name.endsWith("milliseconds") ? seconds * 1_000 : seconds}`;
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * `npm run fuzz`: runs generated commands on nodes in this process, and on redis-server if it is installed (docs/testing.md). It goes on
+ * after a failure, and prints the first failure of each kind, shrunk. Then the exit code is 1.
+ *
+ *   npm run fuzz -- --minutes 30          fresh seeds for this long; by default one minute
+ *   npm run fuzz -- --seed 17             one scenario
+ *   npm run fuzz -- --seed 17 --minutes 2 the seeds from 17 on
+ */
+import { randomInt } from "node:crypto";
+import { parseArgs } from "node:util";
+import { Coverage } from "../packages/server/test/fuzz/coverage.ts";
+import { generate } from "../packages/server/test/fuzz/generator.ts";
+import { startRedisPeer } from "../packages/server/test/fuzz/redis-peer.ts";
+import { runScenario } from "../packages/server/test/fuzz/run.ts";
+import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
+
+const print = (text: string): void => void process.stdout.write(`${text}\n`);
+
+const { values } = parseArgs({
+  options: { seed: { type: "string" }, minutes: { type: "string" }, "no-shrink": { type: "boolean" } },
+});
+const firstSeed = Number(values.seed ?? randomInt(1, 2 ** 30));
+const minutes = Number(values.minutes ?? (values.seed === undefined ? 1 : 0));
+if (!Number.isSafeInteger(firstSeed) || firstSeed < 0 || !(minutes >= 0)) {
+  print("--seed takes a whole number, and --minutes a number, both at least 0");
+  process.exit(2);
+}
+
+const redis = await startRedisPeer();
+if (redis === undefined) print("redis-server 7.0 is not installed, so nothing is compared with Redis");
+print(`seeds from ${firstSeed} on`);
+const coverage = new Coverage();
+const seedsByKind = new Map<string, number[]>();
+const endMs = performance.now() + minutes * 60_000;
+let seed = firstSeed;
+try {
+  do {
+    const scenario = generate(seed);
+    const failed = await runScenario(scenario, { redis, coverage });
+    if (failed !== undefined) {
+      const seeds = seedsByKind.get(failed.failure.kind) ?? [];
+      seedsByKind.set(failed.failure.kind, [...seeds, seed]);
+      const short = { ...failed, transcript: failed.transcript.slice(-7) };
+      if (seeds.length === 0) {
+        print(`\n${report(seed, values["no-shrink"] === true ? short : await shrink(scenario, failed, { redis }))}`);
+      }
+    }
+    seed += 1;
+  } while (performance.now() < endMs);
+} finally {
+  await redis?.stop();
+}
+
+print(`\n${seed - firstSeed} scenarios:\n${coverage.summary.join("\n")}`);
+if (minutes > 0 && coverage.missing.length > 0) print(`never happened: ${coverage.missing.join(", ")}`);
+for (const [kind, seeds] of seedsByKind) print(`FAILED ${seeds.length} times: ${kind} (seeds ${seeds.slice(0, 3).join(", ")})`);
+if (seedsByKind.size === 0) print("no failure");
+process.exitCode = seedsByKind.size === 0 ? 0 : 1;
