@@ -5,10 +5,14 @@
  *   npm run fuzz -- --minutes 30          fresh seeds for this long; by default one minute
  *   npm run fuzz -- --seed 17             one scenario
  *   npm run fuzz -- --seed 17 --minutes 2 the seeds from 17 on
+ *   npm run fuzz -- --no-shrink           prints the last commands before a failure instead, which is faster
+ *   npm run fuzz -- --write-page          only writes docs/differences.md
  */
 import { randomInt } from "node:crypto";
+import { writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { Coverage } from "../packages/server/test/fuzz/coverage.ts";
+import { differencesPage, differencesPageUrl } from "../packages/server/test/fuzz/differences-page.ts";
 import { generate } from "../packages/server/test/fuzz/generator.ts";
 import { startRedisPeer } from "../packages/server/test/fuzz/redis-peer.ts";
 import { runScenario } from "../packages/server/test/fuzz/run.ts";
@@ -17,8 +21,12 @@ import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const { values } = parseArgs({
-  options: { seed: { type: "string" }, minutes: { type: "string" }, "no-shrink": { type: "boolean" } },
+  options: { seed: { type: "string" }, minutes: { type: "string" }, "no-shrink": { type: "boolean" }, "write-page": { type: "boolean" } },
 });
+if (values["write-page"] === true) {
+  writeFileSync(differencesPageUrl, differencesPage());
+  process.exit(0);
+}
 const firstSeed = Number(values.seed ?? randomInt(1, 2 ** 30));
 const minutes = Number(values.minutes ?? (values.seed === undefined ? 1 : 0));
 if (!Number.isSafeInteger(firstSeed) || firstSeed < 0 || !(minutes >= 0)) {

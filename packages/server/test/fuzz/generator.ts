@@ -15,6 +15,7 @@ import {
   type Script,
   type SendStep,
   type Step,
+  treeOf,
   type Words,
 } from "./request.ts";
 import { Values } from "./values.ts";
@@ -77,19 +78,23 @@ class Generator {
   /** Commands on named keys. Each scenario prefers some of them (swarm testing). */
   readonly #onKeys: readonly CommandEntry[];
   readonly #favourites: readonly CommandEntry[];
-  /** The commands that have not had their turn. */
-  #deck: CommandEntry[] = [];
+  /** The commands of the table take turns, so that a few consecutive seeds have them all. */
+  #turn: number;
   readonly #scripts: Script[] = [];
   readonly #repeatable: SendStep[] = [];
 
-  constructor(random: Random, isForRedis: boolean) {
+  constructor(seed: number) {
+    const random = new SeededRandom(seed);
+    const isForRedis = seed % 4 === 0;
+    this.#turn = seed * 23;
     this.#random = random;
     this.#isForRedis = isForRedis;
     this.#values = new Values(random, isForRedis);
     this.#all = allCommands.filter((entry) => !isForRedis || (isComparable(entry) && !changesConnection(entry)));
     this.#onKeys = this.#all.filter((entry) => entry.action.type === "state" && entry.keys !== undefined);
+    const holds = /^q\.(hold|settle|release|extend|bound)$/;
     const writes = this.#onKeys.filter(({ flags }) => flags.includes("write"));
-    const family = this.#pick([/^h|^del$/, /^q\.(hold|settle|release|extend|bound)$/, /^q\.(.*lock|renew)$/, /^(set|incr)/]);
+    const family = this.#pick([/^h|^del$/, /^h|^del$/, holds, holds, /^q\.(.*lock|renew)$/, /^(set|incr)/]);
     this.#favourites = [
       ...this.#several(6, () => this.#pick(writes)),
       ...writes.filter(({ name }) => family.test(name)),
@@ -201,17 +206,17 @@ class Generator {
   }
 
   #nested(): Request {
-    return this.#random.chance(1, 3) ? this.#multi() : this.#request(this.#pick(this.#all.filter(isNesting)));
+    if (this.#random.chance(1, 4)) return this.#multi();
+    const nesting = this.#all.filter(isNesting);
+    return this.#request(this.#pick([...nesting, ...nesting.filter((entry) => !isScript(entry) || entry.name === "eval")]));
   }
 
   #any(): Request {
     return this.#random.chance(1, 2) ? this.#onKey() : this.#nested();
   }
 
-  /** Each command of the table has its turn before any has a second one. */
   #nextOfTable(): Step {
-    if (this.#deck.length === 0) this.#deck = [...this.#all];
-    const [entry] = this.#deck.splice(this.#random.below(this.#deck.length), 1) as [CommandEntry];
+    const entry = this.#all[this.#turn++ % this.#all.length] as CommandEntry;
     if (!changesConnection(entry)) return this.#send([this.#request(entry)]);
     const before = entry.group === "transactions" && this.#random.chance(2, 3) ? [plain("MULTI"), this.#onKey()] : [];
     const requests = [...before, this.#plain(entry), this.#onKey()];
@@ -220,9 +225,12 @@ class Generator {
 
   #send(requests: readonly Request[]): SendStep {
     const client = !this.#isForRedis && this.#random.chance(1, 6) ? "shop" : "admin";
-    const step = { type: "send", client, requests } as const;
+    // A wrapper that is refused leaves its MULTI open.
+    const closed = (request: Request): readonly Request[] =>
+      request.type === "wrapper" && treeOf(request).some(({ type }) => type === "multi") ? [request, plain("DISCARD")] : [request];
+    const step = { type: "send", client, requests: requests.flatMap(closed) } as const;
     for (const request of requests) {
-      if (["q.once", "q.batch"].includes(headOf(request))) this.#repeatable.push({ ...step, requests: [request] });
+      if (["q.once", "q.batch"].includes(headOf(request))) this.#repeatable.push({ ...step, requests: closed(request) });
     }
     return step;
   }
@@ -260,5 +268,5 @@ class Generator {
 
 /** Every fourth seed gives a scenario for Redis. */
 export function generate(seed: number): Scenario {
-  return new Generator(new SeededRandom(seed), seed % 4 === 0).scenario(120);
+  return new Generator(seed).scenario(120);
 }

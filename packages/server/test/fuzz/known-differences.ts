@@ -4,7 +4,6 @@
  */
 import { defaultLimits, fieldNameBytes } from "@quipu/counters";
 import type { Difference } from "./comparison.ts";
-import type { MemoryNode } from "./memory-node.ts";
 import { areEqual, isAggregate, isError, type Reply, shown } from "./reply.ts";
 import {
   compile,
@@ -14,10 +13,19 @@ import {
   plain,
   type PlainCommand,
   type Request,
+  type Script,
   treeOf,
   type Words,
 } from "./request.ts";
 import { session } from "./values.ts";
+
+/** What a row can know besides the request and the replies. */
+export interface Context {
+  /** On the node with several shards. */
+  shardOf(this: void, key: string): number;
+  /** The key was a hash before the step, or the step has a command that can make it one. */
+  mayBeHash(this: void, key: string): boolean;
+}
 
 export interface KnownDifference {
   /** `shards`: a cell with several shards differs from one with a single shard. */
@@ -28,8 +36,8 @@ export interface KnownDifference {
   readonly text: string;
   /** Shows the difference on an empty cell with four shards. A test runs it, so a row cannot outlive its difference. */
   readonly example?: readonly Request[];
-  /** Absent: the generated test does not come across this difference. `node` has several shards. */
-  matches?(this: void, difference: Difference, node: MemoryNode): boolean;
+  /** Absent: the generated test does not come across this difference. */
+  matches?(this: void, difference: Difference, context: Context): boolean;
   /** The two servers may have different states afterwards. */
   readonly changesState?: boolean;
 }
@@ -41,7 +49,7 @@ const command = (line: string): PlainCommand => plain(...line.split(" "));
 const commands = (...lines: readonly string[]): PlainCommand[] => lines.map(command);
 const multi = (...parts: readonly Request[]): Request => ({ type: "multi", parts });
 const lua = (source: string): Request[] => [plain("EVAL", source, "0")];
-const script = (ending: string, ...calls: readonly string[]): Request => {
+const script = (ending: string, ...calls: readonly string[]): Script => {
   return { type: "script", name: "EVAL", call: "call", parts: commands(...calls), ending };
 };
 
@@ -54,7 +62,7 @@ function named({ request }: Difference, names: string): readonly Words[] {
 const has = (difference: Difference, names: string): boolean => named(difference, names).length > 0;
 const is = ({ request }: Difference, names: string): boolean => names.split(" ").includes(headOf(request));
 const fails = (reply: Reply, text: RegExp): boolean => isError(reply) && text.test(reply.text);
-const isOverShards = (keys: Words, node: MemoryNode): boolean => new Set(keys.map((key) => node.shardOf(key))).size > 1;
+const isOverShards = (keys: Words, { shardOf }: Context): boolean => new Set(keys.map(shardOf)).size > 1;
 const bothSucceed = ({ reply, expected }: Difference): boolean => !isError(reply) && !isError(expected);
 
 /** The items of an array, in groups of `size`, in an order that does not depend on the given one. */
@@ -69,20 +77,18 @@ function differOnlyInOrder({ reply, expected }: Difference, size = 1): boolean {
 
 const without = (reply: Reply, at: number): Reply => ({ ...reply, items: reply.items.toSpliced(at, 1) });
 
-const keyOrder = (from: KnownDifference["from"]): Pick<KnownDifference, "from" | "matches"> => ({
-  from,
-  matches: (difference) => {
-    const { reply, expected } = difference;
-    if (is(difference, "randomkey")) return reply.type === "$" && expected.type === "$";
-    if (is(difference, "keys")) return differOnlyInOrder(difference);
-    if (!is(difference, "scan hscan") || !bothSucceed(difference)) return false;
-    const [ours, theirs] = [reply.items[1], expected.items[1]];
-    const isWhole = (each: Reply): boolean => each.items[0]?.text === "0";
-    const isFromStart = named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan")[0]?.[2] === "0";
-    if (!isFromStart || !isWhole(reply) || !isWhole(expected)) return true;
-    return ours !== undefined && theirs !== undefined && sorted(ours) === sorted(theirs);
-  },
-});
+/** Walks that cover all keys in one reply must have the same keys. */
+function differInChoiceOfKeys(difference: Difference): boolean {
+  const { reply, expected } = difference;
+  if (is(difference, "randomkey")) return reply.type === "$" && expected.type === "$";
+  if (is(difference, "keys")) return differOnlyInOrder(difference);
+  if (!is(difference, "scan hscan") || !bothSucceed(difference)) return false;
+  const [ours, theirs] = [reply.items[1], expected.items[1]];
+  const isWhole = (each: Reply): boolean => each.items[0]?.text === "0";
+  const isFromStart = named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan")[0]?.[2] === "0";
+  if (!isFromStart || !isWhole(reply) || !isWhole(expected)) return true;
+  return ours !== undefined && theirs !== undefined && sorted(ours) === sorted(theirs);
+}
 
 const fromShards: readonly KnownDifference[] = [
   {
@@ -91,9 +97,9 @@ const fromShards: readonly KnownDifference[] = [
     text: "The keys of a script must be on one shard, otherwise you get `CROSSSLOT`. Give them the same hash tag: `{order:17}:a`, `{order:17}:b`.",
     example: [script("return r", "INCR a", "INCR b")],
     changesState: true,
-    matches: ({ request, reply }, node) =>
+    matches: ({ request, reply }, context) =>
       fails(reply, /^CROSSSLOT/) &&
-      treeOf(request).some((part) => part.type === "script" && isOverShards(compile(part).keys, node)),
+      treeOf(request).some((part) => part.type === "script" && isOverShards(compile(part).keys, context)),
   },
   {
     from: "shards",
@@ -110,12 +116,13 @@ const fromShards: readonly KnownDifference[] = [
     text: "Each operation of a `Q.BATCH` must have its keys on one shard. The SDK sends others as transactions.",
     example: [{ type: "list", words: ["Q.BATCH", session, "1", "1"], parts: commands("MGET a b") }],
     changesState: true,
-    matches: (difference, node) =>
+    matches: (difference, context) =>
       fails(difference.reply, /each operation of a batch names keys of one shard/) &&
-      treeOf(difference.request).some((part) => part.type === "plain" && isOverShards(keysOf(part.words), node)),
+      treeOf(difference.request).some((part) => part.type === "plain" && isOverShards(keysOf(part.words), context)),
   },
   {
-    ...keyOrder("shards"),
+    from: "shards",
+    matches: (difference) => !is(difference, "hscan") && differInChoiceOfKeys(difference),
     subject: "Other replies",
     text: "`KEYS` and `SCAN` return the keys in another order, `SCAN` with other cursors, and `RANDOMKEY` chooses another key.",
   },
@@ -147,54 +154,155 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "`Q.HOLDS` lists the counters of a hold shard by shard, and holds of the same millisecond in another order.",
+    example: commands("Q.HOLD cart 60000 ADD a 1 ADD b 1 ADD c 1", "Q.HOLDS"),
+    matches: (difference) => {
+      const holds = ({ items }: Reply): string => items.map((hold) => sorted(hold, 2)).toSorted().join();
+      return is(difference, "q.holds") && bothSucceed(difference) && holds(difference.reply) === holds(difference.expected);
+    },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "`INFO` describes the shards.",
     matches: (difference) => is(difference, "info") && bothSucceed(difference),
   },
 ];
 
-const fromRedis: readonly KnownDifference[] = [
+type Row = Omit<KnownDifference, "from" | "subject">;
+
+const about = (subject: string, rows: readonly Row[]): readonly KnownDifference[] =>
+  rows.map((row) => ({ ...row, from: "redis", subject }));
+
+const errors = about("Errors", [
   {
-    from: "redis",
-    subject: "Limits",
-    text: "A key has at most 65,535 bytes, the key of a hash and a field together 65,529, and a value 1 MiB ([limits](resp.md#limits)).",
+    text: "New conditions have a new first word: `OUTOFBOUNDS`, `OVERLOADED` (certainly not executed), `INDOUBT` (perhaps executed), `SERVERERROR` (certainly not executed; an operator has to repair something) and [others](errors.md).",
+  },
+  { text: "A node replies `LOADING` until it can serve, also to `HELLO`. A node of a cell may have to wait for other nodes." },
+  {
+    text: "`FLUSHALL` and `FLUSHDB` reply `NOPERM` unless you start the server with `--allow-flush`. They also delete counters under `ONLYUP`, whose numbers then start again. Rules stay.",
+  },
+  {
+    text: "A key has at most 65,535 bytes, the key of a hash and a field together 65,529, and a value 1 MiB. There are [more limits](resp.md#limits).",
     changesState: true,
     matches: ({ request, reply }) => {
-      const lengths = linesOf(request).flat().map(({ length }) => length);
-      const isNearKeyLimit = Math.max(...lengths) + 40 > defaultLimits.keyBytesMax - fieldNameBytes;
-      return isNearKeyLimit && fails(reply, /longer than|exceeds maximum/);
+      const words = treeOf(request).flatMap((part) => (part.type === "plain" ? part.words : []));
+      const [longest = 0, second = 0] = words.map(({ length }) => length).toSorted((left, right) => right - left);
+      return longest + second > defaultLimits.keyBytesMax - fieldNameBytes && fails(reply, /longer than|exceeds maximum/);
+    },
+  },
+]);
+
+const missing = about("Missing", [
+  { text: "Quipu has no sorted sets, lists, sets and streams.", example: commands("ZADD z 1 a") },
+  { text: "Quipu has no `GETRANGE`, `SETRANGE` and commands on bits.", example: commands("GETRANGE a 0 1") },
+  {
+    text: "There are no other channels than those of [keyspace notifications](resp.md#watch-changes), and no `PUBLISH`.",
+    example: commands("PUBLISH news 1"),
+  },
+  {
+    text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
+    example: commands("SET a 1", "OBJECT IDLETIME a"),
+    matches: (difference) => is(difference, "object|idletime") && isError(difference.reply) && difference.expected.type === ":",
+  },
+]);
+
+const objects = about("Objects", [
+  {
+    text: "`OBJECT REFCOUNT` is always 1: Quipu shares no small integers.",
+    example: commands("SET a 1", "OBJECT REFCOUNT a"),
+    matches: (difference) => is(difference, "object|refcount") && difference.reply.text === "1" && difference.expected.type === ":",
+  },
+  {
+    text: "`OBJECT ENCODING` tells how Redis would store a new key with this value, not how the value came about.",
+    example: commands("SET a 1", "APPEND a 1", "OBJECT ENCODING a"),
+    matches: (difference) => {
+      const encodings = [difference.reply.text, difference.expected.text];
+      return is(difference, "object|encoding") && [/^(int|embstr|raw)$/, /^(listpack|hashtable)$/].some((kind) => encodings.every((each) => kind.test(each)));
+    },
+  },
+]);
+
+const numbers = about("Numbers", [
+  {
+    text: "`INCRBYFLOAT` and `HINCRBYFLOAT` add decimal numbers exactly, where Redis rounds to about 19 digits.",
+    example: commands("SET a -9223372036854775808", "INCRBYFLOAT a 1.25"),
+    changesState: true,
+    matches: (difference) => {
+      const [ours, theirs] = [Number(difference.reply.text), Number(difference.expected.text)];
+      const isText = difference.reply.type === "$" && difference.expected.type === "$";
+      return is(difference, "incrbyfloat hincrbyfloat") && isText && Math.abs(ours - theirs) <= 1e-15 * Math.max(1, Math.abs(ours));
     },
   },
   {
-    from: "redis",
-    subject: "Hashes",
+    text: "Their numbers must be decimal. For hexadecimal or infinite numbers you get an error, or another one than in Redis.",
+    example: commands("INCRBYFLOAT a 0x10"),
+    changesState: true,
+    matches: (difference) => {
+      const steps = named(difference, "incrbyfloat hincrbyfloat").map((words) => words.at(-1) ?? "");
+      const { reply, expected } = difference;
+      if (steps.some((step) => /^(0x|inf)/.test(step))) return fails(reply, /not a valid float|NaN or Infinity/);
+      // The stored value is such a number.
+      return steps.length > 0 && fails(reply, /not a valid float/) && !fails(expected, /^WRONGTYPE|not a (valid )?float/);
+    },
+  },
+]);
+
+const hashes = about("Hashes", [
+  {
     text: "`SET`, `SETEX`, `PSETEX`, `MSET` and `RENAME` do not replace a hash: you get `WRONGTYPE`. Delete it first. `RENAME` and `RENAMENX` do not move one either.",
     example: commands("HSET h f 1", "SET h 1"),
     changesState: true,
-    matches: (difference) => has(difference, "set setex psetex mset rename renamenx") && fails(difference.reply, /^WRONGTYPE/),
+    matches: (difference, { mayBeHash }) =>
+      fails(difference.reply, /^WRONGTYPE/) &&
+      named(difference, "set setex psetex mset rename renamenx").some((words) => keysOf(words).some(mayBeHash)),
   },
   {
-    from: "redis",
-    subject: "Hashes",
     text: "If the value of a field is no number, `HINCRBY` and `HINCRBYFLOAT` fail with the texts of `INCRBY` and `INCRBYFLOAT`.",
     example: commands("HSET h f x", "HINCRBY h f 1"),
     matches: ({ reply, expected }) => fails(expected, /^ERR hash value is not/) && fails(reply, /^ERR value is not/),
   },
   {
-    from: "redis",
-    subject: "Hashes",
+    text: "If the key is no hash and the step is no number, `HINCRBYFLOAT` complains about the key, and Redis about the step.",
+    example: commands("SET a 1", "HINCRBYFLOAT a f abc"),
+    matches: (difference) =>
+      has(difference, "hincrbyfloat") &&
+      fails(difference.reply, /^WRONGTYPE/) &&
+      fails(difference.expected, /^ERR value is (not a valid float|NaN or Infinity)/),
+  },
+  {
     text: "`HGETALL`, `HKEYS` and `HVALS` return the fields in alphabetical order.",
     example: commands("HSET h z 1 a 2", "HVALS h"),
     matches: (difference) => is(difference, "hgetall hkeys hvals") && differOnlyInOrder(difference, is(difference, "hgetall") ? 2 : 1),
   },
+]);
+
+const expiry = about("Keys and expiry", [
   {
-    ...keyOrder("redis"),
-    subject: "Keys",
-    text: "`SCAN` returns up to 512 keys more than `COUNT`, and fewer if keys are long or `COUNT` is above 10,000. It returns each key that exists the whole time exactly once. You can continue with a cursor on another node or after a restart. The order of keys is another one, also in `KEYS` and `HSCAN`.",
+    text: "`SCAN` returns up to 512 keys more than `COUNT`, and fewer if keys are long or `COUNT` is above 10,000. It returns each key that exists the whole time exactly once. You can continue with a cursor on another node or after a restart. `KEYS`, `SCAN` and `HSCAN` have another order, and other cursors.",
+    matches: differInChoiceOfKeys,
   },
   {
-    from: "redis",
-    subject: "Expiry",
-    text: "Lifetimes count from the time of the record in the log.",
+    text: "Negative cursors are errors.",
+    example: commands("SCAN -1"),
+    matches: (difference) =>
+      fails(difference.reply, /^ERR invalid cursor/) && named(difference, "scan hscan").some((words) => words.slice(1, 3).some((word) => /^[-+ ]|^$/.test(word))),
+  },
+  {
+    text: "Invalid expiry times are errors even if the key does not exist. So are times above 2^52 ms, and below -2^52.",
+    example: commands("GETEX absent EXAT -1"),
+    changesState: true,
+    matches: (difference) => {
+      const { reply, expected } = difference;
+      const isHuge = (word: string): boolean => Math.abs(Number(word)) > 2 ** 52 / 1_000;
+      if (fails(reply, /^ERR (invalid expire time in 'getex'|value is not an integer)/) && has(difference, "getex")) {
+        if (expected.type === "_" || fails(expected, /^WRONGTYPE/) || difference.request.type === "script") return true;
+      }
+      return fails(reply, /^ERR invalid expire time/) && linesOf(difference.request).flat().join(" ").split(/[ ']/).some(isHuge);
+    },
+  },
+  {
+    text: "Lifetimes count from the time of the record in the log, not from the moment at which the command runs.",
     matches: (difference) => {
       const { reply, expected } = difference;
       const tolerance = is(difference, "pttl pexpiretime") ? redisToleranceMs : redisToleranceMs / 1_000;
@@ -202,22 +310,85 @@ const fromRedis: readonly KnownDifference[] = [
       return is(difference, "ttl pttl expiretime pexpiretime") && ours > 0 && theirs > 0 && Math.abs(ours - theirs) <= tolerance;
     },
   },
+]);
+
+const transactions = about("Transactions", [
   {
-    from: "redis",
-    subject: "Server",
-    text: "Connections have other ids, in `HELLO` and `CLIENT ID`.",
-    matches: (difference) => is(difference, "hello") && areEqual(without(difference.reply, 7), without(difference.expected, 7)),
+    text: "Inside `MULTI` you cannot use `HELLO`, `AUTH`, `CLIENT REPLY`, `SUBSCRIBE` and `Q.BATCH`, and `Q.ONCE` only with `EXEC`.",
+    example: [multi(command("HELLO"))],
   },
   {
-    from: "redis",
-    subject: "Scripts",
-    text: "Scripts cannot call `HSTRLEN`, `HSCAN` and `OBJECT`.",
+    text: "After `WATCH` of a key that does not exist, `EXEC` can return nil although the key did not change: with a chance of 1 in 16,384 for each other key that is deleted in between. Retry, as after any nil.",
+  },
+  { text: "In a `MULTI`, `EXEC` checks the rights on keys, not each command." },
+]);
+
+const notifications = about("Keyspace notifications", [
+  { text: "`CONFIG SET notify-keyspace-events` is accepted, and changes nothing: you get what you subscribe to." },
+  {
+    text: "A `MULTI` or a script sends one message for each key, that of its last change: only `expire` after `INCR` and `EXPIRE`. A key that it creates and deletes sends none. `HDEL` of the last field sends only `del`.",
+  },
+]);
+
+const scripts = about("Scripts", [
+  // The comparison with Redis stops at a script that has failed, and copies the keys to Redis (run.ts).
+  { text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua." },
+  { text: "A script can use only the keys that it names in `KEYS`.", example: lua("return redis.call('GET', 'a')") },
+  {
+    text: "Scripts cannot call `HSTRLEN`, `HSCAN`, `OBJECT`, `KEYS` and `SCAN`.",
     example: [script("return r", "HSTRLEN h f")],
     changesState: true,
     matches: (difference) =>
       fails(difference.reply, /^ERR Unknown Redis command/) &&
       has(difference, "hstrlen hscan object|encoding object|refcount object|idletime object|freq"),
   },
-];
+  {
+    text: "If a read-only script calls a command that writes, with invalid arguments, the error is about the arguments.",
+    example: [{ ...script("return r", "INCRBY a x"), name: "EVAL_RO" }],
+    matches: ({ reply, expected }) => isError(reply) && fails(expected, /^ERR Write commands are not allowed/),
+  },
+  { text: "There are no `cjson`, `cmsgpack`, `struct` and `bit`.", example: lua("return cjson.encode(1)") },
+  { text: "There are no `redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn`.", example: lua("return type(gcinfo)") },
+  {
+    text: "Tail calls count towards the depth of calls, which is limited to some hundreds.",
+    example: lua("local function f(n) if n == 0 then return 0 end return f(n - 1) end return f(5000)"),
+  },
+  { text: "A function with `...` has no table `arg`.", example: lua("local function f(...) return arg.n end return f(1, 2)") },
+  { text: "The microseconds of `TIME` are a multiple of 1,000." },
+  { text: "NaN is always written `-nan`.", example: lua("return tostring(tonumber('nan'))") },
+  { text: "`0` and `-0` in one script stay different constants.", example: lua("local a = 0 return tostring(-0)") },
+  { text: "`tonumber` does not stop at a zero byte.", example: lua("return tonumber('a\\0b', 16)") },
+  { text: "`string.format` ignores `#` in `%g`.", example: lua("return string.format('%#.0g', 2)") },
+  { text: "`redis.sha1hex` refuses nil.", example: lua("return redis.sha1hex(nil)") },
+  { text: "`next` returns nil for a key that the table does not have.", example: lua("return next({}, 1)") },
+  { text: "An error that is a function has another text.", example: lua("error(type)") },
+  { text: "An error that is only a line break becomes a space.", example: lua("return {err = '\\n'}") },
+]);
 
-export const knownDifferences: readonly KnownDifference[] = [...fromShards, ...fromRedis];
+const server = about("Server", [
+  { text: "`AUTH token` finds the user by the token. `ACL` has `WHOAMI` and `LIST`; `quipu user` changes [users](configuration.md#users)." },
+  { text: "`WAIT` returns 0. You do not need it: every acknowledged change is durable." },
+  {
+    text: "`CONFIG SET` changes `slowlog-log-slower-than`, `slowlog-max-len`, `latency-monitor-threshold` and `notify-keyspace-events`, until the server stops and only for the port on which you send it. For other settings it accepts only the current value.",
+  },
+  { text: "`COMMAND INFO` has no tips." },
+  { text: "`INFO errorstats` leaves out the errors that scripts return, and `INFO memory` has no `number_of_cached_scripts`." },
+  {
+    text: "Commands about the server, such as `INFO` and `CLIENT LIST`, cover one node and one port. Each port counts the ids of its connections.",
+    matches: (difference) => is(difference, "hello") && areEqual(without(difference.reply, 7), without(difference.expected, 7)),
+  },
+]);
+
+export const knownDifferences: readonly KnownDifference[] = [
+  fromShards,
+  errors,
+  missing,
+  objects,
+  numbers,
+  hashes,
+  expiry,
+  transactions,
+  notifications,
+  scripts,
+  server,
+].flat();

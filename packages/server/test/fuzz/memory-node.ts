@@ -11,7 +11,7 @@ import {
   watchedShards,
 } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine, CounterMutation } from "@quipu/counters";
 import { storedEntries, type StoredEntry } from "@quipu/counters/testing";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
@@ -120,6 +120,7 @@ export interface MemoryNodeOptions {
   readonly requestBytesMax: number;
   /** Gets what the node throws, or logs as an error. The node stops working when it has an entry. */
   readonly thrown: unknown[];
+  readonly mutation: CounterMutation | undefined;
 }
 
 /** What a node has between a start and a crash. */
@@ -174,21 +175,27 @@ export class MemoryNode {
     return this.#up.node.shards.map.shardOf(keySlot(bytesOf(key)));
   }
 
-  /** Starts the node, or kills it and starts it again. */
-  async start(): Promise<void> {
-    const { shards, requestBytesMax, thrown } = this.#options;
+  /** Starts the node, or kills it and starts it again. Returns the entries that each shard had before it wrote anything new. */
+  async start(): Promise<MemoryNode["entries"]> {
+    const { shards, requestBytesMax, thrown, mutation } = this.#options;
     const isFirst = this.#life === undefined;
     if (!isFirst) [this.#disk, this.#store] = [this.#disk.crash("all"), this.#store.crash("all")];
     const clock = (this.#clock = new SteppedClock(this.nowMs));
     const random = this.#random;
-    const node = new CellNode({
+    const recovered = new Map<number, readonly StoredEntry[]>();
+    const node: CellNode = new CellNode({
       ...{ disk: this.#disk, store: this.#store, clock, random, cell: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
+      mutations: mutation === undefined ? {} : { counters: mutation },
       bootstrap: { type: "found", founders: [1] },
       settings: {
         ...logSettings(requestBytesMax),
         checkpoints: { intervalMs: 2 ** 40 },
         replica: { clockProbationMs: 0 },
+      },
+      recovered: (shard) => {
+        const machine = node.openShards?.find(shard)?.machine;
+        if (machine !== undefined) recovered.set(shard, storedEntries(machine));
       },
       onFatal: (error) => thrown.push(error),
     });
@@ -210,6 +217,7 @@ export class MemoryNode {
     });
     this.#life = { node, cellDoor, plain, cluster, admin: users.find(undefined, adminSecret), sockets: new Map() };
     await this.#settle();
+    return node.shards.map.shards.map((shard) => recovered.get(shard) ?? []);
   }
 
   async checkpoint(): Promise<void> {

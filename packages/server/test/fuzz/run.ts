@@ -1,10 +1,10 @@
 /** Runs a scenario on a node with one shard, on a node with several, and on Redis, and checks every step. */
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine, type CounterMutation } from "@quipu/counters";
 import type { StoredEntry, StoredKey } from "@quipu/counters/testing";
 import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
 import type { Coverage } from "./coverage.ts";
 import { Failure } from "./failure.ts";
-import { type KnownDifference, knownDifferences, redisToleranceMs } from "./known-differences.ts";
+import { type Context, type KnownDifference, knownDifferences, redisToleranceMs } from "./known-differences.ts";
 import { MemoryNode } from "./memory-node.ts";
 import type { RedisPeer } from "./redis-peer.ts";
 import { areEqual, isError, type Reply, shown } from "./reply.ts";
@@ -12,6 +12,7 @@ import {
   abridged,
   headOf,
   isFlagged,
+  keysOf,
   linesOf,
   plain,
   printed,
@@ -33,6 +34,8 @@ export interface RunOptions {
   readonly known?: readonly KnownDifference[];
   /** False: the scenario does not end with a replay and a loaded checkpoint. */
   readonly hasEnding?: boolean;
+  /** A deliberate bug, to test the checks. */
+  readonly mutation?: CounterMutation;
 }
 
 export interface FailedRun {
@@ -50,7 +53,7 @@ const retentionMs = { reply: 600_000, refusal: 60_000 };
 /** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
 const waitMsMax = 65_000;
 
-const keysOf = (node: MemoryNode): readonly StoredKey[] => node.entries.flat().flatMap(({ content }) => content ?? []);
+const storedKeysOf = (node: MemoryNode): readonly StoredKey[] => node.entries.flat().flatMap(({ content }) => content ?? []);
 
 /** The entries that are in only one of the two states, or have another value, but for those of some tables. */
 function changedEntries(
@@ -78,6 +81,12 @@ function hasChangedNothing(answered: Answered): boolean {
   return isError(reply) || isRead || around.some((outer) => headOf(outer).endsWith("_ro"));
 }
 
+/** Of Quipu's own errors only the code is stored, not details such as how much a counter has left. */
+function withoutDetails(reply: Reply): Reply {
+  const isOwn = isError(reply) && !reply.text.startsWith("ERR");
+  return { ...reply, text: isOwn ? (reply.text.split(" ")[0] ?? "") : reply.text, items: reply.items.map(withoutDetails) };
+}
+
 /** The scenario cannot go on, though nothing is wrong. */
 class EndOfScenario extends Error {}
 
@@ -89,6 +98,8 @@ class CheckedNode {
   /** The first reply to each request with an idempotency key. */
   readonly #firstReplies = new Map<string, { reply: Reply; untilMs: number }>();
   readonly #databases = new Map<string, string>();
+  /** The keys that each client watches. They are a part of its next MULTI. */
+  readonly #watched = new Map<string, Words>();
 
   constructor(name: string, node: MemoryNode, coverage?: Coverage) {
     this.#name = name;
@@ -141,14 +152,18 @@ class CheckedNode {
     const [, argument = ""] = request.words;
     const token = reply.items[0] ?? reply;
     if (headOf(request) === "q.lock" && token.type === ":") this.node.tokens.set(argument, token.text);
+    if (headOf(request) === "watch") this.#watched.set(client, [...(this.#watched.get(client) ?? []), ...request.words]);
+    if (headOf(request) === "unwatch") this.#watched.delete(client);
     if (headOf(request) === "select") this.#databases.set(client, argument);
   }
 
   /** True: the request was answered before, so it may change nothing. */
   #checkRepetition(client: string, request: Request, lines: readonly Words[], reply: Reply): boolean {
     const head = headOf(request);
+    const watched = lines.length > 1 ? this.#watched.get(client) : undefined;
+    if (watched !== undefined) this.#watched.delete(client);
     if (head !== "q.once" && head !== "q.batch") return false;
-    const name = JSON.stringify([client, this.#databases.get(client) ?? "0", lines]);
+    const name = JSON.stringify([client, this.#databases.get(client) ?? "0", watched, lines]);
     const first = this.#firstReplies.get(name);
     const { nowMs } = this.node;
     if (first === undefined || first.untilMs <= nowMs) {
@@ -158,7 +173,7 @@ class CheckedNode {
       if (isStored) this.#firstReplies.set(name, { reply, untilMs: nowMs + retentionMs[isRefused ? "refusal" : "reply"] });
       return false;
     }
-    const results = (each: Reply): Reply => (head === "q.batch" ? (each.items[2] ?? each) : each);
+    const results = (each: Reply): Reply => withoutDetails(head === "q.batch" ? (each.items[2] ?? each) : each);
     if (!areEqual(results(first.reply), results(reply))) {
       const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
       throw new Failure("repeated", `${head} on ${this.#name} gets ${classOf(reply)} after ${classOf(first.reply)}`, details);
@@ -183,11 +198,11 @@ class CheckedNode {
   async restart(hasCheckpoint: boolean): Promise<void> {
     const { node } = this;
     if (hasCheckpoint) await node.checkpoint();
-    const [before, beforeMs] = [node.entries, node.nowMs];
-    await node.start();
+    const before = node.entries;
+    const changed = changedEntries(before, await node.start(), "");
     this.#databases.clear();
-    const changed = changedEntries(before, node.entries, "w");
-    if (changed.length === 0 || node.nowMs !== beforeMs) return;
+    this.#watched.clear();
+    if (changed.length === 0) return;
     const summary = `table ${changed[0]?.table} on ${this.#name} differs after ${hasCheckpoint ? "a checkpoint is loaded" : "a replay"}`;
     throw new Failure("stored", summary, changed.slice(0, 4).map(describeEntry));
   }
@@ -219,6 +234,11 @@ class Run {
   /** False after a known difference has given the nodes different states. */
   #areNodesAlike = true;
   #client = "admin";
+  #hashes: ReadonlySet<string> = new Set();
+  readonly #context: Context = {
+    shardOf: (key) => this.#sharded.node.shardOf(key),
+    mayBeHash: (key) => this.#hashes.has(key),
+  };
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
     this.#options = options;
@@ -226,7 +246,7 @@ class Run {
     const sizeOf = (step: Step): number =>
       step.type === "send" ? step.requests.flatMap(linesOf).flat().reduce((sum, word) => sum + word.length, 0) : 0;
     const requestBytesMax = Math.max(0, ...scenario.steps.map(sizeOf));
-    const common = { nowMs: this.#redis === undefined ? startMs : Date.now(), requestBytesMax, thrown };
+    const common = { nowMs: this.#redis === undefined ? startMs : Date.now(), requestBytesMax, thrown, mutation: options.mutation };
     this.#single = new CheckedNode("one shard", new MemoryNode({ ...common, shards: 1 }));
     const sharded = new MemoryNode({ ...common, shards: scenario.shards });
     this.#sharded = new CheckedNode("several shards", sharded, options.coverage);
@@ -257,7 +277,7 @@ class Run {
       coverage?.count(step.hasCheckpoint ? "loaded checkpoints" : "replays");
     }
     await this.#sleep(step.type === "sleep" ? step.ms : 0);
-    const key = this.#areNodesAlike ? differingKey(keysOf(this.#sharded.node), keysOf(this.#single.node), 0) : undefined;
+    const key = this.#areNodesAlike ? differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0) : undefined;
     if (key !== undefined) throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
   }
 
@@ -278,6 +298,10 @@ class Run {
     if (step.requests.length > 1) this.transcript.push(`# ${step.requests.length} requests in a pipeline`);
     const lines = step.requests.flatMap(linesOf);
     this.transcript.push(...lines.map((words) => printed(withTokens(words, this.#sharded.node.tokens))));
+    this.#hashes = new Set([
+      ...storedKeysOf(this.#single.node).flatMap(({ key, field }) => (field === null ? [] : [key])),
+      ...step.requests.flatMap(treeOf).flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
+    ]);
     const single = await this.#single.send(step);
     const sharded = await this.#sharded.send(step);
     if (this.#areNodesAlike) {
@@ -290,7 +314,7 @@ class Run {
   async #compareWithRedis(redis: RedisPeer, step: SendStep, replies: readonly Reply[]): Promise<void> {
     const isAlike = this.#compare("redis", step, replies, await redis.send(step.requests.flatMap(linesOf)));
     this.#options.coverage?.count("steps compared with Redis");
-    const keys = keysOf(this.#single.node);
+    const keys = storedKeysOf(this.#single.node);
     const key = differingKey(keys, await redis.keys(), redisToleranceMs);
     if (key !== undefined && isAlike) throw new Failure("redis", "the keys differ", [`Redis: ${key[1]}`, `Quipu: ${key[0]}`]);
     if (isAlike) return;
@@ -313,7 +337,7 @@ class Run {
       const order = treeOf(request);
       for (const difference of found) {
         if (failed !== undefined && order.indexOf(difference.request) > order.indexOf(failed.request)) break;
-        const row = known.find(({ matches }) => matches?.(difference, this.#sharded.node) === true);
+        const row = known.find(({ matches }) => matches?.(difference, this.#context) === true);
         if (row === undefined) throw unknownDifference(other, difference);
         this.#options.coverage?.countKnown(row);
         if (row.changesState === true) return false;

@@ -42,14 +42,14 @@ function* simplerSteps(step: Step): Generator<Step> {
 const triesMax = 600;
 
 /** Returns the run of the smallest scenario that was found to fail in the same way. */
-export async function shrink(scenario: Scenario, failed: FailedRun, { redis }: RunOptions): Promise<FailedRun> {
+export async function shrink(scenario: Scenario, failed: FailedRun, options: Omit<RunOptions, "coverage">): Promise<FailedRun> {
   let best = { steps: scenario.steps.slice(0, failed.steps), failed };
   let tries = 0;
   const fails = async (steps: readonly Step[]): Promise<boolean> => {
     if ((tries += 1) > triesMax) return false;
     // A failure before the restarts at the end does not need them.
     const hasEnding = failed.steps > scenario.steps.length;
-    const run = await runScenario({ ...scenario, steps }, { redis, hasEnding });
+    const run = await runScenario({ ...scenario, steps }, { ...options, hasEnding });
     if (run?.failure.kind !== failed.failure.kind) return false;
     best = { steps: steps.slice(0, run.steps), failed: run };
     return true;

@@ -57,7 +57,7 @@ const usual: Readonly<Record<string, Words>> = {
   username: words("admin default"),
   session: [session],
   password: [adminSecret],
-  name: words("get slowlog-max-len q.once"),
+  name: words("get q.once"),
   section: words("server keyspace everything"),
   channel: ["__keyspace@0__:a", "__keyevent@0__:expired"],
   position: ["0-0", "1-0"],
@@ -119,6 +119,7 @@ export class Values {
     if (name === "token") return isOdd ? this.pick(words("0 -1 x 888888")) : tokenOf(this.#lockBefore(before));
     if (this.#isForRedis && /seconds$/.test(name)) return this.#timeForRedis(name, isOdd);
     if (isOdd) return this.#odd(argument);
+    if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";
     if (name === "script") return this.pick(this.scripts);
     if (name === "sha1") return sha1Of(this.pick(this.scripts));
     if (name === "number" || name === "idempotency-key") {
