@@ -94,7 +94,9 @@ export class KeyEvents implements ReaderHost {
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);
     this.#interest.add(reader);
-    for (const [shard, events] of this.#shards) this.#join(shards.map, shard, events, reader);
+    // A reader that begins now has missed nothing in a shard that was split off before.
+    const isNew = isForeign || after === undefined;
+    for (const [shard, events] of this.#shards) this.#join(shards.map, shard, events, reader, isNew);
     this.#lookLater();
     return reader;
   }
@@ -180,8 +182,8 @@ export class KeyEvents implements ReaderHost {
     }
   }
 
-  #join(map: ShardMap, shard: number, events: ShardEvents, reader: EventReader): void {
-    if (isNeeded(map, shard, reader.query)) events.join(reader, parentsOf(map, shard));
+  #join(map: ShardMap, shard: number, events: ShardEvents, reader: EventReader, isNew = false): void {
+    if (isNeeded(map, shard, reader.query)) events.join(reader, isNew ? [] : parentsOf(map, shard));
   }
 
   #endWithout(map: ShardMap): void {

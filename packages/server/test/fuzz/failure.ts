@@ -26,6 +26,6 @@ export class Failure extends Error {
   constructor(check: Check, summary: string, details: readonly string[] = []) {
     super([summary, ...details].join("\n"));
     this.check = check;
-    this.kind = `${check}: ${summary.replaceAll(/[0-9a-f]{8,}|-?\d+/g, "N").slice(0, 120)}`;
+    this.kind = `${check}: ${summary.replaceAll(/[0-9a-f]{8,}|-?\d+/g, "N")}`;
   }
 }

@@ -5,7 +5,9 @@ import { commandTable } from "../../src/resp/command-table.ts";
 import type { CommandEntry } from "../../src/resp/connection-face.ts";
 import {
   compile,
+  entryOf,
   headOf,
+  isFlagged,
   keyPlaces,
   keysOf,
   plain,
@@ -94,15 +96,19 @@ class Generator {
     this.#onKeys = this.#all.filter((entry) => entry.action.type === "state" && entry.keys !== undefined);
     const holds = /^q\.(hold|settle|release|extend|bound)$/;
     const writes = this.#onKeys.filter(({ flags }) => flags.includes("write"));
-    const family = this.#pick([/^h|^del$/, /^h|^del$/, holds, holds, /^q\.(.*lock|renew)$/, /^(set|incr)/]);
+    const family = this.#pick([/^h|^del$/, /^(hset|hget|hdel|hincrby|del|expire)$/, holds, holds, /^q\.(.*lock|renew)$/, /^(set|incr)/]);
     this.#favourites = [
       ...this.#several(6, () => this.#pick(writes)),
-      ...writes.filter(({ name }) => family.test(name)),
+      ...this.#onKeys.filter(({ name }) => family.test(name)),
     ];
   }
 
   #pick<Item>(items: readonly Item[]): Item {
     return this.#values.pick(items);
+  }
+
+  #named(name: string): CommandEntry {
+    return commandTable.findByName(name) as CommandEntry;
   }
 
   #several<Item>(countMax: number, make: () => Item): Item[] {
@@ -130,7 +136,10 @@ class Generator {
 
   /** Sometimes a word is missing, or there is one too many. */
   #plain(entry: CommandEntry): PlainCommand {
-    const words = this.#words(entry);
+    // COMMAND GETKEYS takes a command that it does not run.
+    const all = takes(entry, "argument") ? [...this.#words(entry).slice(0, 2), ...this.#onKey().words] : this.#words(entry);
+    // The usage of CLIENT KILL does not say that a filter has two words.
+    const words = entry.name === "client|kill" ? all.slice(0, 4) : all;
     if (words.length < 2 || !this.#random.chance(1, 50)) return plain(...words);
     return plain(...(this.#random.chance(1, 2) ? words.slice(0, -1) : [...words, this.#pick(["x", "NX", ""])]));
   }
@@ -152,14 +161,18 @@ class Generator {
       const earlier = this.#pick(this.#scripts);
       return { ...earlier, name, parts: this.#inOneSlot(earlier.parts, this.#pick(this.#values.keys)) };
     }
+    // Most scripts keep to one type of keys, and to what they may call. Otherwise few would get past their first calls.
+    const groups = ["generic", this.#pick(["hash", "string"])];
+    const fits = (words: Words): boolean =>
+      groups.includes(entryOf(words)?.group ?? "") && (!name.endsWith("_RO") || isFlagged(words, "readonly"));
     const callable = (): PlainCommand => {
       const command = this.#onKey();
-      const isOwn = headOf(command).includes(".") && this.#random.chance(9, 10);
-      return isOwn ? callable() : command;
+      return fits(command.words) || this.#random.chance(1, 30) ? command : callable();
     };
-    const parts = this.#random.chance(1, 10) ? [] : this.#several(4, callable);
+    const parts = this.#random.chance(1, 10) ? [] : this.#several(5, callable);
+    const first = this.#random.chance(1, 2) ? undefined : this.#pick(groups.includes("hash") ? this.#values.hashes : this.#values.counters);
     const call = this.#random.chance(1, 3) ? "pcall" : "call";
-    const script: Script = { type: "script", name, call, parts: this.#inOneSlot(parts), ending: this.#ending() };
+    const script: Script = { type: "script", name, call, parts: this.#inOneSlot(parts, first), ending: this.#ending() };
     this.#scripts.push(script);
     this.#values.scripts.push(compile(script).source);
     return script;
@@ -186,8 +199,9 @@ class Generator {
     if (dice >= 45 || this.#isForRedis) return "return r";
     if (dice < 28) return this.#pick(luaNestings)(this.#pick([10, 150, 199, 1_000, 7_000, 20_000]));
     if (dice === 28 && this.#random.chance(1, 10)) return "while true do end";
-    const values = Array.from({ length: this.#random.below(4) }, () => this.#pick(luaValues));
-    return `${this.#pick(luaFunctions)}(${values.join(",")}) return r`;
+    const values = (): Words => Array.from({ length: this.#random.below(4) }, () => this.#pick(luaValues));
+    const caught = this.#several(12, () => `pcall(${[this.#pick(luaFunctions), ...values()].join(",")})`);
+    return `${caught.join(" ")} ${dice < 35 ? `${this.#pick(luaFunctions)}(${values().join(",")}) ` : ""}return r`;
   }
 
   #multi(): Request {
@@ -245,12 +259,14 @@ class Generator {
       const watch = plain("WATCH", ...this.#several(2, () => this.#pick(this.#values.keys)));
       return [watch, this.#onKey(), this.#multi()].map((request) => ({ type: "send", client: "admin", requests: [request] }));
     }
-    if (dice < 19 && !this.#isForRedis) {
-      const command = this.#pick(["q.lock", "q.lock", "q.hold", "q.rule|set"]);
-      return [this.#send([this.#plain(commandTable.findByName(command) as CommandEntry)])];
+    if (dice < 21 && !this.#isForRedis) {
+      const command = this.#plain(this.#named(this.#pick(["q.lock", "q.hold", "q.hold", "q.rule|set"])));
+      const wrapper = this.#pick([undefined, "q.once", "q.fence"]);
+      const isWrapped = wrapper !== undefined && headOf(command) !== "q.rule|set";
+      return [this.#send([isWrapped ? { type: "wrapper", words: this.#words(this.#named(wrapper)), inner: command } : command])];
     }
-    if (dice < 40) return [this.#nextOfTable()];
-    return [this.#send(dice < 50 ? this.#several(5, () => this.#any()) : [this.#any()])];
+    if (dice < 42) return [this.#nextOfTable()];
+    return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }
 
   scenario(length: number): Scenario {
@@ -258,6 +274,9 @@ class Generator {
     // Otherwise nearly every fence would refuse its command.
     const locks = this.#isForRedis ? [] : this.#values.locks.filter(() => this.#random.chance(2, 3));
     for (const lock of locks) steps.push(this.#send([plain("Q.LOCK", lock, "80000000")]));
+    const { counters, hashes } = this.#values;
+    const filling = [...counters.map((key) => plain("SET", key, "5")), ...hashes.map((key) => plain("HSET", key, "f", "1", "e", "2"))];
+    if (this.#random.chance(2, 3)) steps.push(...filling.map((command) => this.#send([command])));
     while (steps.length < length) steps.push(...this.#steps());
     // Keys and fields are compared after each step. Holds, locks and rules have other entries on several shards.
     const last = [["Q.HOLDS"], ["Q.LOCKS"], ["Q.RULE", "LIST"], ...this.#values.keys.map((key) => ["Q.INFO", key])];

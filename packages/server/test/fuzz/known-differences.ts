@@ -104,11 +104,11 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Refused",
-    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `FLUSHDB` and `FLUSHALL` ask each shard separately, so the reply is not one moment of the whole cell. You cannot use them inside `MULTI` and `Q.ONCE`.",
+    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, so the reply is not one moment of the whole cell. You cannot use them inside `MULTI` and `Q.ONCE`.",
     example: [multi(command("DBSIZE"))],
     changesState: true,
     matches: (difference) =>
-      fails(difference.reply, /DBSIZE/) && has(difference, "dbsize keys scan randomkey q.holds q.locks flushdb flushall"),
+      fails(difference.reply, /DBSIZE/) && has(difference, "dbsize keys scan randomkey q.holds q.locks q.rule|list flushdb flushall"),
   },
   {
     from: "shards",
@@ -164,8 +164,27 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "`INFO` describes the shards.",
-    matches: (difference) => is(difference, "info") && bothSucceed(difference),
+    text: "Of a refusal under `Q.ONCE`, Quipu stores the first word but not the details, such as which hold is unknown. With one shard only a repeated request gets the general text; with several the first one may get it too.",
+    example: commands("Q.ONCE 1 Q.FENCE a 5 INCR b"),
+    matches: ({ request, around, reply, expected }) => {
+      const [code = ""] = expected.text.split(" ");
+      const isOnce = headOf(around[0] ?? request) === "q.once";
+      return isOnce && isError(expected) && code !== "ERR" && fails(reply, new RegExp(`^${code} [A-Z]`));
+    },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "Each shard remembers only its own part of a `Q.BATCH`. If you use the number of a batch again for other operations, you get `IDEMPOTENCYMISMATCH` only from shards that had a part of the first one. Others apply their part. The SDK never does this.",
+    example: commands(`Q.BATCH ${session} 1 1 INCR a`, `Q.BATCH ${session} 1 1 INCR b`),
+    changesState: true,
+    matches: (difference) => is(difference, "q.batch") && fails(difference.expected, /^IDEMPOTENCYMISMATCH/),
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "`INFO` describes the shards, and `CLIENT LIST` and `CLIENT INFO` show other sizes of buffers.",
+    matches: (difference) => is(difference, "info client|list client|info") && bothSucceed(difference),
   },
 ];
 
@@ -271,6 +290,11 @@ const hashes = about("Hashes", [
       fails(difference.expected, /^ERR value is (not a valid float|NaN or Infinity)/),
   },
   {
+    text: "`HSCAN` has the option `NOVALUES` of Redis 7.4.",
+    example: commands("HSET h f 1", "HSCAN h 0 NOVALUES"),
+    matches: (difference) => fails(difference.expected, /^ERR syntax/) && named(difference, "hscan").some((words) => words.includes("NOVALUES")),
+  },
+  {
     text: "`HGETALL`, `HKEYS` and `HVALS` return the fields in alphabetical order.",
     example: commands("HSET h z 1 a 2", "HVALS h"),
     matches: (difference) => is(difference, "hgetall hkeys hvals") && differOnlyInOrder(difference, is(difference, "hgetall") ? 2 : 1),
@@ -343,9 +367,11 @@ const scripts = about("Scripts", [
       has(difference, "hstrlen hscan object|encoding object|refcount object|idletime object|freq"),
   },
   {
-    text: "If a read-only script calls a command that writes, with invalid arguments, the error is about the arguments.",
+    text: "If a read-only script calls a command that writes, with invalid arguments, the error is about the arguments. It may call `GETEX` without options.",
     example: [{ ...script("return r", "INCRBY a x"), name: "EVAL_RO" }],
-    matches: ({ reply, expected }) => isError(reply) && fails(expected, /^ERR Write commands are not allowed/),
+    matches: (difference) =>
+      fails(difference.expected, /^ERR Write commands are not allowed/) &&
+      (fails(difference.reply, /^ERR/) || named(difference, "getex").some(({ length }) => length === 2)),
   },
   { text: "There are no `cjson`, `cmsgpack`, `struct` and `bit`.", example: lua("return cjson.encode(1)") },
   { text: "There are no `redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn`.", example: lua("return type(gcinfo)") },

@@ -175,15 +175,14 @@ export class MemoryNode {
     return this.#up.node.shards.map.shardOf(keySlot(bytesOf(key)));
   }
 
-  /** Starts the node, or kills it and starts it again. Returns the entries that each shard had before it wrote anything new. */
-  async start(): Promise<MemoryNode["entries"]> {
+  /** Starts the node, or kills it and starts it again. */
+  async start(): Promise<void> {
     const { shards, requestBytesMax, thrown, mutation } = this.#options;
     const isFirst = this.#life === undefined;
     if (!isFirst) [this.#disk, this.#store] = [this.#disk.crash("all"), this.#store.crash("all")];
     const clock = (this.#clock = new SteppedClock(this.nowMs));
     const random = this.#random;
-    const recovered = new Map<number, readonly StoredEntry[]>();
-    const node: CellNode = new CellNode({
+    const node = new CellNode({
       ...{ disk: this.#disk, store: this.#store, clock, random, cell: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
       mutations: mutation === undefined ? {} : { counters: mutation },
@@ -192,10 +191,6 @@ export class MemoryNode {
         ...logSettings(requestBytesMax),
         checkpoints: { intervalMs: 2 ** 40 },
         replica: { clockProbationMs: 0 },
-      },
-      recovered: (shard) => {
-        const machine = node.openShards?.find(shard)?.machine;
-        if (machine !== undefined) recovered.set(shard, storedEntries(machine));
       },
       onFatal: (error) => thrown.push(error),
     });
@@ -217,7 +212,6 @@ export class MemoryNode {
     });
     this.#life = { node, cellDoor, plain, cluster, admin: users.find(undefined, adminSecret), sockets: new Map() };
     await this.#settle();
-    return node.shards.map.shards.map((shard) => recovered.get(shard) ?? []);
   }
 
   async checkpoint(): Promise<void> {

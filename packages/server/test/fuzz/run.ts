@@ -145,7 +145,8 @@ class CheckedNode {
   }
 
   #note(client: string, { request, reply, around }: Answered): void {
-    if (isError(reply) && /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) && headOf(request) !== "q.why") {
+    // Q.WHY has no archive here. A batch that differs from an earlier one is a known difference.
+    if (isError(reply) && /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) && !["q.why", "q.batch"].includes(headOf(request))) {
       throw new Failure("answered", `${this.#name}: ${shown(reply)}`);
     }
     if (request.type !== "plain" || isError(reply) || around.some(({ type }) => type === "script")) return;
@@ -197,9 +198,13 @@ class CheckedNode {
 
   async restart(hasCheckpoint: boolean): Promise<void> {
     const { node } = this;
+    // Some entries end only with the next record, which the start writes. This command writes one on every shard.
+    await node.send("visitor", [["SCRIPT", "LOAD", "return 0"]]);
     if (hasCheckpoint) await node.checkpoint();
-    const before = node.entries;
-    const changed = changedEntries(before, await node.start(), "");
+    const [before, beforeMs] = [node.entries, node.nowMs];
+    await node.start();
+    if (node.nowMs !== beforeMs) throw new Failure("answered", `the start of ${this.#name} takes time`);
+    const changed = changedEntries(before, node.entries, "w");
     this.#databases.clear();
     this.#watched.clear();
     if (changed.length === 0) return;
@@ -350,15 +355,17 @@ class Run {
 
 function unknownDifference(other: "shards" | "redis", { request, reply, expected }: Difference): Failure {
   const names = other === "redis" ? ["Redis:", "Quipu:"] : ["one shard:", "several:  "];
-  const subject = isError(reply) ? "a request" : headOf(request);
+  const subject = isError(expected) ? "a request" : headOf(request);
+  const summary = isError(reply) ? `a request gets ${classOf(reply)}` : `${subject} gets ${classOf(reply)} instead of ${classOf(expected)}`;
   const details = [`${names[0]} ${shown(expected).slice(0, 600)}`, `${names[1]} ${shown(reply).slice(0, 600)}`];
-  return new Failure(other, `${subject} gets ${classOf(reply)} instead of ${classOf(expected)}`, details);
+  return new Failure(other, summary, details);
 }
 
 function asFailure(error: unknown): Failure {
   if (error instanceof Failure) return error;
   const [summary = "", ...stack] = (error instanceof Error ? (error.stack ?? error.message) : String(error)).split("\n");
-  return new Failure("throws", abridged(summary), stack.slice(0, 5));
+  const callers = stack.slice(0, 4).flatMap((line) => /at (?:async )?([^ /]+) \(/.exec(line)?.[1] ?? []);
+  return new Failure("throws", `${abridged(summary).slice(0, 200)} in ${callers.join(", ")}`, stack.slice(0, 6));
 }
 
 /** Undefined: all checks have passed. */

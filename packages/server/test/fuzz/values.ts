@@ -77,8 +77,8 @@ export class Values {
   readonly scripts: string[] = ["return 1"];
   readonly #random: Random;
   readonly #isForRedis: boolean;
-  readonly #counters: string[];
-  readonly #hashes: string[];
+  readonly counters: string[];
+  readonly hashes: string[];
   readonly locks: Words;
   /** One in this many values is odd. */
   readonly #oddEvery: number;
@@ -88,17 +88,17 @@ export class Values {
   constructor(random: Random, isForRedis: boolean) {
     this.#random = random;
     this.#isForRedis = isForRedis;
-    this.#counters = [this.pick(counterKeys), ...counterKeys.filter(() => random.chance(1, 2))];
-    this.#hashes = [this.pick(hashKeys), ...hashKeys.filter(() => random.chance(1, 3))];
+    this.counters = [this.pick(counterKeys), ...counterKeys.filter(() => random.chance(1, 2))];
+    this.hashes = [this.pick(hashKeys), ...hashKeys.filter(() => random.chance(1, 3))];
     this.locks = [this.pick(lockNames), this.pick(lockNames)];
     this.#oddEvery = this.pick([6, 20, 100]);
     this.#hasLongWords = random.chance(1, 8);
-    if (this.#hasLongWords) this.pick([this.#counters, this.#hashes]).push(this.#long(defaultLimits.keyBytesMax));
-    if (random.chance(1, 6)) this.pick([this.#counters, this.#hashes]).push(this.pick(oddTexts));
+    if (this.#hasLongWords) this.pick([this.counters, this.hashes]).push(this.#long(defaultLimits.keyBytesMax));
+    if (random.chance(1, 6)) this.pick([this.counters, this.hashes]).push(this.pick(oddTexts));
   }
 
   get keys(): Words {
-    return [...new Set([...this.#counters, ...this.#hashes])];
+    return [...new Set([...this.counters, ...this.hashes])];
   }
 
   pick<Item>(items: readonly Item[]): Item {
@@ -122,6 +122,8 @@ export class Values {
     if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";
     if (name === "script") return this.pick(this.scripts);
     if (name === "sha1") return sha1Of(this.pick(this.scripts));
+    // With the same number for another batch, one shard and several go separate ways.
+    if (name === "number" && !this.#random.chance(1, 8)) return `${(this.#lastNumber += 1)}`;
     if (name === "number" || name === "idempotency-key") {
       // Now and then an earlier one, for another request.
       return `${this.#random.chance(1, 8) ? this.#lastNumber : (this.#lastNumber += 1)}`;
@@ -135,7 +137,7 @@ export class Values {
     if (isFirst && /^q\.(lock|renew|unlock|fence|await)$/.test(name)) return this.pick(this.locks);
     if (isFirst && /^q\.(hold|settle|release|extend)$/.test(name)) return this.pick(holdIds);
     if (group === "generic" || this.#random.chance(1, 10)) return this.pick(this.keys);
-    return this.pick(group === "hash" ? this.#hashes : this.#counters);
+    return this.pick(group === "hash" ? this.hashes : this.counters);
   }
 
   #lockBefore(before: Words): string {
@@ -147,7 +149,7 @@ export class Values {
       const isValue = name === "value" && this.#random.chance(1, 4);
       return this.#long(isValue ? defaultLimits.valueBytesMax : this.pick([255, 1_024, 65_535]));
     }
-    return this.pick(this.#random.chance(1, 5) ? oddTexts : oddNumbers);
+    return this.pick(this.pick([oddTexts, ["0", "-1"], oddNumbers, oddNumbers, oddNumbers]));
   }
 
   /** Redis has a real clock. So a key ends at once or not during the test, and no two lifetimes are nearly equal. */
