@@ -21,7 +21,12 @@ import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const { values } = parseArgs({
-  options: { seed: { type: "string" }, minutes: { type: "string" }, "no-shrink": { type: "boolean" }, "write-page": { type: "boolean" } },
+  options: {
+    seed: { type: "string" },
+    minutes: { type: "string" },
+    "no-shrink": { type: "boolean" },
+    "write-page": { type: "boolean" },
+  },
 });
 if (values["write-page"] === true) {
   writeFileSync(differencesPageUrl, differencesPage());
@@ -61,6 +66,7 @@ try {
 
 print(`\n${seed - firstSeed} scenarios:\n${coverage.summary.join("\n")}`);
 if (minutes > 0 && coverage.missing.length > 0) print(`never happened: ${coverage.missing.join(", ")}`);
-for (const [kind, seeds] of seedsByKind) print(`FAILED ${seeds.length} times: ${kind} (seeds ${seeds.slice(0, 3).join(", ")})`);
+for (const [kind, seeds] of seedsByKind)
+  print(`FAILED ${seeds.length} times: ${kind} (seeds ${seeds.slice(0, 3).join(", ")})`);
 if (seedsByKind.size === 0) print("no failure");
 process.exitCode = seedsByKind.size === 0 ? 0 : 1;

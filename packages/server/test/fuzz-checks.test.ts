@@ -27,7 +27,11 @@ test.each<[Check, CounterMutation, readonly Step[]]>([
   [
     "shards",
     "split-forgets-scripts",
-    [sending(plain("SCRIPT", "LOAD", "return 1")), { type: "split", key: "a" }, send(`EVALSHA ${sha1Of("return 1")} 1 a`)],
+    [
+      sending(plain("SCRIPT", "LOAD", "return 1")),
+      { type: "split", key: "a" },
+      send(`EVALSHA ${sha1Of("return 1")} 1 a`),
+    ],
   ],
 ])("the check %s sees the bug %s", async (check, mutation, steps) => {
   expect((await runScenario(scenarioOf(...steps), { mutation }))?.failure.check).toBe(check);
@@ -54,7 +58,8 @@ describe.skipIf(!hasRedis())("known differences (skipped where redis-server 7.0 
   const rows = knownDifferences.filter(({ example }) => example !== undefined);
   test.each(sweep(0, rows.length).map((at) => rows[at] as KnownDifference))("its example shows: $text", async (row) => {
     let isShown = false;
-    const matches: KnownDifference["matches"] = (difference, context) => (isShown = row.matches?.(difference, context) ?? true);
+    const matches: KnownDifference["matches"] = (difference, context) =>
+      (isShown = row.matches?.(difference, context) ?? true);
     const isForRedis = row.from === "redis";
     const scenario = { shards: isForRedis ? 1 : 4, isForRedis, steps: (row.example ?? []).map(sending) };
     const known = [{ ...row, matches, changesState: row.changesState ?? row.matches === undefined }];

@@ -34,7 +34,12 @@ export interface Difference extends Answered {
 }
 
 /** The innermost requests whose replies differ, in the order in which they ran. */
-export function differences(request: Request, reply: Reply, expected: Reply, around: readonly Request[] = []): readonly Difference[] {
+export function differences(
+  request: Request,
+  reply: Reply,
+  expected: Reply,
+  around: readonly Request[] = [],
+): readonly Difference[] {
   if (areEqual(reply, expected)) return [];
   const [ours, theirs] = [repliesOfParts(request, reply), repliesOfParts(request, expected)];
   if (ours === undefined || theirs === undefined) return [{ request, reply, expected, around }];
@@ -55,9 +60,12 @@ export function differingKey(
   toleranceMs: number,
 ): readonly [ours: string, theirs: string] | undefined {
   const byName = (keys: readonly StoredKey[]): Map<string, StoredKey> =>
-    new Map(keys.map((each) => [`${each.database} ${each.key.length} ${each.key} ${each.field?.length} ${each.field}`, each]));
+    new Map(
+      keys.map((each) => [`${each.database} ${each.key.length} ${each.key} ${each.field?.length} ${each.field}`, each]),
+    );
   const [left, right] = [byName(ours), byName(theirs)];
-  const describe = (key: StoredKey | undefined): string => (key === undefined ? "no such entry" : abridged(JSON.stringify(key)));
+  const describe = (key: StoredKey | undefined): string =>
+    key === undefined ? "no such entry" : abridged(JSON.stringify(key));
   if (left.size < ours.length) return ["a key is on two shards", "each key once"];
   for (const name of new Set([...left.keys(), ...right.keys()])) {
     const [one, other] = [left.get(name), right.get(name)];

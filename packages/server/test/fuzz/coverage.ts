@@ -16,7 +16,9 @@ const alwaysRefused: Readonly<Record<string, string>> = {
 
 /** `outer > inner`: the inner one has succeeded directly inside the outer one. */
 const nestings = [
-  ...["multi", "q.transaction", "q.batch", "q.once", "q.fence", "eval", "evalsha", "eval_ro"].map((outer) => `${outer} > a command`),
+  ...["multi", "q.transaction", "q.batch", "q.once", "q.fence", "eval", "evalsha", "eval_ro"].map(
+    (outer) => `${outer} > a command`,
+  ),
   ...["multi", "q.transaction", "q.batch", "q.once", "q.fence"].map((outer) => `${outer} > a hold`),
   ...["multi > eval", "multi > evalsha", "q.once > eval", "q.fence > eval"],
   ...["q.once > multi", "q.once > q.transaction", "q.once > q.fence", "q.fence > multi", "q.fence > q.transaction"],
@@ -46,7 +48,9 @@ export class Coverage {
     if (parts.some(isFailedScript)) this.count("failed scripts");
     if (client === "shop" && reply.text.startsWith("NOPERM")) this.count("requests that a user may not send");
     if (request.type === "multi" && reply.type === "_") this.count("aborted EXECs");
-    const done = parts.filter((part) => !isError(part.reply) && !(part.request.type === "multi" && part.reply.type === "_"));
+    const done = parts.filter(
+      (part) => !isError(part.reply) && !(part.request.type === "multi" && part.reply.type === "_"),
+    );
     for (const { request: inner, around } of done) {
       const heads = [...around, inner].map(headOf);
       const isHold = /^q\.(hold|settle|release)$/.test(headOf(inner));
@@ -57,10 +61,12 @@ export class Coverage {
     const lines = done.flatMap((part) => linesOf(part.request));
     if (client === "shop" && lines.some(([name = ""]) => /^(INCR|SET|HSET)/.test(name))) this.count("writes of a user");
     if (lines.flat().some(({ length }) => length > 65_000)) this.count("accepted words of 64 KiB");
-    if (headOf(request) === "q.batch" || new Set(lines.flatMap(keysOf).map((key) => node.shardOf(key))).size < 2) return;
+    if (headOf(request) === "q.batch" || new Set(lines.flatMap(keysOf).map((key) => node.shardOf(key))).size < 2)
+      return;
     this.count("transactions over shards");
     if (headOf(request) === "q.hold") this.count("holds over shards");
-    if (done.some(({ around }) => around.some(({ type }) => type === "script"))) this.count("scripts in transactions over shards");
+    if (done.some(({ around }) => around.some(({ type }) => type === "script")))
+      this.count("scripts in transactions over shards");
   }
 
   /** What should have happened, and has not. */

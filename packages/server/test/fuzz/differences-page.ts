@@ -25,7 +25,10 @@ function sections(from: KnownDifference["from"]): readonly string[] {
   const rows = knownDifferences.filter((row) => row.from === from);
   return [...new Set(rows.map(({ subject }) => subject))].flatMap((subject) => [
     `### ${subject}`,
-    rows.filter((row) => row.subject === subject).map(item).join("\n"),
+    rows
+      .filter((row) => row.subject === subject)
+      .map(item)
+      .join("\n"),
   ]);
 }
 

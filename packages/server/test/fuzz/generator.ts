@@ -59,7 +59,9 @@ const luaFunctions = [
   ..."abs floor fmod frexp ldexp log max modf pow random randomseed".split(" ").map((name) => `math.${name}`),
   ..."call pcall error_reply status_reply sha1hex log setresp".split(" ").map((name) => `redis.${name}`),
 ];
-const luaValues = "nil true 0 -1 2 0.5 2^31 2^53 -2^63 1/0 0/0 '' 'a' '%' '%s%d' '(' {} {1,'a',{}} r KEYS type".split(" ");
+const luaValues = "nil true 0 -1 2 0.5 2^31 2^53 -2^63 1/0 0/0 '' 'a' '%' '%s%d' '(' {} {1,'a',{}} r KEYS type".split(
+  " ",
+);
 
 /** Lua that nests `depth` times: in the parser, in calls, in a pattern, in the reply. */
 const luaNestings: readonly ((depth: number) => string)[] = [
@@ -96,7 +98,14 @@ class Generator {
     this.#onKeys = this.#all.filter((entry) => entry.action.type === "state" && entry.keys !== undefined);
     const holds = /^q\.(hold|settle|release|extend|bound)$/;
     const writes = this.#onKeys.filter(({ flags }) => flags.includes("write"));
-    const family = this.#pick([/^h|^del$/, /^(hset|hget|hdel|hincrby|del|expire)$/, holds, holds, /^q\.(.*lock|renew)$/, /^(set|incr)/]);
+    const family = this.#pick([
+      /^h|^del$/,
+      /^(hset|hget|hdel|hincrby|del|expire)$/,
+      holds,
+      holds,
+      /^q\.(.*lock|renew)$/,
+      /^(set|incr)/,
+    ]);
     this.#favourites = [
       ...this.#several(6, () => this.#pick(writes)),
       ...this.#onKeys.filter(({ name }) => family.test(name)),
@@ -137,7 +146,9 @@ class Generator {
   /** Sometimes a word is missing, or there is one too many. */
   #plain(entry: CommandEntry): PlainCommand {
     // COMMAND GETKEYS takes a command that it does not run.
-    const all = takes(entry, "argument") ? [...this.#words(entry).slice(0, 2), ...this.#onKey().words] : this.#words(entry);
+    const all = takes(entry, "argument")
+      ? [...this.#words(entry).slice(0, 2), ...this.#onKey().words]
+      : this.#words(entry);
     // The usage of CLIENT KILL does not say that a filter has two words.
     const words = entry.name === "client|kill" ? all.slice(0, 4) : all;
     if (words.length < 2 || !this.#random.chance(1, 50)) return plain(...words);
@@ -170,7 +181,9 @@ class Generator {
       return fits(command.words) || this.#random.chance(1, 30) ? command : callable();
     };
     const parts = this.#random.chance(1, 10) ? [] : this.#several(5, callable);
-    const first = this.#random.chance(1, 2) ? undefined : this.#pick(groups.includes("hash") ? this.#values.hashes : this.#values.counters);
+    const first = this.#random.chance(1, 2)
+      ? undefined
+      : this.#pick(groups.includes("hash") ? this.#values.hashes : this.#values.counters);
     const call = this.#random.chance(1, 3) ? "pcall" : "call";
     const script: Script = { type: "script", name, call, parts: this.#inOneSlot(parts, first), ending: this.#ending() };
     this.#scripts.push(script);
@@ -213,16 +226,26 @@ class Generator {
     if (isList(entry)) {
       const operations = this.#several(4, () => this.#onKey());
       const parts = entry.name === "q.batch" ? operations.flatMap((each) => this.#inOneSlot([each])) : operations;
-      return { type: "list", words: this.#words(entry), parts: this.#random.chance(1, 30) ? [...parts, this.#part()] : parts };
+      return {
+        type: "list",
+        words: this.#words(entry),
+        parts: this.#random.chance(1, 30) ? [...parts, this.#part()] : parts,
+      };
     }
     if (!isWrapper(entry)) return this.#plain(entry);
-    return { type: "wrapper", words: this.#words(entry), inner: this.#random.chance(1, 2) ? this.#part() : this.#nested() };
+    return {
+      type: "wrapper",
+      words: this.#words(entry),
+      inner: this.#random.chance(1, 2) ? this.#part() : this.#nested(),
+    };
   }
 
   #nested(): Request {
     if (this.#random.chance(1, 4)) return this.#multi();
     const nesting = this.#all.filter(isNesting);
-    return this.#request(this.#pick([...nesting, ...nesting.filter((entry) => !isScript(entry) || entry.name === "eval")]));
+    return this.#request(
+      this.#pick([...nesting, ...nesting.filter((entry) => !isScript(entry) || entry.name === "eval")]),
+    );
   }
 
   #any(): Request {
@@ -241,10 +264,13 @@ class Generator {
     const client = !this.#isForRedis && this.#random.chance(1, 6) ? "shop" : "admin";
     // A wrapper that is refused leaves its MULTI open.
     const closed = (request: Request): readonly Request[] =>
-      request.type === "wrapper" && treeOf(request).some(({ type }) => type === "multi") ? [request, plain("DISCARD")] : [request];
+      request.type === "wrapper" && treeOf(request).some(({ type }) => type === "multi")
+        ? [request, plain("DISCARD")]
+        : [request];
     const step = { type: "send", client, requests: requests.flatMap(closed) } as const;
     for (const request of requests) {
-      if (["q.once", "q.batch"].includes(headOf(request))) this.#repeatable.push({ ...step, requests: closed(request) });
+      if (["q.once", "q.batch"].includes(headOf(request)))
+        this.#repeatable.push({ ...step, requests: closed(request) });
     }
     return step;
   }
@@ -257,30 +283,44 @@ class Generator {
     if (dice < 14 && this.#repeatable.length > 0) return [this.#pick(this.#repeatable)];
     if (dice < 17) {
       const watch = plain("WATCH", ...this.#several(2, () => this.#pick(this.#values.keys)));
-      return [watch, this.#onKey(), this.#multi()].map((request) => ({ type: "send", client: "admin", requests: [request] }));
+      return [watch, this.#onKey(), this.#multi()].map((request) => ({
+        type: "send",
+        client: "admin",
+        requests: [request],
+      }));
     }
     if (dice < 21 && !this.#isForRedis) {
       const command = this.#plain(this.#named(this.#pick(["q.lock", "q.hold", "q.hold", "q.rule|set"])));
       const wrapper = this.#pick([undefined, "q.once", "q.fence"]);
       const isWrapped = wrapper !== undefined && headOf(command) !== "q.rule|set";
-      return [this.#send([isWrapped ? { type: "wrapper", words: this.#words(this.#named(wrapper)), inner: command } : command])];
+      return [
+        this.#send([
+          isWrapped ? { type: "wrapper", words: this.#words(this.#named(wrapper)), inner: command } : command,
+        ]),
+      ];
     }
     if (dice < 42) return [this.#nextOfTable()];
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }
 
   scenario(length: number): Scenario {
-    const steps: Step[] = this.#random.chance(1, 5) ? [{ type: "send", client: "admin", requests: [plain("HELLO", "3")] }] : [];
+    const steps: Step[] = this.#random.chance(1, 5)
+      ? [{ type: "send", client: "admin", requests: [plain("HELLO", "3")] }]
+      : [];
     // Otherwise nearly every fence would refuse its command.
     const locks = this.#isForRedis ? [] : this.#values.locks.filter(() => this.#random.chance(2, 3));
     for (const lock of locks) steps.push(this.#send([plain("Q.LOCK", lock, "80000000")]));
     const { counters, hashes } = this.#values;
-    const filling = [...counters.map((key) => plain("SET", key, "5")), ...hashes.map((key) => plain("HSET", key, "f", "1", "e", "2"))];
+    const filling = [
+      ...counters.map((key) => plain("SET", key, "5")),
+      ...hashes.map((key) => plain("HSET", key, "f", "1", "e", "2")),
+    ];
     if (this.#random.chance(2, 3)) steps.push(...filling.map((command) => this.#send([command])));
     while (steps.length < length) steps.push(...this.#steps());
     // Keys and fields are compared after each step. Holds, locks and rules have other entries on several shards.
     const last = [["Q.HOLDS"], ["Q.LOCKS"], ["Q.RULE", "LIST"], ...this.#values.keys.map((key) => ["Q.INFO", key])];
-    if (!this.#isForRedis) steps.push({ type: "send", client: "admin", requests: last.map((words) => plain(...words)) });
+    if (!this.#isForRedis)
+      steps.push({ type: "send", client: "admin", requests: last.map((words) => plain(...words)) });
     return { shards: this.#pick([1, 2, 4, 4]), isForRedis: this.#isForRedis, steps };
   }
 }

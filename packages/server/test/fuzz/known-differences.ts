@@ -56,7 +56,9 @@ const script = (ending: string, ...calls: readonly string[]): Script => {
 /** The commands in the request whose names, as the command table has them, are among `names`. */
 function named({ request }: Difference, names: string): readonly Words[] {
   const wanted = names.split(" ");
-  return treeOf(request).flatMap((part) => (part.type === "plain" && wanted.includes(headOf(part)) ? [part.words] : []));
+  return treeOf(request).flatMap((part) =>
+    part.type === "plain" && wanted.includes(headOf(part)) ? [part.words] : [],
+  );
 }
 
 const has = (difference: Difference, names: string): boolean => named(difference, names).length > 0;
@@ -67,7 +69,16 @@ const bothSucceed = ({ reply, expected }: Difference): boolean => !isError(reply
 
 /** The items of an array, in groups of `size`, in an order that does not depend on the given one. */
 function sorted({ items }: Reply, size = 1): string {
-  const groups = items.flatMap((_, at) => (at % size === 0 ? [items.slice(at, at + size).map(shown).join()] : []));
+  const groups = items.flatMap((_, at) =>
+    at % size === 0
+      ? [
+          items
+            .slice(at, at + size)
+            .map(shown)
+            .join(),
+        ]
+      : [],
+  );
   return groups.toSorted().join("\n");
 }
 
@@ -108,7 +119,8 @@ const fromShards: readonly KnownDifference[] = [
     example: [multi(command("DBSIZE"))],
     changesState: true,
     matches: (difference) =>
-      fails(difference.reply, /DBSIZE/) && has(difference, "dbsize keys scan randomkey q.holds q.locks q.rule|list flushdb flushall"),
+      fails(difference.reply, /DBSIZE/) &&
+      has(difference, "dbsize keys scan randomkey q.holds q.locks q.rule|list flushdb flushall"),
   },
   {
     from: "shards",
@@ -136,7 +148,11 @@ const fromShards: readonly KnownDifference[] = [
       const isToken = (each: Reply): boolean => each.type === reply.type && (each.items[0] ?? each).type === ":";
       if (is(difference, "q.lock")) return isToken(reply) && isToken(expected);
       const withoutTokens = (list: Reply): Reply => ({ ...list, items: list.items.map((lock) => without(lock, 1)) });
-      return is(difference, "q.locks") && bothSucceed(difference) && sorted(withoutTokens(reply)) === sorted(withoutTokens(expected));
+      return (
+        is(difference, "q.locks") &&
+        bothSucceed(difference) &&
+        sorted(withoutTokens(reply)) === sorted(withoutTokens(expected))
+      );
     },
   },
   {
@@ -147,7 +163,8 @@ const fromShards: readonly KnownDifference[] = [
     matches: (difference) => {
       const { reply, expected } = difference;
       if (is(difference, "q.info")) return areEqual(without(reply, 3), without(expected, 3));
-      const events = (each: Reply): string => (each.items[1]?.items ?? []).map((event) => shown(without(event, 0))).join();
+      const events = (each: Reply): string =>
+        (each.items[1]?.items ?? []).map((event) => shown(without(event, 0))).join();
       return is(difference, "q.events") && bothSucceed(difference) && events(reply) === events(expected);
     },
   },
@@ -157,8 +174,14 @@ const fromShards: readonly KnownDifference[] = [
     text: "`Q.HOLDS` lists the counters of a hold shard by shard, and holds of the same millisecond in another order.",
     example: commands("Q.HOLD cart 60000 ADD a 1 ADD b 1 ADD c 1", "Q.HOLDS"),
     matches: (difference) => {
-      const holds = ({ items }: Reply): string => items.map((hold) => sorted(hold, 2)).toSorted().join();
-      return is(difference, "q.holds") && bothSucceed(difference) && holds(difference.reply) === holds(difference.expected);
+      const holds = ({ items }: Reply): string =>
+        items
+          .map((hold) => sorted(hold, 2))
+          .toSorted()
+          .join();
+      return (
+        is(difference, "q.holds") && bothSucceed(difference) && holds(difference.reply) === holds(difference.expected)
+      );
     },
   },
   {
@@ -197,7 +220,9 @@ const errors = about("Errors", [
   {
     text: "New conditions have a new first word: `OUTOFBOUNDS`, `OVERLOADED` (certainly not executed), `INDOUBT` (perhaps executed), `SERVERERROR` (certainly not executed; an operator has to repair something) and [others](errors.md).",
   },
-  { text: "A node replies `LOADING` until it can serve, also to `HELLO`. A node of a cell may have to wait for other nodes." },
+  {
+    text: "A node replies `LOADING` until it can serve, also to `HELLO`. A node of a cell may have to wait for other nodes.",
+  },
   {
     text: "`FLUSHALL` and `FLUSHDB` reply `NOPERM` unless you start the server with `--allow-flush`. They also delete counters under `ONLYUP`, whose numbers then start again. Rules stay.",
   },
@@ -207,7 +232,9 @@ const errors = about("Errors", [
     matches: ({ request, reply }) => {
       const words = treeOf(request).flatMap((part) => (part.type === "plain" ? part.words : []));
       const [longest = 0, second = 0] = words.map(({ length }) => length).toSorted((left, right) => right - left);
-      return longest + second > defaultLimits.keyBytesMax - fieldNameBytes && fails(reply, /longer than|exceeds maximum/);
+      return (
+        longest + second > defaultLimits.keyBytesMax - fieldNameBytes && fails(reply, /longer than|exceeds maximum/)
+      );
     },
   },
 ]);
@@ -222,7 +249,8 @@ const missing = about("Missing", [
   {
     text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
     example: commands("SET a 1", "OBJECT IDLETIME a"),
-    matches: (difference) => is(difference, "object|idletime") && isError(difference.reply) && difference.expected.type === ":",
+    matches: (difference) =>
+      is(difference, "object|idletime") && isError(difference.reply) && difference.expected.type === ":",
   },
 ]);
 
@@ -230,14 +258,18 @@ const objects = about("Objects", [
   {
     text: "`OBJECT REFCOUNT` is always 1: Quipu shares no small integers.",
     example: commands("SET a 1", "OBJECT REFCOUNT a"),
-    matches: (difference) => is(difference, "object|refcount") && difference.reply.text === "1" && difference.expected.type === ":",
+    matches: (difference) =>
+      is(difference, "object|refcount") && difference.reply.text === "1" && difference.expected.type === ":",
   },
   {
     text: "`OBJECT ENCODING` tells how Redis would store a new key with this value, not how the value came about.",
     example: commands("SET a 1", "APPEND a 1", "OBJECT ENCODING a"),
     matches: (difference) => {
       const encodings = [difference.reply.text, difference.expected.text];
-      return is(difference, "object|encoding") && [/^(int|embstr|raw)$/, /^(listpack|hashtable)$/].some((kind) => encodings.every((each) => kind.test(each)));
+      return (
+        is(difference, "object|encoding") &&
+        [/^(int|embstr|raw)$/, /^(listpack|hashtable)$/].some((kind) => encodings.every((each) => kind.test(each)))
+      );
     },
   },
 ]);
@@ -250,7 +282,11 @@ const numbers = about("Numbers", [
     matches: (difference) => {
       const [ours, theirs] = [Number(difference.reply.text), Number(difference.expected.text)];
       const isText = difference.reply.type === "$" && difference.expected.type === "$";
-      return is(difference, "incrbyfloat hincrbyfloat") && isText && Math.abs(ours - theirs) <= 1e-15 * Math.max(1, Math.abs(ours));
+      return (
+        is(difference, "incrbyfloat hincrbyfloat") &&
+        isText &&
+        Math.abs(ours - theirs) <= 1e-15 * Math.max(1, Math.abs(ours))
+      );
     },
   },
   {
@@ -262,7 +298,9 @@ const numbers = about("Numbers", [
       const { reply, expected } = difference;
       if (steps.some((step) => /^(0x|inf)/.test(step))) return fails(reply, /not a valid float|NaN or Infinity/);
       // The stored value is such a number.
-      return steps.length > 0 && fails(reply, /not a valid float/) && !fails(expected, /^WRONGTYPE|not a (valid )?float/);
+      return (
+        steps.length > 0 && fails(reply, /not a valid float/) && !fails(expected, /^WRONGTYPE|not a (valid )?float/)
+      );
     },
   },
 ]);
@@ -292,12 +330,15 @@ const hashes = about("Hashes", [
   {
     text: "`HSCAN` has the option `NOVALUES` of Redis 7.4.",
     example: commands("HSET h f 1", "HSCAN h 0 NOVALUES"),
-    matches: (difference) => fails(difference.expected, /^ERR syntax/) && named(difference, "hscan").some((words) => words.includes("NOVALUES")),
+    matches: (difference) =>
+      fails(difference.expected, /^ERR syntax/) &&
+      named(difference, "hscan").some((words) => words.includes("NOVALUES")),
   },
   {
     text: "`HGETALL`, `HKEYS` and `HVALS` return the fields in alphabetical order.",
     example: commands("HSET h z 1 a 2", "HVALS h"),
-    matches: (difference) => is(difference, "hgetall hkeys hvals") && differOnlyInOrder(difference, is(difference, "hgetall") ? 2 : 1),
+    matches: (difference) =>
+      is(difference, "hgetall hkeys hvals") && differOnlyInOrder(difference, is(difference, "hgetall") ? 2 : 1),
   },
 ]);
 
@@ -310,7 +351,8 @@ const expiry = about("Keys and expiry", [
     text: "Negative cursors are errors.",
     example: commands("SCAN -1"),
     matches: (difference) =>
-      fails(difference.reply, /^ERR invalid cursor/) && named(difference, "scan hscan").some((words) => words.slice(1, 3).some((word) => /^[-+ ]|^$/.test(word))),
+      fails(difference.reply, /^ERR invalid cursor/) &&
+      named(difference, "scan hscan").some((words) => words.slice(1, 3).some((word) => /^[-+ ]|^$/.test(word))),
   },
   {
     text: "Invalid expiry times are errors even if the key does not exist. So are times above 2^52 ms, and below -2^52.",
@@ -322,7 +364,10 @@ const expiry = about("Keys and expiry", [
       if (fails(reply, /^ERR (invalid expire time in 'getex'|value is not an integer)/) && has(difference, "getex")) {
         if (expected.type === "_" || fails(expected, /^WRONGTYPE/) || difference.request.type === "script") return true;
       }
-      return fails(reply, /^ERR invalid expire time/) && linesOf(difference.request).flat().join(" ").split(/[ ']/).some(isHuge);
+      return (
+        fails(reply, /^ERR invalid expire time/) &&
+        linesOf(difference.request).flat().join(" ").split(/[ ']/).some(isHuge)
+      );
     },
   },
   {
@@ -331,7 +376,12 @@ const expiry = about("Keys and expiry", [
       const { reply, expected } = difference;
       const tolerance = is(difference, "pttl pexpiretime") ? redisToleranceMs : redisToleranceMs / 1_000;
       const [ours, theirs] = [Number(reply.text), Number(expected.text)];
-      return is(difference, "ttl pttl expiretime pexpiretime") && ours > 0 && theirs > 0 && Math.abs(ours - theirs) <= tolerance;
+      return (
+        is(difference, "ttl pttl expiretime pexpiretime") &&
+        ours > 0 &&
+        theirs > 0 &&
+        Math.abs(ours - theirs) <= tolerance
+      );
     },
   },
 ]);
@@ -356,7 +406,9 @@ const notifications = about("Keyspace notifications", [
 
 const scripts = about("Scripts", [
   // The comparison with Redis stops at a script that has failed, and copies the keys to Redis (run.ts).
-  { text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua." },
+  {
+    text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua.",
+  },
   { text: "A script can use only the keys that it names in `KEYS`.", example: lua("return redis.call('GET', 'a')") },
   {
     text: "Scripts cannot call `HSTRLEN`, `HSCAN`, `OBJECT`, `KEYS` and `SCAN`.",
@@ -374,12 +426,18 @@ const scripts = about("Scripts", [
       (fails(difference.reply, /^ERR/) || named(difference, "getex").some(({ length }) => length === 2)),
   },
   { text: "There are no `cjson`, `cmsgpack`, `struct` and `bit`.", example: lua("return cjson.encode(1)") },
-  { text: "There are no `redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn`.", example: lua("return type(gcinfo)") },
+  {
+    text: "There are no `redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn`.",
+    example: lua("return type(gcinfo)"),
+  },
   {
     text: "Tail calls count towards the depth of calls, which is limited to some hundreds.",
     example: lua("local function f(n) if n == 0 then return 0 end return f(n - 1) end return f(5000)"),
   },
-  { text: "A function with `...` has no table `arg`.", example: lua("local function f(...) return arg.n end return f(1, 2)") },
+  {
+    text: "A function with `...` has no table `arg`.",
+    example: lua("local function f(...) return arg.n end return f(1, 2)"),
+  },
   { text: "The microseconds of `TIME` are a multiple of 1,000." },
   { text: "NaN is always written `-nan`.", example: lua("return tostring(tonumber('nan'))") },
   { text: "`0` and `-0` in one script stay different constants.", example: lua("local a = 0 return tostring(-0)") },
@@ -392,16 +450,21 @@ const scripts = about("Scripts", [
 ]);
 
 const server = about("Server", [
-  { text: "`AUTH token` finds the user by the token. `ACL` has `WHOAMI` and `LIST`; `quipu user` changes [users](configuration.md#users)." },
+  {
+    text: "`AUTH token` finds the user by the token. `ACL` has `WHOAMI` and `LIST`; `quipu user` changes [users](configuration.md#users).",
+  },
   { text: "`WAIT` returns 0. You do not need it: every acknowledged change is durable." },
   {
     text: "`CONFIG SET` changes `slowlog-log-slower-than`, `slowlog-max-len`, `latency-monitor-threshold` and `notify-keyspace-events`, until the server stops and only for the port on which you send it. For other settings it accepts only the current value.",
   },
   { text: "`COMMAND INFO` has no tips." },
-  { text: "`INFO errorstats` leaves out the errors that scripts return, and `INFO memory` has no `number_of_cached_scripts`." },
+  {
+    text: "`INFO errorstats` leaves out the errors that scripts return, and `INFO memory` has no `number_of_cached_scripts`.",
+  },
   {
     text: "Commands about the server, such as `INFO` and `CLIENT LIST`, cover one node and one port. Each port counts the ids of its connections.",
-    matches: (difference) => is(difference, "hello") && areEqual(without(difference.reply, 7), without(difference.expected, 7)),
+    matches: (difference) =>
+      is(difference, "hello") && areEqual(without(difference.reply, 7), without(difference.expected, 7)),
   },
 ]);
 

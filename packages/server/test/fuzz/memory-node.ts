@@ -198,7 +198,10 @@ export class MemoryNode {
     const onDoor = (door: CounterDoor): void => [plain, cluster].forEach((port) => port.serve(door));
     const cellDoor = new CellDoor({ node, clock, random, protocol: "two", onDoor });
     const users = new Users([adminSecret]);
-    const log: Log = { ...silentLog, error: (fields, text) => thrown.push(new Error(`${text} ${JSON.stringify(fields)}`)) };
+    const log: Log = {
+      ...silentLog,
+      error: (fields, text) => thrown.push(new Error(`${text} ${JSON.stringify(fields)}`)),
+    };
     const setup = { replica: cellDoor.door, users, clock, random: new SeededRandom(2), bind: "", port: 0, log };
     const events = new KeyEvents({ shards: () => node.openShards && watchedShards(node.openShards, "7"), clock });
     const options = { allowFlush: true, events };

@@ -62,9 +62,18 @@ export class RedisPeer {
   async keys(): Promise<readonly StoredKey[]> {
     const [reply] = await this.#control.send([["EVAL", listKeys, "0"]]);
     return (reply?.items ?? []).map(({ items }) => {
-      const [database, key, field = null, value = null, expiresAtMs] = items.map(({ type, text }) => (type === "_" ? null : text));
+      const [database, key, field = null, value = null, expiresAtMs] = items.map(({ type, text }) =>
+        type === "_" ? null : text,
+      );
       const unbounded = { minimum: null, maximum: null, held: "0" };
-      return { database: Number(database), key: key ?? "", field, value, expiresAtMs: Number(expiresAtMs), ...unbounded };
+      return {
+        database: Number(database),
+        key: key ?? "",
+        field,
+        value,
+        expiresAtMs: Number(expiresAtMs),
+        ...unbounded,
+      };
     });
   }
 

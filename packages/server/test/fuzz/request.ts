@@ -94,7 +94,9 @@ export const tokenOf = (lock: string): string => `${tokenMark}${lock}`;
 const tokenMark = "token of ";
 
 export function withTokens(words: Words, tokens: ReadonlyMap<string, string>): Words {
-  return words.map((word) => (word.startsWith(tokenMark) ? (tokens.get(word.slice(tokenMark.length)) ?? "777777") : word));
+  return words.map((word) =>
+    word.startsWith(tokenMark) ? (tokens.get(word.slice(tokenMark.length)) ?? "777777") : word,
+  );
 }
 
 /** Longer words of a call are arguments of the script, because the size of scripts is limited. */
@@ -107,7 +109,9 @@ export function compile({ call, parts, ending }: Script): { source: string; keys
     const places = keyPlaces(words);
     const texts = words.map((word, at) => {
       if (places.includes(at)) return `KEYS[${keys.includes(word) ? keys.indexOf(word) + 1 : keys.push(word)}]`;
-      return word.length <= literalBytesMax && /^[ -&(-[\]-~]*$/.test(word) ? `'${word}'` : `ARGV[${values.push(word)}]`;
+      return word.length <= literalBytesMax && /^[ -&(-[\]-~]*$/.test(word)
+        ? `'${word}'`
+        : `ARGV[${values.push(word)}]`;
     });
     return `r[#r+1] = redis.${call}(${texts.join(",")})`;
   });

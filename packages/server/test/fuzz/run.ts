@@ -53,7 +53,8 @@ const retentionMs = { reply: 600_000, refusal: 60_000 };
 /** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
 const waitMsMax = 65_000;
 
-const storedKeysOf = (node: MemoryNode): readonly StoredKey[] => node.entries.flat().flatMap(({ content }) => content ?? []);
+const storedKeysOf = (node: MemoryNode): readonly StoredKey[] =>
+  node.entries.flat().flatMap(({ content }) => content ?? []);
 
 /** The entries that are in only one of the two states, or have another value, but for those of some tables. */
 function changedEntries(
@@ -64,9 +65,14 @@ function changedEntries(
   const missing = (from: readonly StoredEntry[], within: readonly StoredEntry[] = []): readonly StoredEntry[] => {
     if (from === within) return [];
     const values = new Map(within.map(({ storeKey, storeValue }) => [storeKey, storeValue]));
-    return from.filter((entry) => !ignoredTables.includes(entry.table) && values.get(entry.storeKey) !== entry.storeValue);
+    return from.filter(
+      (entry) => !ignoredTables.includes(entry.table) && values.get(entry.storeKey) !== entry.storeValue,
+    );
   };
-  return before.flatMap((entries, shard) => [...missing(entries, after[shard]), ...missing(after[shard] ?? [], entries)]);
+  return before.flatMap((entries, shard) => [
+    ...missing(entries, after[shard]),
+    ...missing(after[shard] ?? [], entries),
+  ]);
 }
 
 function describeEntry({ content, storeKey, storeValue }: StoredEntry): string {
@@ -84,7 +90,11 @@ function hasChangedNothing(answered: Answered): boolean {
 /** Of Quipu's own errors only the code is stored, not details such as how much a counter has left. */
 function withoutDetails(reply: Reply): Reply {
   const isOwn = isError(reply) && !reply.text.startsWith("ERR");
-  return { ...reply, text: isOwn ? (reply.text.split(" ")[0] ?? "") : reply.text, items: reply.items.map(withoutDetails) };
+  return {
+    ...reply,
+    text: isOwn ? (reply.text.split(" ")[0] ?? "") : reply.text,
+    items: reply.items.map(withoutDetails),
+  };
 }
 
 /** The scenario cannot go on, though nothing is wrong. */
@@ -121,7 +131,8 @@ class CheckedNode {
     }
     if (client.endsWith("visitor")) {
       const answered = requests.map((request, at) => ({ request, reply: replies[at], around: [] }));
-      for (const { request, reply } of answered) if (reply !== undefined) this.#coverage?.countReply(request, reply, client, node);
+      for (const { request, reply } of answered)
+        if (reply !== undefined) this.#coverage?.countReply(request, reply, client, node);
       return replies;
     }
     let end = 0;
@@ -146,14 +157,19 @@ class CheckedNode {
 
   #note(client: string, { request, reply, around }: Answered): void {
     // Q.WHY has no archive here. A batch that differs from an earlier one is a known difference.
-    if (isError(reply) && /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) && !["q.why", "q.batch"].includes(headOf(request))) {
+    if (
+      isError(reply) &&
+      /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) &&
+      !["q.why", "q.batch"].includes(headOf(request))
+    ) {
       throw new Failure("answered", `${this.#name}: ${shown(reply)}`);
     }
     if (request.type !== "plain" || isError(reply) || around.some(({ type }) => type === "script")) return;
     const [, argument = ""] = request.words;
     const token = reply.items[0] ?? reply;
     if (headOf(request) === "q.lock" && token.type === ":") this.node.tokens.set(argument, token.text);
-    if (headOf(request) === "watch") this.#watched.set(client, [...(this.#watched.get(client) ?? []), ...request.words]);
+    if (headOf(request) === "watch")
+      this.#watched.set(client, [...(this.#watched.get(client) ?? []), ...request.words]);
     if (headOf(request) === "unwatch") this.#watched.delete(client);
     if (headOf(request) === "select") this.#databases.set(client, argument);
   }
@@ -171,13 +187,18 @@ class CheckedNode {
       const isRefused = isError(reply) || reply.type === "_";
       // Errors from before the log are not stored. Those of the data are.
       const isStored = !isError(reply) || /^(OUTOFBOUNDS|WRONGTYPE|CONFLICT|ONLYUP|HELD)/.test(reply.text);
-      if (isStored) this.#firstReplies.set(name, { reply, untilMs: nowMs + retentionMs[isRefused ? "refusal" : "reply"] });
+      if (isStored)
+        this.#firstReplies.set(name, { reply, untilMs: nowMs + retentionMs[isRefused ? "refusal" : "reply"] });
       return false;
     }
     const results = (each: Reply): Reply => withoutDetails(head === "q.batch" ? (each.items[2] ?? each) : each);
     if (!areEqual(results(first.reply), results(reply))) {
       const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
-      throw new Failure("repeated", `${head} on ${this.#name} gets ${classOf(reply)} after ${classOf(first.reply)}`, details);
+      throw new Failure(
+        "repeated",
+        `${head} on ${this.#name} gets ${classOf(reply)} after ${classOf(first.reply)}`,
+        details,
+      );
     }
     this.#coverage?.count("repeated requests");
     return true;
@@ -193,7 +214,8 @@ class CheckedNode {
     const isForeign = ({ content }: StoredEntry): boolean =>
       content !== undefined && !shopRights.write.some((prefix) => content.key.startsWith(prefix));
     const foreign = changed.find(isForeign);
-    if (foreign !== undefined) throw new Failure("rights", `a user changes a foreign key on ${this.#name}`, [describeEntry(foreign)]);
+    if (foreign !== undefined)
+      throw new Failure("rights", `a user changes a foreign key on ${this.#name}`, [describeEntry(foreign)]);
   }
 
   async restart(hasCheckpoint: boolean): Promise<void> {
@@ -249,9 +271,19 @@ class Run {
     this.#options = options;
     this.#redis = scenario.isForRedis ? options.redis : undefined;
     const sizeOf = (step: Step): number =>
-      step.type === "send" ? step.requests.flatMap(linesOf).flat().reduce((sum, word) => sum + word.length, 0) : 0;
+      step.type === "send"
+        ? step.requests
+            .flatMap(linesOf)
+            .flat()
+            .reduce((sum, word) => sum + word.length, 0)
+        : 0;
     const requestBytesMax = Math.max(0, ...scenario.steps.map(sizeOf));
-    const common = { nowMs: this.#redis === undefined ? startMs : Date.now(), requestBytesMax, thrown, mutation: options.mutation };
+    const common = {
+      nowMs: this.#redis === undefined ? startMs : Date.now(),
+      requestBytesMax,
+      thrown,
+      mutation: options.mutation,
+    };
     this.#single = new CheckedNode("one shard", new MemoryNode({ ...common, shards: 1 }));
     const sharded = new MemoryNode({ ...common, shards: scenario.shards });
     this.#sharded = new CheckedNode("several shards", sharded, options.coverage);
@@ -282,14 +314,18 @@ class Run {
       coverage?.count(step.hasCheckpoint ? "loaded checkpoints" : "replays");
     }
     await this.#sleep(step.type === "sleep" ? step.ms : 0);
-    const key = this.#areNodesAlike ? differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0) : undefined;
-    if (key !== undefined) throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
+    const key = this.#areNodesAlike
+      ? differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0)
+      : undefined;
+    if (key !== undefined)
+      throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
   }
 
   /** Brings both nodes to the same time, at least `ms` later, at which all holds over shards that are due have ended. */
   async #sleep(ms: number): Promise<void> {
     const nodes = this.#both.map(({ node }) => node);
-    const isEnding = (): boolean => this.#sharded.node.machines.some((machine) => [...machine.overdueHoldParts].length > 0);
+    const isEnding = (): boolean =>
+      this.#sharded.node.machines.some((machine) => [...machine.overdueHoldParts].length > 0);
     for (let round = 0; round === 0 || isEnding(); round++) {
       if (round > 50) throw new Failure("shards", "a hold over shards does not end");
       const untilMs = Math.max(...nodes.map(({ nowMs }) => nowMs)) + (round === 0 ? ms : 100);
@@ -305,7 +341,9 @@ class Run {
     this.transcript.push(...lines.map((words) => printed(withTokens(words, this.#sharded.node.tokens))));
     this.#hashes = new Set([
       ...storedKeysOf(this.#single.node).flatMap(({ key, field }) => (field === null ? [] : [key])),
-      ...step.requests.flatMap(treeOf).flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
+      ...step.requests
+        .flatMap(treeOf)
+        .flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
     ]);
     const single = await this.#single.send(step);
     const sharded = await this.#sharded.send(step);
@@ -321,7 +359,8 @@ class Run {
     this.#options.coverage?.count("steps compared with Redis");
     const keys = storedKeysOf(this.#single.node);
     const key = differingKey(keys, await redis.keys(), redisToleranceMs);
-    if (key !== undefined && isAlike) throw new Failure("redis", "the keys differ", [`Redis: ${key[1]}`, `Quipu: ${key[0]}`]);
+    if (key !== undefined && isAlike)
+      throw new Failure("redis", "the keys differ", [`Redis: ${key[1]}`, `Quipu: ${key[0]}`]);
     if (isAlike) return;
     await redis.load(keys);
     // Only in Redis has the load changed watched keys.
@@ -333,7 +372,12 @@ class Run {
   #compare(other: "shards" | "redis", step: SendStep, replies: readonly Reply[], expected: readonly Reply[]): boolean {
     const known = (this.#options.known ?? knownDifferences).filter((row) => row.from === other);
     const none: Reply = { type: "_", text: "no reply", items: [] };
-    const asked = step.requests.flatMap((request) => [...linesOf(request).slice(0, -1).map((words) => plain(...words)), request]);
+    const asked = step.requests.flatMap((request) => [
+      ...linesOf(request)
+        .slice(0, -1)
+        .map((words) => plain(...words)),
+      request,
+    ]);
     for (let at = 0; at < Math.max(replies.length, expected.length); at++) {
       const [request, reply] = [asked[at] ?? plain("QUIT"), replies[at] ?? none];
       const found = differences(request, reply, expected[at] ?? none);
@@ -356,14 +400,18 @@ class Run {
 function unknownDifference(other: "shards" | "redis", { request, reply, expected }: Difference): Failure {
   const names = other === "redis" ? ["Redis:", "Quipu:"] : ["one shard:", "several:  "];
   const subject = isError(expected) ? "a request" : headOf(request);
-  const summary = isError(reply) ? `a request gets ${classOf(reply)}` : `${subject} gets ${classOf(reply)} instead of ${classOf(expected)}`;
+  const summary = isError(reply)
+    ? `a request gets ${classOf(reply)}`
+    : `${subject} gets ${classOf(reply)} instead of ${classOf(expected)}`;
   const details = [`${names[0]} ${shown(expected).slice(0, 600)}`, `${names[1]} ${shown(reply).slice(0, 600)}`];
   return new Failure(other, summary, details);
 }
 
 function asFailure(error: unknown): Failure {
   if (error instanceof Failure) return error;
-  const [summary = "", ...stack] = (error instanceof Error ? (error.stack ?? error.message) : String(error)).split("\n");
+  const [summary = "", ...stack] = (error instanceof Error ? (error.stack ?? error.message) : String(error)).split(
+    "\n",
+  );
   const callers = stack.slice(0, 4).flatMap((line) => /at (?:async )?([^ /]+) \(/.exec(line)?.[1] ?? []);
   return new Failure("throws", `${abridged(summary).slice(0, 200)} in ${callers.join(", ")}`, stack.slice(0, 6));
 }
@@ -384,7 +432,9 @@ export async function runScenario(scenario: Scenario, options: RunOptions = {}):
     }
     return undefined;
   } catch (error) {
-    return error instanceof EndOfScenario ? undefined : { failure: asFailure(error), steps, transcript: run.transcript };
+    return error instanceof EndOfScenario
+      ? undefined
+      : { failure: asFailure(error), steps, transcript: run.transcript };
   } finally {
     await new Promise(setImmediate);
     process.off("uncaughtException", onThrown).off("unhandledRejection", onThrown);

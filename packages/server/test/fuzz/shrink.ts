@@ -3,7 +3,10 @@ import { partsOf, plain, type PlainCommand, type Request, type Scenario, type St
 import { type FailedRun, type RunOptions, runScenario } from "./run.ts";
 
 /** The list without one item, and with one item replaced by a simpler one. */
-function* simplerLists<Item>(items: readonly Item[], simpler: (item: Item) => Iterable<Item>): Generator<readonly Item[]> {
+function* simplerLists<Item>(
+  items: readonly Item[],
+  simpler: (item: Item) => Iterable<Item>,
+): Generator<readonly Item[]> {
   for (const at of items.keys()) yield items.toSpliced(at, 1);
   for (const [at, item] of items.entries()) for (const other of simpler(item)) yield items.with(at, other);
 }
@@ -35,14 +38,19 @@ function* simplerRequests(request: Request): Generator<Request> {
 function* simplerSteps(step: Step): Generator<Step> {
   if (step.type !== "send") return;
   if (step.client === "shop") yield { ...step, client: "admin" };
-  for (const requests of simplerLists(step.requests, simplerRequests)) if (requests.length > 0) yield { ...step, requests };
+  for (const requests of simplerLists(step.requests, simplerRequests))
+    if (requests.length > 0) yield { ...step, requests };
 }
 
 /** Each try starts two nodes, so the search is limited. */
 const triesMax = 600;
 
 /** Returns the run of the smallest scenario that was found to fail in the same way. */
-export async function shrink(scenario: Scenario, failed: FailedRun, options: Omit<RunOptions, "coverage">): Promise<FailedRun> {
+export async function shrink(
+  scenario: Scenario,
+  failed: FailedRun,
+  options: Omit<RunOptions, "coverage">,
+): Promise<FailedRun> {
   let best = { steps: scenario.steps.slice(0, failed.steps), failed };
   let tries = 0;
   const fails = async (steps: readonly Step[]): Promise<boolean> => {
@@ -55,12 +63,12 @@ export async function shrink(scenario: Scenario, failed: FailedRun, options: Omi
     return true;
   };
   for (let count = best.steps.length - 1; count >= 1; count = Math.floor(count / 2)) {
-    for (let at = 0; at + count <= best.steps.length; ) if (!(await fails(best.steps.toSpliced(at, count)))) at += count;
+    for (let at = 0; at + count <= best.steps.length;) if (!(await fails(best.steps.toSpliced(at, count)))) at += count;
   }
   // After a success, the search goes on at the same place in the new list of candidates.
-  for (let hasShrunk = true; hasShrunk; ) {
+  for (let hasShrunk = true; hasShrunk;) {
     hasShrunk = false;
-    for (let at = 0; tries < triesMax; ) {
+    for (let at = 0; tries < triesMax;) {
       const candidate = [...simplerLists(best.steps, simplerSteps)][at];
       if (candidate === undefined) break;
       if (await fails(candidate)) hasShrunk = true;
