@@ -9,7 +9,7 @@ import type { Caller, ReadRequest } from "./caller.ts";
 import type { RememberedRecords } from "./guest/remembered-records.ts";
 import type { AppliedCommands } from "./guest/results.ts";
 import type { HeldReads } from "./held-reads.ts";
-import { OwedReplies, type Reply, replyOfRun, tell } from "./owed-replies.ts";
+import { OwedReplies, type Reply, replyOfRead, replyOfRun, tell } from "./owed-replies.ts";
 import { refusal, type RunResult, runResult, valueAt } from "./run-result.ts";
 import type { WriteTimes } from "./write-times.ts";
 
@@ -191,7 +191,7 @@ export class Answerer {
 
   /** A read whose position is reached. It may still have to wait for a transaction, or for its caller's earlier replies. */
   read(caller: Caller, tag: number, request: ReadRequest): void {
-    if (!this.owed.takesRead(caller, tag, request)) caller.deliver(tag, this.#machine.read(request.operation));
+    if (!this.owed.takesRead(caller, tag, request)) tell(caller, tag, replyOfRead(this.#machine, request.operation));
   }
 
   /** Behind what the caller is owed already. */

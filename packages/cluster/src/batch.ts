@@ -150,8 +150,10 @@ export class Batch {
 
   /** A read that is evaluated where the record is applied. */
   pushLoggedRead(caller: Caller, tag: number, operation: ReadOperation, bytesMax: number): void {
-    this.#loggedReads.add(this.builder.commandCount);
+    const place = this.builder.commandCount;
     this.pushCommand(caller, tag, operation, bytesMax);
+    // If it was refused, the next command gets this place, and that may be a write.
+    if (this.builder.commandCount > place) this.#loggedReads.add(place);
   }
 
   isRead(place: number): boolean {
@@ -161,8 +163,8 @@ export class Batch {
   pushRead(caller: Caller, tag: number, { type, operation, ifReserved }: ReadRequest): void {
     // A later add must not be folded into a run before this place: the read would see it.
     this.builder.endRuns();
-    this.reads.push({ type, operation, ifReserved });
     this.#readBytes += keyBytesOf(operation);
+    this.reads.push({ type, operation, ifReserved });
     this.push(caller, tag, placeRead);
   }
 

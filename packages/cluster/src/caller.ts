@@ -11,7 +11,10 @@ import type { SlotSet } from "@quipu/routing";
 import type { SearchResult, ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";
 
-/** A connection, an HTTP request, an embedded call. `tag` is the caller's own 32-bit integer: it comes back unchanged. */
+/**
+ * A connection, an HTTP request, an embedded call. `tag` is the caller's own 32-bit integer: it comes back unchanged. Its
+ * methods are called in the middle of a record, so they must catch their own exceptions.
+ */
 export interface Caller {
   /**
    * The name of the user whose requests these are, for the log (decision 0047). A request may be written long after it was submitted, so

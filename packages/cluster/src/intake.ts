@@ -3,7 +3,7 @@
  *
  * A replica and a guest both use it. They differ in where the records go, and in where their outcomes come from.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, InternalError, QuipuError } from "@quipu/core";
 import type { Answerer } from "./answerer.ts";
 import { type Batch, placeRide } from "./batch.ts";
 import type { BatchQueue } from "./batch-queue.ts";
@@ -104,8 +104,18 @@ export class Intake implements Admitted {
     return true;
   }
 
-  /** Into the open batch. */
+  /** Into the open batch. A request that cannot be encoded fails alone. */
   #take(caller: Caller, tag: number, request: OrderedRequest): void {
+    try {
+      this.#encode(caller, tag, request);
+    } catch (error) {
+      const batch = this.#batches.open;
+      batch.builder.dropUnfinished();
+      batch.pushFailure(caller, tag, new InternalError(error, "definite"));
+    }
+  }
+
+  #encode(caller: Caller, tag: number, request: OrderedRequest): void {
     const batch = this.#batches.open;
     switch (request.type) {
       case "add": {

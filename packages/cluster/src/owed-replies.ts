@@ -6,8 +6,8 @@
  * caller has to see them. Where it names several keys it is made behind the last of them. Any read may also wait for
  * prepared transactions (`held-reads.ts`).
  */
-import { type Int64, invariant, type QuipuError } from "@quipu/core";
-import { commandOf, type LinePlace, type OutcomeValue, type Resumed } from "@quipu/counters";
+import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
+import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/counters";
 import type { Caller, ReadRequest } from "./caller.ts";
 import type { AppliedCommands } from "./guest/results.ts";
 import { type HeldReads, reservedError } from "./held-reads.ts";
@@ -122,7 +122,7 @@ export class OwedReplies {
   #advance(read: WaitingRead): void {
     read.ahead -= 1;
     // If it was given up meanwhile, it has a reply already.
-    if (read.ahead === 0) read.owed.reply ??= { type: "outcome", outcome: this.#machine.read(read.request.operation) };
+    if (read.ahead === 0) read.owed.reply ??= replyOfRead(this.#machine, read.request.operation);
   }
 
   #owe(caller: Caller, tag: number, what: { readonly isWrite: boolean; readonly isInOrder: boolean }): Owed {
@@ -217,6 +217,15 @@ export function tell(caller: Caller, tag: number, reply: Reply | undefined): voi
   else if (reply.type === "integer") caller.deliverInteger(tag, reply.value);
   else if (reply.type === "failure") caller.fail(tag, reply.error);
   else if (reply.type === "ride") caller.ride(tag);
+}
+
+/** Evaluates a read that is not logged. It changes nothing, so a bug in it fails only this request. */
+export function replyOfRead(machine: Pick<AppliedCommands, "read">, operation: ReadOperation): Reply {
+  try {
+    return { type: "outcome", outcome: machine.read(operation) };
+  } catch (error) {
+    return { type: "failure", error: new InternalError(error, "definite") };
+  }
 }
 
 /** What the caller number `ordinal` of a run gets, from 0. */

@@ -73,6 +73,8 @@ export type ErrorCode =
   | "BACKUP_CORRUPT"
   | "BACKUP_PLACE_UNUSABLE"
   | "STATE_DIVERGED"
+  | "REPLICA_STOPPED"
+  | "INTERNAL"
   | "VERSION_TOO_OLD"
   | "DATA_DIRECTORY_IN_USE"
   | "DATA_DIRECTORY_UNUSABLE"
@@ -193,6 +195,12 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "OVERLOADED",
     "The state of this node differs from that of a majority; the node copies theirs before it serves requests again.",
   ),
+  REPLICA_STOPPED: definite(
+    503,
+    "OVERLOADED",
+    "A bug has stopped the replica of the shard on this node; nothing was done. Other shards still work.",
+  ),
+  INTERNAL: definite(500, "SERVERERROR", "A bug in the server ended the request; nothing changed."),
   VERSION_TOO_OLD: definite(
     500,
     "SERVERERROR",
@@ -229,5 +237,17 @@ export class QuipuError extends Error {
     super(message, options?.cause === undefined ? undefined : { cause: options.cause });
     this.code = code;
     this.outcome = options?.outcome ?? errorCatalogue[code].outcome;
+  }
+}
+
+/**
+ * A bug that ends only one request: an exception before its command reached the log, or after it was applied. The code
+ * is INTERNAL, or INDOUBT if the change may have been made. The front door that gets it logs `cause`.
+ */
+export class InternalError extends QuipuError {
+  constructor(cause: unknown, outcome: Outcome) {
+    const what = outcome === "definite" ? "nothing was changed" : "the change may have been made";
+    const message = `an internal error ended the request; ${what}. The server's log has the details`;
+    super(outcome === "definite" ? "INTERNAL" : "INDOUBT", message, { cause });
   }
 }

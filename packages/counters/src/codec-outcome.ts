@@ -53,6 +53,8 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   PUBLIC_BIND_REFUSED: 30,
   INVALID_CONFIGURATION: 31,
   STATE_DIVERGED: 32,
+  INTERNAL: 60,
+  REPLICA_STOPPED: 61,
   VERSION_TOO_OLD: 33,
   LOG_FULL: 34,
   NOQUORUM: 35,

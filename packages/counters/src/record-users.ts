@@ -52,11 +52,12 @@ export class UserMarks {
 
   #mark(command: number, user: string | undefined): void {
     const known = this.numberOf(user);
+    // Before anything is written, so that the marks of other commands stay readable.
+    if (known < 0) invariant(namePattern.test(user ?? ""), `not the name of a user: ${user}`);
     const number = known < 0 ? this.#numbers.size + 1 : known;
     this.#writer.varint(command - this.#command);
     this.#writer.varint(number);
     if (known < 0 && user !== undefined) {
-      invariant(namePattern.test(user), `not the name of a user: ${user}`);
       this.#numbers.set(user, number);
       this.#writer.varint(user.length);
       for (let at = 0; at < user.length; at++) this.#writer.u8(user.charCodeAt(at));

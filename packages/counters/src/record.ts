@@ -17,12 +17,17 @@ export function featureLevelOf(command: Command): number {
   return operationsOf(command).reduce((highest, each) => Math.max(highest, levelOf(each)), firstFeatureLevel);
 }
 
-/** The open batch of a replica. It folds additions into runs. `user` is the name of who sent a command, if a user did. */
+/**
+ * The open batch of a replica. It folds additions into runs. `user` is the name of who sent a command, if a user did.
+ * If adding a command throws, call {@link RecordBuilder.dropUnfinished}.
+ */
 export class RecordBuilder {
   readonly #writer = new ByteWriter(1024);
   readonly #runs: OpenRuns;
   readonly #users = new UserMarks();
   #commandCount = 0;
+  /** Where the last whole command ends. */
+  #wholeBytes = recordHeaderBytes;
   /** The highest level of the commands. */
   #featureLevel: number = firstFeatureLevel;
 
@@ -47,6 +52,7 @@ export class RecordBuilder {
     this.#runs.reset();
     this.#users.reset();
     this.#commandCount = 0;
+    this.#wholeBytes = recordHeaderBytes;
     this.#featureLevel = firstFeatureLevel;
   }
 
@@ -64,9 +70,8 @@ export class RecordBuilder {
     const offset = this.#writer.length;
     this.#writer.u8(opcodeRun);
     writeRun(this.#writer, database, 1, delta, bytes, start, end);
-    const command = this.#commandCount++;
-    runs.open(delta, offset, command, this.#users.note(command, user));
-    return command;
+    runs.open(delta, offset, this.#commandCount, this.#users.note(this.#commandCount, user));
+    return this.#count();
   }
 
   /**
@@ -83,7 +88,7 @@ export class RecordBuilder {
     }
     this.#featureLevel = Math.max(this.#featureLevel, featureLevelOf(command));
     this.#users.note(this.#commandCount, user);
-    return this.#commandCount++;
+    return this.#count();
   }
 
   /** The same as command() for a once with a single addition that forgets refusals, but without objects. */
@@ -105,7 +110,18 @@ export class RecordBuilder {
     this.#writer.u8(opcodeRun);
     writeRun(this.#writer, database, 1, delta, bytes, start, end);
     this.#users.note(this.#commandCount, user);
+    return this.#count();
+  }
+
+  /** The command is written. Returns its index. */
+  #count(): number {
+    this.#wholeBytes = this.#writer.length;
     return this.#commandCount++;
+  }
+
+  /** Removes the bytes of a command whose encoding has thrown, so that later commands can be read. */
+  dropUnfinished(): void {
+    this.#writer.truncate(this.#wholeBytes);
   }
 
   /** Ends all runs, because a read comes here: later additions must not be applied before it. */

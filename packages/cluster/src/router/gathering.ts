@@ -1,5 +1,5 @@
 /** One reply from the answers of several shards. */
-import { type Int64, invariant, type Lsn, QuipuError } from "@quipu/core";
+import { type Int64, InternalError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/counters";
 import type { SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
@@ -135,7 +135,11 @@ export function joinAnswers(
     if (hasFailed || outcome.type === "error") failure ??= outcome;
     else outcomes.push(outcome);
   }
-  if (failure === undefined) return combine(outcomes);
+  try {
+    if (failure === undefined) return combine(outcomes);
+  } catch (error) {
+    return new InternalError(error, changes ? "unknown" : "definite");
+  }
   if (!changes || (outcomes.length === 0 && !isUnknown)) return failure;
   const reason = failure instanceof QuipuError ? failure.message : failure.type === "error" ? failure.code : "";
   return new QuipuError(

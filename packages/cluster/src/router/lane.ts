@@ -5,7 +5,7 @@
  *   place   0 1 2 3 4 5
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
  */
-import { type Int64, type Lsn, QuipuError } from "@quipu/core";
+import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/counters";
 import type { SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest, OneShardDoor } from "../caller.ts";
@@ -33,8 +33,11 @@ const firstPlaces = 4;
 /** Places start again after this one, because a tag has 32 bits. A multiple of every possible size of a lane. */
 const placeMask = 2 ** 30 - 1;
 
+const ignore = (): void => undefined;
+
 export class Lane implements Caller {
-  readonly #caller: Caller;
+  /** After {@link Lane.abort}, nobody. */
+  #caller: Caller;
   readonly #owner: LaneOwner;
   // Rings, indexed by `place & #mask`.
   #tags: number[] = new Array<number>(firstPlaces).fill(0);
@@ -66,6 +69,36 @@ export class Lane implements Caller {
 
   get owner(): LaneOwner {
     return this.#owner;
+  }
+
+  /** The place that the next request gets. */
+  get nextPlace(): number {
+    return this.#next;
+  }
+
+  /**
+   * After an exception while a request was routed. It is unknown what was sent, and what waits for it, so every request
+   * without a reply fails as in doubt. Later requests of the caller get a new lane.
+   */
+  abort(cause: unknown): void {
+    // Later, because the caller may be submitting a request just now.
+    queueMicrotask(() => {
+      const caller = this.#caller;
+      const tags: number[] = [];
+      for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
+        tags.push(this.#tags[place & this.#mask] as number);
+      }
+      if (caller.routing === this) caller.routing = undefined;
+      const { user } = caller;
+      this.#caller = { user, deliverInteger: ignore, deliver: ignore, fail: ignore, ride: ignore, flush: ignore };
+      const error = new InternalError(cause, "unknown");
+      const answers = tags.map((_, step) => this.#answers[(this.#head + step) & this.#mask]);
+      for (const [step, tag] of tags.entries()) {
+        if (answers[step] === ride) caller.ride(tag);
+        else caller.fail(tag, error);
+      }
+      caller.flush();
+    });
   }
 
   /** Returns a place for the next request, which is also its tag at the shard. `slot`: what it touches. */
@@ -122,8 +155,12 @@ export class Lane implements Caller {
   crossed(slots: readonly number[]): void {
     const crossings = this.#crossings;
     if (crossings === undefined) return;
-    crossings.crossed(slots);
-    this.#closeCrossings();
+    try {
+      crossings.crossed(slots);
+      this.#closeCrossings();
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   // Commands that a split has sent back
@@ -178,6 +215,7 @@ export class Lane implements Caller {
     if (place !== this.#head || this.#crossings !== undefined) return this.#answer(place, value);
     const tag = this.#passHead();
     this.#caller.deliverInteger(tag, value);
+    // Without crossings, no request waits to be sent.
     this.#handOn();
   }
 
@@ -206,7 +244,16 @@ export class Lane implements Caller {
     this.#caller.flush();
   }
 
+  /** An answer lets waiting requests go to their shards. An exception there must not reach the replica that answers. */
   #answer(place: number, answer: Answer): void {
+    try {
+      this.#takeAnswer(place, answer);
+    } catch (error) {
+      this.abort(error);
+    }
+  }
+
+  #takeAnswer(place: number, answer: Answer): void {
     const at = place & this.#mask;
     this.#answers[at] = answer;
     // Before the reply is delivered: the caller may then submit a command that needs new crossings, which count what is

@@ -8,7 +8,7 @@
  *
  * A caller gets its replies in the order of its requests (`lane.ts`), and its commands on one key run in that order (`crossings.ts`).
  */
-import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import {
   type Command,
   type CounterMachine,
@@ -105,6 +105,19 @@ export class Router implements CounterDoor, LaneOwner {
   // CounterDoor
 
   submit(caller: Caller, tag: number, request: DoorRequest): void {
+    const lane = this.#laneOf(caller);
+    const place = lane.nextPlace;
+    try {
+      this.#route(caller, tag, request);
+    } catch (error) {
+      if (lane.nextPlace !== place) return lane.abort(error);
+      // Nothing was sent, so the caller's other requests go on.
+      lane.fail(lane.take(tag, slotNone), new InternalError(error, "definite"));
+      lane.flush();
+    }
+  }
+
+  #route(caller: Caller, tag: number, request: DoorRequest): void {
     switch (request.type) {
       case "add":
       case "onceAdd":

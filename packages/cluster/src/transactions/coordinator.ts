@@ -16,7 +16,7 @@
  * `request.ts` makes attempts until one succeeds or is refused. The coordinator stores nothing that is needed later: the logs of the
  * shards have all of it, so if the coordinator dies, other nodes complete its transactions (`recovery.ts`).
  */
-import { type Clock, NumberMap, QuipuError, type Random } from "@quipu/core";
+import { type Clock, InternalError, NumberMap, QuipuError, type Random } from "@quipu/core";
 import {
   type CommitProtocol,
   fingerprintOf,
@@ -90,9 +90,10 @@ export class Coordinator implements TransactionRunner {
     try {
       this.#begin(command, answer, fail, user);
     } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-      if (command.type === "once" && error.code === "INVALID_ARGUMENT") void this.#refuse(command, error, answer, fail);
-      else queueMicrotask(() => fail(error));
+      if (!(error instanceof QuipuError)) queueMicrotask(() => fail(new InternalError(error, "definite")));
+      else if (command.type === "once" && error.code === "INVALID_ARGUMENT") {
+        this.#refuse(command, error, answer, fail).catch((bug: unknown) => fail(new InternalError(bug, "unknown")));
+      } else queueMicrotask(() => fail(error));
     }
   }
 

@@ -2,7 +2,7 @@
  * One command over several shards: makes attempts until one succeeds or is refused, and gives exactly one answer, in
  * time.
  */
-import { QuipuError } from "@quipu/core";
+import { InternalError, QuipuError } from "@quipu/core";
 import type {
   CommitProtocol,
   Operation,
@@ -74,8 +74,17 @@ export class Request {
     this.#flat = flatten(this.#command, limits);
   }
 
-  /** Resolves when no step is in progress any more. The answer may come earlier. */
+  /** Resolves when no step is in progress any more. The answer may come earlier. Never rejects. */
   async run(): Promise<void> {
+    try {
+      await this.#run();
+    } catch (error) {
+      // As if this coordinator had died: recovery ends what the shards have prepared.
+      this.#failWith(new InternalError(error, this.#attempt === undefined ? "definite" : "unknown"));
+    }
+  }
+
+  async #run(): Promise<void> {
     const { steps, limits, random } = this.#options;
     let pauseMs = limits.pauseMs;
     let lessons = 2 * this.#flat.commands.length;

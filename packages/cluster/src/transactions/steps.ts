@@ -1,5 +1,5 @@
 /** Sends the steps of transactions to their shards, and returns the answers. */
-import type { Clock, Int64, QuipuError } from "@quipu/core";
+import { type Clock, type Int64, InternalError, type QuipuError } from "@quipu/core";
 import {
   decodeStepAnswer,
   type Operation,
@@ -62,6 +62,15 @@ class StepCaller implements Caller {
   }
 }
 
+/** Called by a replica in the middle of a record, so it does not throw. */
+function resultOf(outcome: OutcomeValue): StepResult {
+  try {
+    return decodeStepAnswer(outcome);
+  } catch (error) {
+    return { type: "lost", error: new InternalError(error, "unknown") };
+  }
+}
+
 export class Steps {
   readonly #shards: ShardSet;
   readonly #clock: Clock;
@@ -106,7 +115,7 @@ export class Steps {
     this.sent += 1;
     return new Promise((resolve) => {
       const caller = new StepCaller(
-        (outcome) => resolve(decodeStepAnswer(outcome)),
+        (outcome) => resolve(resultOf(outcome)),
         (error) => resolve({ type: "lost", error }),
         user,
       );

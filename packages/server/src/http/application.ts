@@ -23,6 +23,7 @@ import { refusalOfHeaders } from "./relied-headers.ts";
 import { identify, openPaths } from "./request-user.ts";
 import { inTurn, refuseMalformed } from "./turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
+import { logInternalError } from "../internal-error.ts";
 
 export type HttpApplication = FastifyInstance<
   Server,
@@ -74,8 +75,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   application.setSerializerCompiler(serializerCompiler);
   application.setErrorHandler((error: FastifyError, _request, reply) => {
     const problem = problemOfFailure(error);
-    if (problem.status === 500)
-      options.log.error({ error: String(error.stack) }, "a request failed on an internal error");
+    if (problem.status === 500) logInternalError(options.log, error, { protocol: "http" });
     return sendProblem(reply, problem);
   });
   application.setNotFoundHandler((request, reply) =>

@@ -1,5 +1,5 @@
 /** Errors over HTTP: problem documents (RFC 9457) with the additional members `code` and `outcome`. */
-import { errorCatalogue, type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
+import { errorCatalogue, type ErrorCode, InternalError, type Outcome, QuipuError } from "@quipu/core";
 import type { FastifyError, FastifyReply } from "fastify";
 import { z } from "zod";
 
@@ -72,7 +72,7 @@ export function codeOf(reply: FastifyReply): ErrorCode | undefined {
 }
 
 export function sendProblem(reply: FastifyReply, problem: Problem): FastifyReply {
-  codes.set(reply, problem.code);
+  codes.set(reply, problem.code === "INDOUBT" && problem.status === 500 ? "INTERNAL" : problem.code);
   if (problem.status === 503) void reply.header("retry-after", String(retryAfterSeconds));
   if (problem.status === 401) void reply.header("www-authenticate", 'Bearer realm="quipu"');
   // Serialized here, because the reply schemas of the route do not fit this media type.
@@ -81,6 +81,7 @@ export function sendProblem(reply: FastifyReply, problem: Problem): FastifyReply
 
 /** Converts errors of the framework, such as a body that is too large or invalid JSON. */
 export function problemOfFailure(error: FastifyError | Error): Problem {
+  if (error instanceof InternalError) return problemOf(error, 500);
   if (error instanceof QuipuError) return problemOf(error);
   const status = "statusCode" in error && typeof error.statusCode === "number" ? error.statusCode : 500;
   if (status === 415) {
@@ -89,5 +90,5 @@ export function problemOfFailure(error: FastifyError | Error): Problem {
   }
   if (status >= 400 && status < 500) return problemOf(new QuipuError("INVALID_ARGUMENT", error.message), status);
   // A bug in the server, so it is unknown how far the request came.
-  return problemOf(new QuipuError("INDOUBT", "an internal error; the server's log has the details"), 500);
+  return problemOf(new InternalError(error, "unknown"), 500);
 }

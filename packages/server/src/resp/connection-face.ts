@@ -98,6 +98,8 @@ export interface RespConnection {
   closeWhenAnswered(): void;
   /** Reads no more, and closes the connection with this text, if no reply is due before it. */
   evict(why: string): void;
+  /** Ends the connection after an exception, because its replies may be incomplete or out of order. */
+  abort(error: unknown): void;
   /** Closes the connection at once. */
   destroy(): void;
 }
@@ -115,6 +117,8 @@ export interface DoorServices {
   readonly settings: DoorSettings;
   readonly slowLog: SlowLog;
   readonly latencyEvents: LatencyEvents;
+  /** Logs a bug that has ended a request of this client. */
+  logInternalError(error: unknown, client: ClientState): void;
   /** For CONFIG RESETSTAT. */
   resetStatistics(): void;
   /** The memory limit for all clients of the process. */

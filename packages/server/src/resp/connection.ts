@@ -5,7 +5,7 @@
  */
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import type { Caller, CounterDoor } from "@quipu/cluster";
-import type { Int64, QuipuError } from "@quipu/core";
+import { type Int64, InternalError, type QuipuError } from "@quipu/core";
 import { type Command, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { MemoryHolder } from "../clients/client-memory.ts";
@@ -21,7 +21,7 @@ import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./
 import { bytesPerCommand, connectionBytes } from "./limits.ts";
 import { newClient } from "./new-client.ts";
 import { isWalk, Reading } from "./reading.ts";
-import { evictedText } from "./refusal.ts";
+import { evictedText, failureText } from "./refusal.ts";
 import { Replies } from "./replies.ts";
 import { commandTag, formatByContext, formatInteger, replyMask, type ReplyFormat, silentFlag } from "./reply-format.ts";
 import { contextOf } from "./planned-reply.ts";
@@ -87,6 +87,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #isClosing = false;
   /** The client has closed its side. */
   #hasEnded = false;
+  #isAborted = false;
 
   constructor(door: ConnectionOwner, socket: ClientStream, id: number) {
     this.door = door;
@@ -227,6 +228,15 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#socket.destroy();
   }
 
+  abort(error: unknown): void {
+    // Later replies may fail only because of the first exception.
+    if (this.#isAborted) return;
+    this.#isAborted = true;
+    this.door.statistics.failed("INTERNAL");
+    this.door.logInternalError(error, this.client);
+    this.evict(`-${failureText(new InternalError(error, "unknown"))}\r\n`);
+  }
+
   // MemoryHolder
 
   get heldBytes(): number {
@@ -254,21 +264,30 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   // Caller
 
   deliverInteger(tag: number, value: Int64): void {
+    if ((tag & replyMask) !== formatInteger) return this.deliver(tag, { type: "integer", value });
     this.#settle();
-    if ((tag & replyMask) === formatInteger) this.#replies.writer.integer(value);
-    else this.#replies.answer(tag, { type: "integer", value });
+    this.#replies.writer.integer(value);
   }
 
   deliver(tag: number, outcome: OutcomeValue): void {
     this.#settle();
-    this.#replies.answer(tag, outcome);
+    try {
+      this.#replies.answer(tag, outcome);
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   fail(tag: number, error: QuipuError): void {
+    if (error instanceof InternalError) this.door.logInternalError(error, this.client);
     // Earlier reads may still be waiting, so nothing is written here.
     if (this.#isReading) return void (this.#readRefusal = error);
     this.#settle();
-    this.#replies.fail(tag, error, false);
+    try {
+      this.#replies.fail(tag, error, false);
+    } catch (bug) {
+      this.abort(bug);
+    }
   }
 
   refuse(tag: number, error: QuipuError): void {
@@ -353,6 +372,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     let isBlocked = false;
     try {
       isBlocked = !this.#work();
+    } catch (error) {
+      this.abort(error);
     } finally {
       this.#isRunning = false;
       this.door.statistics.byCommand.endTurn();

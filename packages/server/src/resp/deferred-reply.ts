@@ -1,5 +1,5 @@
 /** Replies of commands that take several steps, of which the state machine knows only some. */
-import { QuipuError } from "@quipu/core";
+import { InternalError, QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import type { RespConnection } from "./connection-face.ts";
 import { failureText } from "./refusal.ts";
@@ -18,10 +18,12 @@ export function replyAfter(connection: RespConnection, work: Promise<(reply: Res
     connection.replyLocally(write);
     connection.flush();
   };
-  work.then(finish, (error: unknown) => {
+  const fail = (error: unknown): void => {
     if (!(error instanceof QuipuError)) throw error;
+    if (error instanceof InternalError) connection.door.logInternalError(error, connection.client);
     const text = failureText(error);
     connection.door.statistics.errorReplied(text);
     finish((reply) => reply.error(text));
-  });
+  };
+  work.then(finish, fail).catch((error: unknown) => connection.abort(error));
 }

@@ -23,6 +23,7 @@ import { Turns } from "./turns.ts";
 import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { User } from "../users/rights.ts";
 import type { Users } from "../users/users.ts";
+import { logInternalError } from "../internal-error.ts";
 
 export interface RespDoorOptions {
   /** Without it, FLUSHDB and FLUSHALL are refused. */
@@ -192,6 +193,10 @@ class Door implements RespDoor, ConnectionOwner {
 
   doors(): readonly DoorAddress[] {
     return this.#setup.options.doors?.() ?? [{ name: "", host: this.bind, port: this.#port }];
+  }
+
+  logInternalError(error: unknown, { address, lastCommand }: Connection["client"]): void {
+    logInternalError(this.#setup.log, error, { protocol: "resp", address, lastCommand });
   }
 
   resetStatistics(): void {

@@ -3,7 +3,7 @@
  * what replies need besides their tag, in the order of the replies.
  */
 import type { ClientStream } from "../clients/client-stream.ts";
-import type { ErrorCode, QuipuError } from "@quipu/core";
+import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/counters";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
 import type { ClientMemory } from "../clients/client-memory.ts";
@@ -108,7 +108,7 @@ export class Replies {
 
   /** `isNewest`: the command was refused at once, before earlier ones have their replies. */
   fail(tag: number, error: QuipuError, isNewest: boolean): void {
-    this.#countError(tag, error.code);
+    this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
     const isSilent = (tag & silentFlag) !== 0;
     const reply = isSilent ? this.#scratch : this.writer;
     if ((tag & formatByContext) === formatByContext) {
@@ -121,7 +121,7 @@ export class Replies {
 
   /** Writes the error of the newest command to `reply`, which may be sent later. */
   failNewest(reply: RespWriter, tag: number, error: QuipuError): void {
-    this.#countError(tag, error.code);
+    this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
     if ((tag & formatByContext) === formatByContext) this.#contexts.pop()?.fail(reply, error);
     else reply.error(failureText(error));
   }
