@@ -73,6 +73,7 @@ tests:
       - { series: 'quipu_resp_connections_limit{instance="n1"}', values: "100x30" }
       - { series: 'quipu_certificate_expiry_timestamp_seconds{instance="n1", use="clients"}', values: "1000000x30" }
       - { series: 'quipu_state_divergences_total{instance="n1", shard="0"}', values: "0x20 1x10" }
+      - { series: 'quipu_shard_stopped{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_clock_offset_seconds{instance="n1", shard="0"}', values: "-3600x30" }
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
@@ -92,4 +93,5 @@ tests:
           - { labels: '{alertname="QuipuConnectionsNearLimit"}', value: 1 }
           - { labels: '{alertname="QuipuCertificateEnds"}', value: 1 }
           - { labels: '{alertname="QuipuStatesDiverged"}', value: 1 }
+          - { labels: '{alertname="QuipuShardStopped"}', value: 1 }
           - { labels: '{alertname="QuipuClockWrong"}', value: 1 }

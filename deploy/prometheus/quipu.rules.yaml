@@ -134,6 +134,15 @@ groups:
           meaning: Faulty memory, a faulty disk or a bug changed it. Against a majority, the node discards its state and copies the right one.
           action: Test memory and disk of this machine, and keep its log. If no majority decides, compare the counters of both nodes before you remove one.
 
+      - alert: QuipuShardStopped
+        expr: quipu_shard_stopped == 1 or increase(quipu_apply_failures_total[1h]) > 0
+        for: 0s
+        labels: { severity: critical }
+        annotations:
+          summary: "a bug has stopped the replica of shard {{ $labels.shard }} on {{ $labels.instance }}"
+          meaning: It could not apply a record of the log. If another replica could, it copies that state. Otherwise the shard serves nobody.
+          action: Run quipu status, which says whether you have to void the command. Report the bug with the line from the log.
+
       - alert: QuipuClockWrong
         expr: abs(quipu_clock_offset_seconds) > 5
         for: 5m

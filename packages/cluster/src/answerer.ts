@@ -2,13 +2,14 @@
  * Applies a record of our own and answers its callers, item by item: outcomes of logged commands, reads at their
  * places between them, and the callers' own replies. The hot loop of the whole server.
  */
-import { invariant, type Lsn, type QuipuError } from "@quipu/core";
-import { commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/counters";
+import { invariant, type Lsn, QuipuError } from "@quipu/core";
+import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/counters";
 import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
 import type { Caller, ReadRequest } from "./caller.ts";
 import type { RememberedRecords } from "./guest/remembered-records.ts";
 import type { AppliedCommands } from "./guest/results.ts";
 import type { HeldReads } from "./held-reads.ts";
+import { replicaStopped } from "./log-errors.ts";
 import { OwedReplies, type Reply, replyOfRead, replyOfRun, tell } from "./owed-replies.ts";
 import { refusal, type RunResult, runResult, valueAt } from "./run-result.ts";
 import type { WriteTimes } from "./write-times.ts";
@@ -80,10 +81,21 @@ export class Answerer {
       return;
     }
     const progress = { item: 0, applied: 0, readsAnswered: 0, failuresAnswered: 0 };
-    if (this.owed.isEmpty) this.#answerDirectly(batch, position, progress);
-    if (progress.item < batch.itemCount) this.#answerBehindOthers(batch, position, progress);
+    try {
+      if (this.owed.isEmpty) this.#answerDirectly(batch, position, progress);
+      if (progress.item < batch.itemCount) this.#answerBehindOthers(batch, position, progress);
+    } catch (error) {
+      if (error instanceof ApplyFailure) this.#failRest(batch, progress.item - 1, error);
+      throw error;
+    }
     invariant(machine.remainingCommands === 0, `${machine.remainingCommands} commands have no caller`);
     this.endRecord();
+  }
+
+  /** The command of item `from` has thrown. Another replica may apply it and the later ones, so they are in doubt. */
+  #failRest(batch: Batch, from: number, failure: ApplyFailure): void {
+    const stopped = replicaStopped(failure);
+    this.failAll(batch, new QuipuError("INDOUBT", `${stopped.message}; the change may have been made`), stopped, from);
   }
 
   /** As {@link Answerer.applyAndAnswer}, of a record whose callers are elsewhere, or were told that nobody knows. */
@@ -129,6 +141,7 @@ export class Answerer {
           continue;
         }
         applied += 1;
+        progress.item = item;
         const result = machine.applyNext();
         if (result === commandWasRun) {
           if (machine.run.count > 1) this.#runs[place] = runResult(machine.run, 1);
@@ -209,7 +222,7 @@ export class Answerer {
   answerWithoutRecord(batch: Batch): void {
     let readsAnswered = 0;
     let failuresAnswered = 0;
-    forEachItem(batch, (caller, tag, place) => {
+    forEachItem(batch, 0, (caller, tag, place) => {
       if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
       else if (place === placeRead) this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
       else this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
@@ -219,10 +232,12 @@ export class Answerer {
   /**
    * The record is not in the log, or this is unknown: every item fails, except the callers' own replies. Reads and refused commands
    * changed nothing in any case, so they get a definite error: reads `ofReads`, refused commands their reason.
+   * Items before `from` have their answers.
    */
-  failAll(batch: Batch, error: QuipuError, ofReads: QuipuError): void {
+  failAll(batch: Batch, error: QuipuError, ofReads: QuipuError, from: number = 0): void {
     let failuresAnswered = 0;
-    forEachItem(batch, (caller, tag, place) => {
+    for (let item = 0; item < from; item++) if (batch.place(item) === placeFailure) failuresAnswered++;
+    forEachItem(batch, from, (caller, tag, place) => {
       if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
       else if (place === placeRead) this.fail(caller, tag, ofReads);
       else if (place === placeFailure) this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
@@ -248,10 +263,10 @@ export class Answerer {
   }
 }
 
-/** Every item in order, with a flush after the last of each series of one caller. */
-function forEachItem(batch: Batch, answer: (caller: Caller, tag: number, place: number) => void): void {
+/** Every item from `from` on, in order, with a flush after the last of each series of one caller. */
+function forEachItem(batch: Batch, from: number, answer: (caller: Caller, tag: number, place: number) => void): void {
   const { itemCount } = batch;
-  for (let item = 0; item < itemCount; item++) {
+  for (let item = from; item < itemCount; item++) {
     const caller = batch.caller(item);
     answer(caller, batch.tag(item), batch.place(item));
     if (item + 1 === itemCount || batch.caller(item + 1) !== caller) caller.flush();

@@ -1,6 +1,6 @@
 /** How log and state can fail to belong together, as errors for people; which errors pass by themselves, and which do not. */
 import { type ErrorCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
-import { recordFeatureLevel } from "@quipu/counters";
+import { type ApplyFailure, recordFeatureLevel } from "@quipu/counters";
 import type { VirtualLog } from "@quipu/log";
 
 /** The log is cut only below a checkpoint, so it always ends above one. */
@@ -70,6 +70,12 @@ export function notYet(): QuipuError {
 export function diverged(position: Lsn, isFetched: boolean): QuipuError {
   const text = `at position ${position} the state is not that of a majority`;
   return new QuipuError("STATE_DIVERGED", isFetched ? `${text}; it is fetched` : `${text}, again`);
+}
+
+/** Definite. For all clients of the shard, so it names no key. */
+export function replicaStopped({ position }: ApplyFailure): QuipuError {
+  const what = `a bug has stopped the replica of this shard at position ${position}`;
+  return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 
 /** Definite. Right after the start of a cell, and during an upgrade. */

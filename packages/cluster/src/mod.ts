@@ -97,6 +97,7 @@ export { mayRefetch } from "./cell/only-voter.ts";
 export { type CellBootstrap, cellMetadataDirectory } from "./cell/node-log.ts";
 export { cellWalDirectory } from "./cell/node-wal.ts";
 export { isMoving, place, type Placement, replicaNodes, replicasMax } from "./cell/placement.ts";
+export { storeVoided } from "./voided-commands.ts";
 export { Placements } from "./cell/placements.ts";
 export { moveText, ShardMoves, type ShardMovesOptions } from "./cell/shard-moves.ts";
 export { prepareAlone, type PrepareAloneOptions } from "./cell/founding/alone.ts";

@@ -1,6 +1,6 @@
 /** What a replica stands on, and whom it tells. */
 import type { Clock, Lsn } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { ApplyFailure, CounterMachine } from "@quipu/counters";
 import type { VirtualLog } from "@quipu/log";
 import type { GroupCommit } from "./group-commit.ts";
 import type { HostLimits } from "./guest/limits.ts";
@@ -66,6 +66,10 @@ export interface ReplicaOptions {
   readonly onApplied?: (position: Lsn) => void;
   /** Each record that was applied. */
   readonly onRecord?: ((record: Uint8Array) => unknown) | undefined;
+  /** Adds the marks of voided commands to a record from the log. */
+  readonly markVoided?: ((position: Lsn, record: Uint8Array) => Uint8Array) | undefined;
+  /** The machine has thrown. The replica has stopped, and its state must not be stored. Absent: that is fatal. */
+  readonly onApplyFailure?: (failure: ApplyFailure) => void;
   /** A broken invariant or a lost log: the owner ends the process. The replica has already stopped. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */

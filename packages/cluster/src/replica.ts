@@ -6,7 +6,7 @@
  * closes it; a delivery applies and answers. No await stands between a check and its use.
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
-import { type CounterMachine, readRecordId } from "@quipu/counters";
+import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/counters";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import { Answerer } from "./answerer.ts";
 import type { Batch } from "./batch.ts";
@@ -20,7 +20,7 @@ import { Intake } from "./intake.ts";
 import { KnownLevel } from "./known-level.ts";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits } from "./limits.ts";
 import { LogClock, type StampClock } from "./log-clock.ts";
-import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood } from "./log-errors.ts";
+import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood, replicaStopped } from "./log-errors.ts";
 import { ReadQueue } from "./read-queue.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
 import { SplitPreparer } from "./split-preparer.ts";
@@ -42,6 +42,8 @@ export class Replica implements ReplicaDoor {
   /** Records in flight once other nodes write to the log too. */
   readonly #inFlightMaxShared: number;
   readonly #onFatal: (error: unknown) => void;
+  readonly #onApplyFailure: ReplicaOptions["onApplyFailure"];
+  readonly #markVoided: ReplicaOptions["markVoided"];
   readonly #onGap: ((trimmedUpTo: Lsn) => void) | undefined;
   readonly #onApplied: ((position: Lsn) => void) | undefined;
   readonly #onRecord: ReplicaOptions["onRecord"];
@@ -79,6 +81,8 @@ export class Replica implements ReplicaDoor {
     this.#inFlightMaxShared = options.limits?.recordsInFlightMax ?? sharedReplicaLimits.recordsInFlightMax;
     this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing);
     this.#onFatal = options.onFatal;
+    this.#onApplyFailure = options.onApplyFailure;
+    this.#markVoided = options.markVoided;
     this.#onSplit = options.onSplit;
     this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
     this.#onGap = options.onGap;
@@ -304,7 +308,8 @@ export class Replica implements ReplicaDoor {
       }
       let position: number = delivery.first;
       for (const record of delivery.records) {
-        this.#apply(lsn(position++), record);
+        const at = lsn(position++);
+        this.#apply(at, this.#markVoided?.(at, record) ?? record);
         // The callback may have found the state wrong and stopped the replica.
         if (this.#isOver) return;
       }
@@ -314,13 +319,21 @@ export class Replica implements ReplicaDoor {
       else this.#intake.closeBatches();
       this.#ticker.schedule();
     } catch (error) {
-      // Stop the replica: a record was applied only in part.
-      const startFailed = this.#startFailed;
-      startFailed?.(error);
-      this.#startFailed = undefined;
-      this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped on an internal error", { cause: error }));
-      if (startFailed === undefined) this.#onFatal(error);
+      this.#failed(error);
     }
+  }
+
+  /** Stops the replica: a record was applied only in part. */
+  #failed(error: unknown): void {
+    if (error instanceof ApplyFailure && this.#onApplyFailure !== undefined) {
+      this.#onApplyFailure(error);
+      return this.#stop(replicaStopped(error));
+    }
+    const startFailed = this.#startFailed;
+    startFailed?.(error);
+    this.#startFailed = undefined;
+    this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped on an internal error", { cause: error }));
+    if (startFailed === undefined) this.#onFatal(error);
   }
 
   #apply(position: Lsn, record: Uint8Array): void {
@@ -368,16 +381,12 @@ export class Replica implements ReplicaDoor {
     const { machine } = this;
     const { split } = machine.division as NonNullable<CounterMachine["division"]>;
     const takenBack = [...this.#intake.takeBack(split.epoch), ...this.#reads.takeBack()];
-    const child = divideState(machine, this.#clock, () => this.#stoppedBecause !== undefined);
+    const child = divideState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
+      (error: unknown) => void this.#failed(machine.failed("the split of the shard", error)),
+    );
     if (this.#onSplit !== undefined) this.#onSplit({ split, takenBack, child });
     else refuseAll(takenBack);
-    child.then(
-      () => this.#divided(),
-      (error: unknown) => {
-        this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped on an internal error", { cause: error }));
-        this.#onFatal(error);
-      },
-    );
+    void child.then(() => this.#divided());
   }
 
   #divided(): void {

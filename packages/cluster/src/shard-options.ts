@@ -1,7 +1,7 @@
 /** What one shard on one node stands on. */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, KeyValueStore, QuipuError, Random } from "@quipu/core";
-import type { CounterMachine, MachineOptions } from "@quipu/counters";
+import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/counters";
 import type { VirtualLog } from "@quipu/log";
 import type { DivergenceReport } from "./agreement/agreement.ts";
 import type { CheckpointSettings } from "./checkpointer.ts";
@@ -13,6 +13,7 @@ import type { CheckpointerMutation, HostMutation, ReplicaMutation, ShardMutation
 import type { WriterIdentity } from "./replica-options.ts";
 import type { SnapshotLink, SnapshotSettings } from "./snapshot/settings.ts";
 import type { SplitApplied } from "./taken-back.ts";
+import type { VoidedCommands } from "./voided-commands.ts";
 import type { WriteGate } from "./write-gate.ts";
 import type { WriteTimes } from "./write-times.ts";
 
@@ -73,6 +74,10 @@ export interface ShardOptions {
   readonly recovered?: (shard: number) => void;
   /** Absent: the shard is never split, nor made by a split. */
   readonly splits?: ShardSplits;
+  /** Of the cell. Absent: there are none. */
+  readonly voided?: VoidedCommands;
+  /** The machine has thrown, and the replica has stopped: for logs. The shard goes on by itself when it can. */
+  readonly onApplyFailure?: (shard: number, failure: ApplyFailure) => void;
   /** A broken invariant or a failed disk: the owner ends the process. The shard has already stopped. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */

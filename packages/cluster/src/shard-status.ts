@@ -4,7 +4,8 @@ import type { AgreementStatus } from "./agreement/agreement.ts";
 import type { SnapshotFetcherStatistics } from "./snapshot/fetcher.ts";
 import type { WriterIdentity } from "./replica-options.ts";
 
-export type ShardPhase = "loading" | "replaying" | "serving" | "fetching" | "stopped";
+/** "failed": applying a record has thrown, and the shard waits for the state of another replica, or for an operator. */
+export type ShardPhase = "loading" | "replaying" | "serving" | "fetching" | "failed" | "stopped";
 
 export interface ShardStatus {
   readonly phase: ShardPhase;
@@ -19,6 +20,8 @@ export interface ShardStatus {
   readonly snapshotsRejected: number;
   /** State stores of our own that did not decode. */
   readonly storesRejected: number;
+  /** Times that applying a record has thrown. */
+  readonly applyFailures: number;
   readonly agreement: AgreementStatus;
   readonly fetching: SnapshotFetcherStatistics;
   readonly snapshotsMade: number;

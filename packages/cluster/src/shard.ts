@@ -5,10 +5,13 @@
  *   load the store → tell the log what a crash left undone → replica: replay, announce → checkpoints → serving
  *        ▲                                                                                              │
  *        └── install: store, then log ◄── fetch a snapshot ◄── replica and checkpointer stopped ◄────────┘
+ *
+ * A life also ends if applying a record throws. Then the state is fetched in the same way, from a replica that could
+ * apply it. If an operator voids the command first, the next life begins with the store (decision 0064).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
-import { type Lsn, lsn, QuipuError } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type ApplyFailure, CounterMachine } from "@quipu/counters";
 import type { LogReplication } from "@quipu/log";
 import { Agreement } from "./agreement/agreement.ts";
 import type { ReplicaDoor } from "./caller.ts";
@@ -16,7 +19,7 @@ import type { Checkpointer } from "./checkpointer.ts";
 import { drainInTime } from "./drain.ts";
 import { Host } from "./guest/host.ts";
 import type { ReplicaMutation } from "./mutation.ts";
-import { diverged, isDamage, notYet, stopping } from "./log-errors.ts";
+import { diverged, isDamage, notYet, replicaStopped, stopping } from "./log-errors.ts";
 import { Replica } from "./replica.ts";
 import { Room } from "./room.ts";
 import { shardCheckpointer } from "./shard-checkpointer.ts";
@@ -69,6 +72,10 @@ export class Shard {
   #snapshotsInstalled = 0;
   #snapshotsRejected = 0;
   #storesRejected = 0;
+  #failure: ApplyFailure | undefined;
+  #applyFailures = 0;
+  /** Ends the wait for an operator. */
+  #stopWaiting: (() => void) | undefined;
   #isStopped = false;
   /** Ends the life of a serving replica. */
   #endLife: (() => void) | undefined;
@@ -82,7 +89,7 @@ export class Shard {
     this.#door = new ShardDoor(
       () => this.machine,
       () => this.machine.appliedLsn,
-      () => (this.#isStopped ? stopping() : notYet()),
+      () => (this.#isStopped ? stopping() : this.#failure === undefined ? notYet() : replicaStopped(this.#failure)),
     );
     this.door = this.#door;
     this.#host = new Host(options, this.#door, () => (this.isServing ? this.#replica?.remembered : undefined));
@@ -125,6 +132,11 @@ export class Shard {
     return this.#phase === "serving";
   }
 
+  /** Why the last replica has stopped, until another one serves. */
+  get failure(): ApplyFailure | undefined {
+    return this.#failure;
+  }
+
   get status(): ShardStatus {
     return {
       phase: this.#phase,
@@ -135,6 +147,7 @@ export class Shard {
       snapshotsInstalled: this.#snapshotsInstalled,
       snapshotsRejected: this.#snapshotsRejected,
       storesRejected: this.#storesRejected,
+      applyFailures: this.#applyFailures,
       agreement: { ...this.#agreement.status, featureLevel: this.machine.featureLevel },
       fetching: this.#fetcher.statistics,
       snapshotsMade: this.#source.statistics.made,
@@ -191,6 +204,7 @@ export class Shard {
     this.#isStopped = true;
     this.#source.close();
     this.#fetcher.cancel(stopping());
+    this.#stopWaiting?.();
     this.#replica?.close(reason);
     this.#endLife?.();
     await this.#running;
@@ -233,7 +247,8 @@ export class Shard {
   async #run(serving: () => void): Promise<void> {
     while (!this.#isStopped) {
       await this.#live(serving);
-      if (this.#wanted !== undefined && !this.#isStopped) await this.#catchUp();
+      if (this.#wanted === undefined || this.#isStopped) continue;
+      await (this.#phase === "failed" ? this.#getPastFailure() : this.#catchUp());
     }
   }
 
@@ -271,6 +286,7 @@ export class Shard {
       if (this.#isBorn) checkpointer.checkpoint().catch(() => undefined);
       this.#door.target = replica;
       this.#phase = "serving";
+      this.#failure = undefined;
       this.#agreement.served();
       serving();
       await new Promise<void>((resolve) => {
@@ -330,13 +346,17 @@ export class Shard {
       replication: () => this.#replication,
       storedLogStart: this.#storedLogStart,
       trimLimit: () => this.#trimLimit,
-      onFatal: (error) => this.#fail(error),
+      onFatal: (error) => {
+        // A checkpoint that was in progress meets the broken state.
+        if (machine.failure === undefined || error instanceof DiskError) this.#fail(error);
+      },
     });
   }
 
   #newReplica(identity: WriterIdentity, isAboveSnapshot: boolean): Replica {
     const { log, clock, random, nextIdentity, replica: limits, groupCommit, replicaMutation } = this.#options;
     const { votersClocks, writeTimes, gate, onRecord, host: hostLimits, hostMutation, splits } = this.#options;
+    const { shard, voided } = this.#options;
     const offByOne: ReplicaMutation = "snapshot-position-off-by-one";
     const mutation = this.#options.mutation === offByOne && isAboveSnapshot ? offByOne : replicaMutation;
     return new Replica({
@@ -350,6 +370,8 @@ export class Shard {
       awaitsFeatureLevel: this.#isShared,
       // In a cell the other nodes know whether this disk was set back, and tell before anything is written.
       ...(this.#isShared ? {} : { raiseIncarnation: async (above) => (this.#identity = await nextIdentity(above)) }),
+      markVoided: voided && ((position, record) => voided.mark(shard, position, record)),
+      onApplyFailure: (failure) => this.#applyFailed(failure),
       onApplied: (position) => this.#agreement.applied(position),
       onFatal: (error) => this.#fail(error),
       ...(this.#isOnlyCopy ? {} : { onGap: (upTo) => this.#lacks(undefined, upTo) }),
@@ -373,6 +395,42 @@ export class Shard {
     else void this.#rejectState().then(() => this.#fail(error));
   }
 
+  /** The state is half changed: nothing of it is served or stored from here on. The store still has a good, older one. */
+  #applyFailed(failure: ApplyFailure): void {
+    if (this.#isStopped) return;
+    const { link, shard, onApplyFailure } = this.#options;
+    this.#failure = failure;
+    this.#applyFailures += 1;
+    this.#phase = "failed";
+    this.#checkpointer?.abandon();
+    this.#checkpointer = undefined;
+    const atLeast = Math.max(failure.position, this.#replica?.deliveredUpTo ?? 0);
+    // Backups must not read the record before its fate is known.
+    this.#replica = undefined;
+    this.#wanted = { source: peerAfter(link.peers(), link.member), atLeast };
+    this.#endLife?.();
+    onApplyFailure?.(shard, failure);
+  }
+
+  /** Until the state of another replica is in place, or the command is voided, or the shard is stopped. */
+  async #getPastFailure(): Promise<void> {
+    const { shard, voided } = this.#options;
+    const { position, place } = this.#failure as ApplyFailure;
+    const isVoided = (): boolean => place !== undefined && voided?.has({ shard, position, place }) === true;
+    const watch = voided?.watch(() => {
+      if (!isVoided()) return;
+      this.#fetcher.cancel(notYet());
+      this.#stopWaiting?.();
+    });
+    try {
+      if (!this.#isOnlyCopy) await this.#fetchAndInstall(isVoided);
+      else if (!isVoided()) await new Promise<void>((resolve) => (this.#stopWaiting = resolve));
+      this.#wanted = undefined;
+    } finally {
+      watch?.close();
+    }
+  }
+
   /** What the store had of this shard is gone, for the sake of another one: it is put there anew. */
   storeLost(): void {
     if (this.#isStopped || this.#wanted !== undefined) return;
@@ -394,6 +452,7 @@ export class Shard {
     this.#isStopped = true;
     this.#source.close();
     this.#fetcher.cancel(stopping());
+    this.#stopWaiting?.();
     this.#replica?.close();
     this.#endLife?.();
     this.#options.onFatal(error);
@@ -419,7 +478,12 @@ export class Shard {
   async #catchUp(): Promise<void> {
     this.#phase = "fetching";
     if (this.#isRejected) await this.#rejectState();
-    for (let wanted = this.#wanted; wanted !== undefined && !this.#isStopped; wanted = this.#wanted) {
+    await this.#fetchAndInstall(() => false);
+  }
+
+  async #fetchAndInstall(isNeedless: () => boolean): Promise<void> {
+    const isOver = (): boolean => this.#isStopped || isNeedless();
+    for (let wanted = this.#wanted; wanted !== undefined && !isOver(); wanted = this.#wanted) {
       // Never back: what this node has said that it has, it has.
       const atLeast = Math.max(wanted.atLeast, this.machine.appliedLsn, this.#replica?.deliveredUpTo ?? 0);
       try {
@@ -428,6 +492,7 @@ export class Shard {
       } catch (error) {
         if (this.#isStopped) return;
         if (!(error instanceof QuipuError)) throw error;
+        if (isNeedless()) return;
         if (isDamage(error)) {
           this.#snapshotsRejected += 1;
           this.#wanted = { ...wanted, source: peerAfter(this.#options.link.peers(), wanted.source) };

@@ -29,7 +29,14 @@ export {
   type KeyValueView,
   type Network,
 } from "./ports.ts";
-export { errorCatalogue, type ErrorCode, type ErrorDescription, InternalError, type Outcome, QuipuError } from "./errors.ts";
+export {
+  errorCatalogue,
+  type ErrorCode,
+  type ErrorDescription,
+  InternalError,
+  type Outcome,
+  QuipuError,
+} from "./errors.ts";
 export { redisErrorText } from "./redis-texts.ts";
 export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
 export { NumberMap } from "./number-map.ts";

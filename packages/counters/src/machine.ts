@@ -4,9 +4,13 @@
  *
  * The node that wrote a record applies it command by command, so that it can answer each caller: beginRecord, applyNext
  * until remainingCommands is 0, endRecord. Replay uses apply.
+ *
+ * An exception in any of them is a bug. It comes as an {@link ApplyFailure}, and the machine applies and stores nothing
+ * after it.
  */
 import { ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
+import { ApplyFailure, type FailedWork } from "./apply-failure.ts";
 import { applyEncodedOnce } from "./apply-once.ts";
 import { applyEncodedRun } from "./apply-run.ts";
 import { applySession } from "./apply-session.ts";
@@ -42,8 +46,9 @@ import { failure, isZero, nil } from "./outcomes.ts";
 import { removeOverdueOfRun } from "./overdue.ts";
 import { readRecordId, RecordHeader } from "./record-header.ts";
 import { timeBroughtBy } from "./restore/cut.ts";
-import type { Resumed } from "./resumed.ts";
-import { opcodeRun } from "./run-layout.ts";
+import type { LinePlace, Resumed } from "./resumed.ts";
+import { opcodeRun, readRun } from "./run-layout.ts";
+import { commandOf, readSent } from "./sent-commands.ts";
 import { State } from "./state.ts";
 import { StateScriptRunner } from "./scripts/script-runner.ts";
 import { applyStep } from "./transactions/apply-step.ts";
@@ -69,6 +74,9 @@ export const commandWaits = 2;
 /** More than any lock can have had since a backup: a thousand in a second, for thirty years. */
 const tokensSkipped = 1_000_000_000_000;
 
+/** What the machine does before the first command of a record, and after the last one. */
+const endingWork = "the removal of expired entries";
+
 /** Must be equal on all replicas, because limits decide outcomes. */
 export interface MachineOptions extends Partial<MachineLimits> {
   /** Seed of the hash tables, which clients do not know. It influences only speed. */
@@ -77,6 +85,8 @@ export interface MachineOptions extends Partial<MachineLimits> {
   readonly featureLevelMax?: number;
   /** Tests only. */
   readonly mutation?: CounterMutation;
+  /** Tests only: called with each command that has just been applied, so that it can throw like a bug. */
+  readonly failpoint?: (command: Command) => void;
 }
 
 export class CounterMachine extends MachineView {
@@ -106,11 +116,14 @@ export class CounterMachine extends MachineView {
   /** Undefined while no key is watched. */
   #watch: KeyWatch | undefined;
   readonly #crossings: CrossingWatch;
+  readonly #failpoint: MachineOptions["failpoint"];
+  #failure: ApplyFailure | undefined;
 
   constructor(options: MachineOptions = {}) {
-    const { seed = 0, mutation, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
+    const { seed = 0, mutation, failpoint, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
     super(new State({ ...defaultLimits, ...limits }, seed, mutation));
     this.#options = options;
+    this.#failpoint = failpoint;
     this.#crossings = new CrossingWatch(this.state);
     this.#scriptRunner = new StateScriptRunner(this.state);
     this.state.scripts.runner = this.#scriptRunner;
@@ -122,7 +135,11 @@ export class CounterMachine extends MachineView {
    * applied.
    */
   get outcome(): OutcomeValue {
-    if (this.#answer !== undefined) this.#tell(encodeStepAnswer(this.#answer));
+    try {
+      if (this.#answer !== undefined) this.#tell(encodeStepAnswer(this.#answer));
+    } catch (error) {
+      throw this.failed("the answer to a step of a transaction", error);
+    }
     return this.#outcome;
   }
 
@@ -130,6 +147,28 @@ export class CounterMachine extends MachineView {
     this.#outcome = outcome;
     this.#answer = undefined;
     return commandHasOutcome;
+  }
+
+  /** Set once applying has thrown. The state is half changed then: do not show it to clients. */
+  get failure(): ApplyFailure | undefined {
+    return this.#failure;
+  }
+
+  /** Notes an exception in `work`, and returns the error to throw. */
+  failed(work: FailedWork, cause: unknown): ApplyFailure {
+    // The record never ends, so no other one begins, and no snapshot or checkpoint is made.
+    this.#inRecord = true;
+    this.#remaining = 0;
+    return (this.#failure ??= new ApplyFailure(this.#appliedLsn, work, cause));
+  }
+
+  #commandFailed(place: LinePlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
+    try {
+      return this.failed({ place, command: commandOf(bytes) }, cause);
+    } catch {
+      // Without its end, the next commands cannot be found either.
+      return this.failed("a command that cannot be read", cause);
+    }
   }
 
   get remainingCommands(): number {
@@ -152,6 +191,14 @@ export class CounterMachine extends MachineView {
     invariant(this.state.split === undefined, `record ${position} begins before the state is divided`);
     invariant(position > this.#appliedLsn, `position went back: ${this.#appliedLsn} -> ${position}`);
     this.#appliedLsn = position;
+    try {
+      return this.#begin(position, record);
+    } catch (error) {
+      throw this.failed(endingWork, error);
+    }
+  }
+
+  #begin(position: Lsn, record: Uint8Array): Admission {
     this.#reader.reset(record);
     if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
     const state = this.state;
@@ -192,10 +239,15 @@ export class CounterMachine extends MachineView {
     this.#looked--;
     const hash = this.#lookahead.takeHash();
     if (!this.#broken) {
+      const { source, position, end } = this.#reader;
       try {
-        return this.#applyEncoded(hash);
+        if (this.#header.voided.length === 0 && this.#failpoint === undefined) return this.#applyEncoded(hash);
+        return this.#applyUnlessVoided({ lsn: this.#appliedLsn, command: this.#commandIndex }, hash);
       } catch (error) {
-        if (!(error instanceof DecodeError)) throw error;
+        if (!(error instanceof DecodeError)) {
+          const place = { lsn: this.#appliedLsn, command: this.#commandIndex };
+          throw this.#commandFailed(place, source.subarray(position, end), error);
+        }
         this.#broken = true;
       }
     }
@@ -227,6 +279,30 @@ export class CounterMachine extends MachineView {
     if (batch !== undefined) applySession(this.state, { ...batch, operations: [] });
     this.#reader.reset(this.#reader.source, end, this.#reader.end);
     this.state.index += indexes;
+  }
+
+  #applyUnlessVoided(place: LinePlace, hash: number | undefined): 0 | 1 | 2 {
+    if (this.#header.voided.some(({ lsn, command }) => lsn === place.lsn && command === place.command)) {
+      return this.#skipVoided();
+    }
+    const { source, position, end } = this.#reader;
+    const result = this.#applyEncoded(hash);
+    if (result !== commandWaits) this.#failpoint?.(commandOf(source.subarray(position, end)));
+    return result;
+  }
+
+  /** The command takes its indexes, so that a history that passes over it counts the same. */
+  #skipVoided(): 0 | 1 {
+    const reader = this.#reader;
+    if (reader.source[reader.position] !== opcodeRun) {
+      this.state.index += operationsOf(readSent(reader)).length;
+      return this.#tell(failure("INTERNAL"));
+    }
+    reader.u8();
+    const { count, delta } = readRun(reader);
+    this.state.index += count;
+    Object.assign(this.run, { count, delta, admitted: 0, first: 0, rejection: "INTERNAL", detail: undefined });
+    return commandWasRun;
   }
 
   #applyEncoded(hash: number | undefined): 0 | 1 | 2 {
@@ -306,8 +382,13 @@ export class CounterMachine extends MachineView {
     const { lsn, command, bytes } = waiting.fields;
     line.running = waiting;
     this.#reader.reset(bytes);
-    const result = this.#applyEncoded(undefined);
-    invariant(result !== commandWaits, `command ${lsn}/${command} waits again`);
+    let result: 0 | 1 | 2;
+    try {
+      result = this.#applyUnlessVoided({ lsn, command }, undefined);
+      invariant(result !== commandWaits, `command ${lsn}/${command} waits again`);
+    } catch (error) {
+      throw this.#commandFailed({ lsn, command }, bytes, error);
+    }
     line.running = undefined;
     line.leave(waiting);
     return result === commandHasOutcome
@@ -321,6 +402,14 @@ export class CounterMachine extends MachineView {
    */
   resumeNext(): Resumed | undefined {
     invariant(this.#inRecord && this.#remaining === 0, `resumed with ${this.#remaining} commands left`);
+    try {
+      return this.#resumeNext();
+    } catch (error) {
+      throw this.failed("the line of commands that wait for transactions", error);
+    }
+  }
+
+  #resumeNext(): Resumed | undefined {
     const { line } = this.state;
     const ended = line.ended.pop();
     if (ended !== undefined) return ended;
@@ -334,15 +423,21 @@ export class CounterMachine extends MachineView {
 
   endRecord(): void {
     invariant(this.#inRecord && this.#remaining === 0, `record ended with ${this.#remaining} commands left`);
-    if (this.state.line.hasCandidates) while (this.resumeNext() !== undefined);
-    if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
-    this.#inRecord = false;
-    this.#crossings.endRecord();
-    this.#watch?.endRecord();
+    if (this.#failure !== undefined) throw this.#failure;
+    try {
+      if (this.state.line.hasCandidates) while (this.resumeNext() !== undefined);
+      if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
+      this.#inRecord = false;
+      this.#crossings.endRecord();
+      this.#watch?.endRecord();
+    } catch (error) {
+      throw this.failed(endingWork, error);
+    }
   }
 
   /** Tells `watcher` of changes from the next record on, in place of an earlier one. Undefined: no more. */
   watch(watcher: KeyWatcher | undefined): void {
+    if (this.#failure !== undefined) return;
     invariant(!this.#inRecord, "keys are watched from the middle of a record on");
     this.#watch?.close();
     this.#watch = watcher && new KeyWatch(this.state, this.#scriptRunner, watcher);
@@ -373,7 +468,11 @@ export class CounterMachine extends MachineView {
     const { split } = this.state;
     if (this.#division?.split !== split) this.#division = undefined;
     if (split !== undefined && !this.#inRecord && this.#division === undefined) {
-      this.#division = new Division(this.state, split, this.#preparationOf(split.leaving));
+      try {
+        this.#division = new Division(this.state, split, this.#preparationOf(split.leaving));
+      } catch (error) {
+        throw this.failed("the split of the shard", error);
+      }
       this.#preparation = undefined;
     }
     return this.#division;

@@ -53,7 +53,9 @@ export {
   recordHeaderBytes,
   type RecordId,
   withoutCommands,
+  withVoided,
 } from "./record-header.ts";
+export { ApplyFailure, linePlaceText } from "./apply-failure.ts";
 export { removalPlace } from "./removals.ts";
 export { readBehindCut } from "./restore/cut.ts";
 export { type Breach, BreachSearch } from "./rules/breach-search.ts";

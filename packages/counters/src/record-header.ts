@@ -2,11 +2,13 @@
  * The header of a record, 36 bytes, little-endian: `u8 format | u8 flags | u16 feature level | u32 node | u32 incarnation | f64 number |
  * f64 stamp in ms | u32 command count | u32 epoch`. With the flag `hasClock`, behind the commands: `f64 what the writer's clock shows, in ms`;
  * with `isHeard` too, what those of other nodes show. With the flag `hasUsers`, between the commands and the clock:
- * `marks of users (record-users.ts) | u32 their length`.
+ * `marks of users (record-users.ts) | u32 their length`. With the flag `hasVoided`, at the very end: `(f64 position | u32 index) of each
+ * voided command | u32 their number`. No log has this flag: a node adds it when it reads the record (decision 0064).
  */
-import { ByteReader } from "@quipu/core";
+import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
+import type { LinePlace } from "./resumed.ts";
 
 const recordFormat = 3;
 export const recordHeaderBytes = 36;
@@ -18,6 +20,11 @@ const isHeard = 2;
 const ofGuest = 4;
 /** Users sent some of the commands (decision 0047). */
 const hasUsers = 8;
+/** An operator has voided commands that this record would apply. */
+const hasVoided = 16;
+const voidedBytes = 12;
+const voidedCountBytes = 4;
+const noneVoided: readonly LinePlace[] = [];
 const clockBytes = 8;
 export const usersLengthBytes = 4;
 
@@ -58,6 +65,8 @@ export class RecordHeader {
   featureLevel: number = firstFeatureLevel;
   /** The length of the marks of users, which begin where the commands end. 0: there are none. */
   usersBytes = 0;
+  /** Commands that do nothing while this record is applied: its own, or earlier ones that have waited until now. */
+  voided: readonly LinePlace[] = noneVoided;
 
   /**
    * Reads the header, and leaves the reader at the first command. False if it is invalid, or its level is above
@@ -81,11 +90,27 @@ export class RecordHeader {
     this.clockMs = 0;
     this.isClockHeard = (flags & isHeard) !== 0;
     this.isGuest = (flags & ofGuest) !== 0;
+    this.voided = noneVoided;
+    if ((flags & hasVoided) !== 0 && !this.#readVoided(reader)) return false;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
     this.usersBytes = 0;
     if ((flags & hasUsers) !== 0 && !this.#passUsers(reader)) return false;
     // Every command has at least one byte, so a wrong count cannot cause a long loop.
     return this.commandCount <= reader.remaining;
+  }
+
+  /** Reads the voided commands at the end, and removes them from the reader. */
+  #readVoided(reader: ByteReader): boolean {
+    if (reader.remaining < voidedCountBytes) return false;
+    const { source, position, end } = reader;
+    reader.reset(source, end - voidedCountBytes, end);
+    const count = reader.u32();
+    const start = end - voidedCountBytes - count * voidedBytes;
+    if (count === 0 || start < position) return false;
+    reader.reset(source, start, end);
+    this.voided = Array.from({ length: count }, () => ({ lsn: reader.f64() as Lsn, command: reader.u32() }));
+    reader.reset(source, position, start);
+    return true;
   }
 
   /** Reads the clock after the commands, and removes it from the reader. */
@@ -112,7 +137,7 @@ export class RecordHeader {
 }
 
 function areFlags(flags: number): boolean {
-  const clock = flags & ~(ofGuest | hasUsers);
+  const clock = flags & ~(ofGuest | hasUsers | hasVoided);
   return clock === 0 || clock === hasClock || clock === (hasClock | isHeard);
 }
 
@@ -140,6 +165,20 @@ export function withoutCommands(record: Uint8Array): Uint8Array {
   return empty;
 }
 
+/** A copy of a record from a log, with a mark that makes every machine skip these commands. There is at least one. */
+export function withVoided(record: Uint8Array, voided: readonly LinePlace[]): Uint8Array {
+  const writer = new ByteWriter(record.length + voided.length * voidedBytes + voidedCountBytes);
+  writer.raw(record);
+  for (const { lsn, command } of voided) {
+    writer.f64(lsn);
+    writer.u32(command);
+  }
+  writer.u32(voided.length);
+  const marked = writer.copy();
+  marked[flagsOffset] = (record[flagsOffset] as number) | hasVoided;
+  return marked;
+}
+
 /** The feature level that a reader needs. Undefined: not a record of this format. */
 export function recordFeatureLevel(record: Uint8Array): number | undefined {
   if (record.length < recordHeaderBytes || record[0] !== recordFormat) return undefined;
@@ -148,7 +187,7 @@ export function recordFeatureLevel(record: Uint8Array): number | undefined {
 }
 
 /** Writes the header of a record whose other bytes are complete. */
-export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHeader, "read">>): void {
+export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHeader, "read" | "voided">>): void {
   const { clockMs, isClockHeard, isGuest, featureLevel, node, incarnation, number, stampMs, commandCount, epoch } =
     header;
   const view = new DataView(record.buffer, record.byteOffset);

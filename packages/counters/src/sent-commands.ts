@@ -6,7 +6,7 @@ import { RecordHeader } from "./record-header.ts";
 import { opcodeRun, readRun } from "./run-layout.ts";
 
 /** The next command. A run is a single addition: each client that is in it sends its own. Its byte strings are views. */
-function readSent(reader: ByteReader): Command {
+export function readSent(reader: ByteReader): Command {
   const start = reader.position;
   if (reader.u8() === opcodeRun) {
     const { database, delta, start: from, end } = readRun(reader);

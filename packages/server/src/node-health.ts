@@ -22,6 +22,8 @@ export function healthOf(status: NodeStatus): NodeHealth {
   // The others do not talk to it any more. They need no help.
   if (!ready && cell?.removal !== undefined) return refusing("NOT_READY", removedText(cell.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
+  const stopped = stoppedHealth(status);
+  if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
   if (!ready) {
     const what = waitingForOf(status);
     return refusing("NOT_READY", what === null ? "The server is starting." : `The server is waiting for ${what}.`);
@@ -53,6 +55,31 @@ function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: CellStatus): string
     return isLocalNow || (ready.length < 2 && chain.some(({ engine }) => engine === "local"));
   });
   return isOnOneDisk ? (ready[0]?.name ?? name) : undefined;
+}
+
+/** Undefined: no replica has stopped on a record. Describes one of them, this node's own first. */
+function stoppedHealth({ stoppedReplicas: all = [], shards, cell }: NodeStatus): NodeHealth | undefined {
+  const [first] = all;
+  if (first === undefined) return undefined;
+  const { shard, position, command, what } = first;
+  const stopped = all.filter((each) => each.shard === shard).map(({ node }) => node);
+  const replicas = cell?.shards.find((each) => each.shard === shard)?.replicas ?? [];
+  const isLeft = ({ name, isReachable }: CellNodeStatus): boolean =>
+    isReachable && replicas.includes(name) && !stopped.includes(name);
+  const left = cell?.nodes.filter(isLeft) ?? [];
+  const others = new Set(all.map((each) => each.shard).filter((each) => each !== shard));
+  const more = others.size === 0 ? "" : ` Replicas of ${shardNames([...others])} have stopped too.`;
+  const where = cell === null || cell.nodes.length === 1 ? "" : ` on ${stopped.join(", ")}`;
+  const problem = `A bug has stopped shard ${shard}${where} at position ${position}, in ${what}.`;
+  if (left.length > 0) {
+    const acceptsChanges = !shards.some(({ isStopped }) => isStopped);
+    return { acceptsChanges, sentence: `${problem} It waits for a copy of the state from ${names(left)}.${more}` };
+  }
+  const todo =
+    command === null || cell === null
+      ? "This cannot be voided: install a version of Quipu that fixes the bug."
+      : `Install a version that fixes the bug, or go on without the command: quipu shards void ${shard} ${command}`;
+  return { acceptsChanges: false, sentence: `${problem}${more} ${todo}` };
 }
 
 function growingText({ nodes }: CellStatus, only: string): string {

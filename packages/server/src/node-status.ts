@@ -42,7 +42,7 @@ export interface CellNodeStatus {
    */
   readonly through: string | null;
   readonly isReady: boolean;
-  /** State of its shard: loading, replaying, serving, fetching, stopped; null if unknown. */
+  /** State of its shard: loading, replaying, serving, fetching, failed, stopped; null if unknown. */
   readonly phase: string | null;
   readonly version: string | null;
   readonly appliedPosition: string | null;
@@ -147,6 +147,17 @@ export interface FollowingStatus {
   readonly isTakingOver: boolean;
 }
 
+/** A replica that a bug has stopped while it applied a record. */
+export interface StoppedReplica {
+  readonly shard: number;
+  /** Of the record. */
+  readonly position: string;
+  /** As `quipu shards void` takes it: "12/3". null: it cannot be voided. */
+  readonly command: string | null;
+  /** For people: what the replica was applying. */
+  readonly what: string;
+}
+
 export interface NodeStatus {
   readonly version: string;
   readonly node: number;
@@ -177,6 +188,8 @@ export interface NodeStatus {
   readonly follows?: FollowingStatus;
   /** When another cell took over from this one, in ISO 8601. Absent: none has. */
   readonly replacedAt?: string;
+  /** Of this node and those that it reaches, with the name of the node. Absent: there are none. */
+  readonly stoppedReplicas?: readonly (StoppedReplica & { readonly node: string })[];
 }
 
 export interface ShardStatus {
@@ -219,6 +232,10 @@ export interface ShardStatus {
   readonly checkpointedAtMs: number | null;
   /** Times that the log moved to another engine since the start. */
   readonly engineSwitches: number;
+  /** True from an exception while it applied a record until it serves again. */
+  readonly isStopped: boolean;
+  /** Such exceptions since the start. */
+  readonly applyFailures: number;
 }
 
 /** A refusal begins with it if the cell has no such node; the provisioner looks for it. */

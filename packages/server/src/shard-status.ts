@@ -12,16 +12,19 @@ export interface ShardParts {
   /** Undefined while the shard restarts, for instance while it fetches its state. */
   readonly replica: Replica | undefined;
   readonly checkpointer: Checkpointer | undefined;
+  /** Absent: applying has never thrown. */
+  readonly failures?: Pick<ShardStatus, "isStopped" | "applyFailures">;
 }
 
 /** `isHashed`: with the hash of the state, for which everything that has changed since the last hash is hashed now. */
 export function shardStatus(
-  { shard = 0, machine, log, replica, checkpointer }: ShardParts,
+  { shard = 0, machine, log, replica, checkpointer, failures }: ShardParts,
   isHashed: boolean,
 ): ShardStatus {
   const { keys, keysWithExpiry, sessions, idempotencyEntries, expiredKeys, openHolds, locks } = machine.statistics;
   const replicas = replica?.statistics;
   const checkpoints = checkpointer?.statistics;
+  const isHashable = machine.failure === undefined && !machine.hasBacklog && !machine.isDividing;
   return {
     shard,
     chain: chainOf(log),
@@ -39,7 +42,7 @@ export function shardStatus(
     expiredKeys,
     openHolds,
     locks,
-    stateHash: !isHashed || machine.hasBacklog || machine.isDividing ? null : machine.stateHash(),
+    stateHash: !isHashed || !isHashable ? null : machine.stateHash(),
     dirtyEntries: machine.dirtyCount,
     queuedCommands: replicas?.queuedItems ?? 0,
     queuedBytes: replicas?.queuedBytes ?? 0,
@@ -48,6 +51,7 @@ export function shardStatus(
     longestCheckpointSliceMs: checkpoints?.longestSliceMs ?? 0,
     checkpointedAtMs: checkpoints?.checkpointedAtMs ?? null,
     engineSwitches: log.engineSwitches ?? 0,
+    ...(failures ?? { isStopped: false, applyFailures: 0 }),
   };
 }
 

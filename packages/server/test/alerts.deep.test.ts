@@ -178,6 +178,14 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
     expect(await RawConnection.askOnce(victim.server.respPort, "GET", "lost")).toBe("1");
   });
 
+  test("a command that throws on one node", async () => {
+    const [, victim] = followers;
+    await victim.server.send({ type: "failpoint", key: "poison" });
+    await write(leader, "poison");
+    await raised("QuipuShardStopped", at(victim));
+    await cell.whenWhole();
+  });
+
   test("one node is down, then a second", async () => {
     const [first, second] = followers;
     await cell.kill(first);

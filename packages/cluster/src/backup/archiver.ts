@@ -210,7 +210,7 @@ export class LogArchiver {
   }
 
   async #archiveShard(shard: number, end: Lsn): Promise<void> {
-    const { logOf, sink } = this.#options;
+    const { shards, logOf, sink } = this.#options;
     for (let after = await this.#beginAfter(shard); after < end;) {
       const { deliveries, trimmedUpTo } = await readSome(logOf(shard), after + 1, end, pieceBytesMax);
       if (trimmedUpTo !== undefined) {
@@ -218,7 +218,7 @@ export class LogArchiver {
         after = trimmedUpTo;
         continue;
       }
-      const { last, chunks } = chunksOf(deliveries, end);
+      const { last, chunks } = chunksOf(deliveries, end, (at, record) => shards.markVoided(shard, at, record));
       await sink.write(shard, { after, end: last }, chunks);
       if (this.#isGivenUp) throw new QuipuError("SHUTTING_DOWN", "the server is stopping");
       this.#mark(shard, last, true);
@@ -249,6 +249,7 @@ export class LogArchiver {
 function chunksOf(
   deliveries: LogPiece["deliveries"],
   end: Lsn,
+  markVoided: (position: number, record: Uint8Array) => Uint8Array,
 ): { readonly last: number; readonly chunks: readonly Uint8Array[] } {
   const chunks: Uint8Array[] = [];
   const chunk = new ChunkBuilder();
@@ -257,7 +258,7 @@ function chunksOf(
     for (const [index, record] of records.entries()) {
       if (first + index > end) break;
       last = first + index;
-      chunk.record(lsn(last), record);
+      chunk.record(lsn(last), markVoided(last, record));
       if (chunk.isFull) chunks.push(chunk.take());
     }
   }

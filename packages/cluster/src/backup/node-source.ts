@@ -110,7 +110,7 @@ export class NodeBackupSource implements FollowedCell {
       for (const { first, records } of deliveries) {
         for (const [index, record] of records.entries()) {
           if (first + index > end) break;
-          chunk.record(lsn(first + index), record);
+          chunk.record(lsn(first + index), this.#options.shards.markVoided(shard, first + index, record));
           if (chunk.isFull) yield chunk.take();
         }
         next = first + records.length;

@@ -1,7 +1,7 @@
 /** What a node needs: its home, its ports, its settings, and whom it tells. */
 import type { MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
-import type { CounterMutation, MachineOptions } from "@quipu/counters";
+import type { ApplyFailure, CounterMutation, MachineOptions } from "@quipu/counters";
 import type {
   ConsensusGroup,
   GroupMutation,
@@ -41,7 +41,7 @@ export interface CellMutations {
 export interface CellNodeSettings {
   readonly wal?: Partial<WriteAheadLogLimits>;
   readonly raft?: Partial<GroupSettings>;
-  readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs">;
+  readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs" | "failpoint">;
   readonly replica?: Partial<ReplicaLimits>;
   /** Of commands on shards whose replicas are on other nodes. */
   readonly guest?: Partial<ReplicaLimits>;
@@ -114,6 +114,8 @@ export interface NodeOptions {
   readonly onTornTail?: (torn: TornTail) => void;
   /** Replicas were found to differ: for logs and metrics. */
   readonly onDivergence?: (report: DivergenceReport) => void;
+  /** Applying a record has thrown, and the replica of the shard has stopped: for logs. Absent: that is fatal. */
+  readonly onApplyFailure?: (shard: number, failure: ApplyFailure) => void;
   /** Closed while another cell has taken over from this one. */
   readonly gate?: WriteGate;
   /** For metrics: takes the times of writes, of all shards. */

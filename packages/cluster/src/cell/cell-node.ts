@@ -17,6 +17,7 @@ import { Guests } from "../guest/guests.ts";
 import type { ShardSet } from "../router/shard-set.ts";
 import type { Shard } from "../shard.ts";
 import type { ShardStatus } from "../shard-status.ts";
+import { VoidedCommands } from "../voided-commands.ts";
 import type { ShardLogs } from "./cell-chain.ts";
 import type { CellMember, CellNodeOptions } from "./cell-node-options.ts";
 import { ChainKeeper } from "./chain-keeper.ts";
@@ -194,6 +195,7 @@ export class CellNode {
         nextIdentity: (above) => home.nextIdentity(above),
         onFatal,
         isAlone: home.isAlone,
+        voided: new VoidedCommands(cellLog?.opening.metadata),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
         ...shardExtras(this.#options),
       },

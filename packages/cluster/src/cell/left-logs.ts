@@ -26,6 +26,7 @@ import { decodeState } from "./metadata/registers.ts";
 import { cellMetadataDirectory, formerChainKey } from "./node-log.ts";
 import { cellWal, cellWalDirectory, isUsed } from "./node-wal.ts";
 import { mapIn } from "./shard-map-register.ts";
+import { VoidedCommands } from "../voided-commands.ts";
 
 export interface LeftLogsOptions {
   /** Rooted in the data directory, which this process holds: no node runs on it. */
@@ -94,7 +95,7 @@ export async function replayLeftLogs(
   present: CellIdentity,
 ): Promise<LeftLogs> {
   if (!(await isUsed(options.disk, cellWalDirectory))) throw damaged(`${cellWalDirectory}/ is gone`);
-  const { map: stored, segmentsOf, placementOf, decidingGroup } = await chainsOf(metadata, present);
+  const { map: stored, segmentsOf, placementOf, decidingGroup, voided } = await chainsOf(metadata, present);
   const wal = await WriteAheadLog.open(cellWal(options));
   try {
     const { voters, isMember, isAlone } = await decidersOf(wal, decidingGroup, present);
@@ -120,7 +121,9 @@ export async function replayLeftLogs(
       const storedPosition = machine.appliedLsn;
       if (storedPosition === 0) machine = newborns.get(shard) ?? machine;
       const divisions: Division[] = [];
-      const replayed = await replayShard(wal, segments, machine, divisions);
+      const replayed = await replayShard(wal, segments, machine, (position, record) =>
+        apply(machine, position, voided.mark(shard, position, record), divisions),
+      );
       for (const { split, child } of divisions) newborns.set(split.child, child);
       map = map.learn({
         past: [],
@@ -158,7 +161,7 @@ async function replayShard(
   wal: WriteAheadLog,
   segments: readonly RecoverableSegment[],
   machine: CounterMachine,
-  divisions: Division[],
+  applyRecord: ApplyRecord,
 ): Promise<Pick<LeftShard, "keptRecords" | "missing">> {
   let keptRecords = 0;
   for (const { base, end, engine, group } of segments) {
@@ -169,7 +172,7 @@ async function replayShard(
       return { keptRecords, missing: { engine, end: end === undefined ? undefined : lsn(end) } };
     }
     const replay = engine === "local" ? replayLocal : replaySegment;
-    keptRecords += await replay(wal, { base, group }, machine, divisions);
+    keptRecords += await replay(wal, { base, group }, machine, applyRecord);
   }
   return { keptRecords, missing: undefined };
 }
@@ -195,7 +198,7 @@ async function replaySegment(
   wal: WriteAheadLog,
   { base, group }: KeptSegment,
   machine: CounterMachine,
-  divisions: Division[],
+  applyRecord: ApplyRecord,
 ): Promise<number> {
   if (wal.hardState(group) === undefined) {
     throw damaged(`${cellWalDirectory}/ lacks group ${group}, which the chain names`);
@@ -210,7 +213,7 @@ async function replaySegment(
     if (entry.index !== next++ || entry.kind === "seal") break;
     const position = positionOf(entry.index);
     if (entry.kind !== "record" || position <= machine.appliedLsn) continue;
-    apply(machine, position, entry.data, divisions);
+    applyRecord(position, entry.data);
     kept += 1;
   }
   return kept;
@@ -221,7 +224,7 @@ async function replayLocal(
   wal: WriteAheadLog,
   { base, group }: KeptSegment,
   machine: CounterMachine,
-  divisions: Division[],
+  applyRecord: ApplyRecord,
 ): Promise<number> {
   const before = base - 1 + wal.firstIndex(group) - 1;
   if (machine.appliedLsn < before) throw storeLacks(machine.appliedLsn, lsn(before));
@@ -230,11 +233,13 @@ async function replayLocal(
   while (next < wal.nextIndex(group)) {
     const records = await wal.read(group, next);
     if (records === undefined) throw damaged(`${cellWalDirectory}/ lacks record ${next} of group ${group}`);
-    for (const record of records) apply(machine, lsn(base - 1 + next++), record, divisions);
+    for (const record of records) applyRecord(lsn(base - 1 + next++), record);
     kept += records.length;
   }
   return kept;
 }
+
+type ApplyRecord = (position: Lsn, record: Uint8Array) => void;
 
 /** The record has split the shard: of its state, and of that of the new one. */
 type Division = NonNullable<CounterMachine["division"]>;
@@ -265,6 +270,7 @@ interface RecoverableSegment {
 }
 
 interface LeftChains {
+  readonly voided: VoidedCommands;
   readonly map: ShardMap;
   /** Undefined: this node never heard of its chain. */
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
@@ -292,7 +298,8 @@ async function chainsOf(metadata: MetadataStore, present: CellIdentity): Promise
     const register = registers.get(placementKey(shard));
     return register === undefined ? undefined : decodePlacement(placementKey(shard), register.value);
   };
-  return { map: mapIn(registers), segmentsOf, placementOf, decidingGroup: metadataGroup };
+  const voided = new VoidedCommands({ known: (name) => registers.get(name) });
+  return { map: mapIn(registers), segmentsOf, placementOf, decidingGroup: metadataGroup, voided };
 }
 
 /** Of the first version of cells: one Raft group, and its chain in the node's own file. */
@@ -303,7 +310,8 @@ function formerChainOf({ segments }: Chain): LeftChains {
   const { base, parameters } = segment;
   const group = /^\d+$/.test(parameters) ? Number(parameters) : decodeGroupParameters(parameters).group;
   const segmentsOf = (): readonly RecoverableSegment[] => [{ base, end: undefined, engine: "raft", group }];
-  return { map: ShardMap.even(1), segmentsOf, placementOf: () => undefined, decidingGroup: group };
+  const voided = new VoidedCommands(undefined);
+  return { map: ShardMap.even(1), segmentsOf, placementOf: () => undefined, decidingGroup: group, voided };
 }
 
 function damaged(what: string): QuipuError {

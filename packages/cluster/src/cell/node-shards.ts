@@ -92,7 +92,7 @@ export class NodeShards implements ShardSet {
     return this.#splits.map;
   }
 
-  /** Resolves when all of them serve that clients of this node need; rejects where one is stopped before, or cannot. */
+  /** Resolves when all of them serve that clients of this node need, or have failed on a record; rejects where one is stopped before, or cannot. */
   async start(): Promise<void> {
     const starting = [...this.#shards].map(async ([number, shard]) => {
       const started = shard.start().catch((error: unknown) => {
@@ -286,10 +286,23 @@ export class NodeShards implements ShardSet {
     return this.hasReplica(shard) && this.#shards.get(shard)?.isLeaderless === true;
   }
 
-  /** Replicas that copy their state for the first time do not count: others serve in their place. */
+  /**
+   * Replicas that copy their state for the first time do not count: others serve in their place. Nor do those that have failed on a record,
+   * unless there is no other shard: that may last, and happen on all nodes.
+   */
   get isServing(): boolean {
-    for (const [number, shard] of this.#shards) if (!shard.isServing && this.hasReplica(number)) return false;
-    return true;
+    let failed = 0;
+    for (const [number, shard] of this.#shards) {
+      if (shard.isServing || !this.hasReplica(number)) continue;
+      if (shard.failure === undefined) return false;
+      failed += 1;
+    }
+    return failed < this.map.shards.length;
+  }
+
+  /** A record from the log of the shard as others must get it: see {@link VoidedCommands.mark}. */
+  markVoided(shard: number, position: number, record: Uint8Array): Uint8Array {
+    return this.#options.common.voided?.mark(shard, position, record) ?? record;
   }
 
   /** The router asks for the doors again. */
@@ -331,6 +344,10 @@ export class NodeShards implements ShardSet {
       link: linkOf(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
       splits: this.#splits.ofShard(shard),
+      onApplyFailure: (_, failure) => {
+        this.#awaited.get(shard)?.();
+        common.onApplyFailure?.(shard, failure);
+      },
       onRecord: (record) => {
         this.#keySampler.applied(record);
         // A node that is alone has no other one to give a slot to.

@@ -18,6 +18,7 @@ export function shardExtras(options: CellNodeOptions): Partial<ShardOptions> {
       ...(counters === undefined ? {} : { mutation: counters }),
       ...(featureLevelMax === undefined ? {} : { featureLevelMax }),
     },
+    onApplyFailure: options.onApplyFailure ?? ((_, failure): void => options.onFatal(failure)),
     ...(onDivergence === undefined ? {} : { onDivergence }),
     ...(recovered === undefined ? {} : { recovered }),
     ...(isStoreMissing === undefined ? {} : { isStoreMissing }),

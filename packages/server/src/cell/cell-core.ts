@@ -49,6 +49,7 @@ import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { ownReport } from "./own-report.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 import { ShardLoads } from "./shard-loads.ts";
+import { stoppedReplicas } from "./stopped-replicas.ts";
 import { WayIn } from "./way-in.ts";
 import { fingerprintOf } from "../users/users.ts";
 
@@ -182,6 +183,7 @@ class CellCore implements NodeCore {
 
   get #loadingOrWaiting(): string {
     const all = this.#node?.openShards?.all().map((shard) => shard.status) ?? [];
+    if (all.some(({ phase }) => phase === "failed")) return "a way past a record that it cannot apply";
     if (!all.some(({ phase }) => phase === "loading")) return this.#start.waitingFor ?? "its state";
     return loadingText(all.reduce((sum, { entriesLoaded }) => sum + entriesLoaded, 0));
   }
@@ -201,14 +203,26 @@ class CellCore implements NodeCore {
       incarnation: shard?.status.identity?.incarnation ?? 0,
       overloaded: node !== undefined && this.isServing && this.door.overloaded,
       ...{ engine, chain: node === undefined || shard === undefined ? [] : chainOf(node.log) },
-      shards: [...(node?.openShards?.entries() ?? [])].map(([number, { machine, parts }]) =>
-        shardStatus({ shard: number, machine, log: (node as CellNode).logOf(number).log, ...parts }, isHashed),
-      ),
+      shards: [...(node?.openShards?.entries() ?? [])].map(([number, { machine, parts, failure, status }]) => {
+        const failures = { isStopped: failure !== undefined, applyFailures: status.applyFailures };
+        const { log } = (node as CellNode).logOf(number);
+        return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);
+      }),
+      ...this.#stoppedReplicas(),
       ...(this.#front === undefined
         ? { cell: this.#cellStatus() }
         : { cell: null, waitingFor: this.#obstacle ?? null }),
       ...this.#services?.noticeOf(engine),
     };
+  }
+
+  #stoppedReplicas(): Pick<CoreStatus, "stoppedReplicas"> {
+    const others = (this.#neighbours?.peers ?? []).flatMap(({ name, reachable }) => {
+      const stopped = reachable ? this.#neighbours?.reports.get(name)?.stopped : undefined;
+      return (stopped ?? []).map((each) => ({ ...each, node: name }));
+    });
+    const all = [...stoppedReplicas(this.#node).map((each) => ({ ...each, node: this.#name })), ...others];
+    return all.length === 0 ? {} : { stoppedReplicas: all };
   }
 
   #cellStatus(): CellStatus {
@@ -275,6 +289,11 @@ class CellCore implements NodeCore {
 
   async operate(request: CellRequest): Promise<CellAnswer> {
     if (this.#front !== undefined) {
+      if (request.type === "voidCommand") {
+        const why =
+          "these nodes do not form a cell, so nobody can ask all of them whether they have applied the command";
+        throw new QuipuError("INVALID_ARGUMENT", `${why}: install a version of Quipu that fixes the bug`);
+      }
       if (this.#node?.isServing !== true) throw this.#start.refusal();
       this.#options.log.info({ request }, "an operator asks");
       return await this.#front.operate(this.#node, this.#options.ports.clock, request);
@@ -300,6 +319,7 @@ class CellCore implements NodeCore {
       clock: this.#options.ports.clock,
       reports: () => this.#neighbours?.reports.values() ?? [],
       askLeader: (each) => this.#askLeader(each),
+      ask: (member, each) => this.#neighbours?.ask(member, each),
     });
     return this.#neighbours === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
   }
@@ -381,6 +401,7 @@ class CellCore implements NodeCore {
       ...(writeTimes === undefined ? {} : { writeTimes }),
       ...(gate === undefined ? {} : { gate }),
       settings: {
+        ...(ports.failpoint === undefined ? {} : { machine: { failpoint: ports.failpoint } }),
         checkpoints: { intervalMs: checkpointSeconds * 1000 },
         replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
         raft: { admits: (number) => this.#admitted.admits(number) },

@@ -16,6 +16,7 @@ import { type DrainRequest, PlacementOperations } from "./placement-operations.t
 import type { NodeReport } from "./node-report.ts";
 import { operatePlanning } from "./planning/planning-operations.ts";
 import { changeRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "./roster.ts";
+import { replicaProgress, voidCommand } from "./stopped-replicas.ts";
 
 /** A transfer takes a round trip and an election; the core gives up after an election timeout. */
 const transferMsMax = 5_000;
@@ -40,7 +41,7 @@ function refuse(message: string): QuipuError {
 /** A node that was started without others: nothing that concerns them can be done before it is started with them. */
 export function operateAlone(operations: CellOperations, request: LeaderRequest): Promise<CellAnswer> {
   const how = "start this server again with --cell-secret-file, and others with --join";
-  if (request.type === "splitShard" || request.type === "promoteReplica") return operations.run(request);
+  if (["splitShard", "promoteReplica", "voidCommand"].includes(request.type)) return operations.run(request);
   if (request.type !== "switchEngine") {
     return Promise.reject(refuse(`this server was started alone, without others to belong to its cell: ${how}`));
   }
@@ -57,12 +58,15 @@ export interface CellOperationsOptions {
   readonly reports: () => Iterable<NodeReport>;
   /** Has the node carry it out that leads now. */
   readonly askLeader: (request: LeaderRequest) => Promise<CellAnswer>;
+  /** Asks another member. Undefined: there are none. */
+  readonly ask: (member: MemberId, request: LeaderRequest) => Promise<CellAnswer> | undefined;
 }
 
 export class CellOperations {
   readonly #node: CellNode;
   readonly #clock: Clock;
   readonly #askLeader: CellOperationsOptions["askLeader"];
+  readonly #ask: CellOperationsOptions["ask"];
   readonly #members: MemberChanges;
   readonly #departures: Departures;
   readonly #placement: PlacementOperations;
@@ -73,10 +77,11 @@ export class CellOperations {
   /** A change of members or of the engine is under way. */
   #isChanging = false;
 
-  constructor({ node, clock, reports, askLeader }: CellOperationsOptions) {
+  constructor({ node, clock, reports, askLeader, ask }: CellOperationsOptions) {
     this.#node = node;
     this.#clock = clock;
     this.#askLeader = askLeader;
+    this.#ask = ask;
     const nameOf = (number: number): string =>
       rosterOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
     this.#members = new MemberChanges({
@@ -139,6 +144,14 @@ export class CellOperations {
         return this.#placement.splitShard(request, this.#clock.monotonicMs() + followMsMax);
       case "drain":
         return request.isCancelled ? this.#placement.cancelDrain(request.name) : this.#letGo(request);
+      case "voidCommand": {
+        const question = { type: "replicaProgress", shard: request.shard } as const;
+        const ask = async (member: MemberId): Promise<CellAnswer["progress"]> =>
+          (await this.#ask(member, question))?.progress;
+        return this.#inTurn(() => voidCommand(this.#node, request, ask));
+      }
+      case "replicaProgress":
+        return Promise.resolve({ text: "", progress: replicaProgress(this.#node, request.shard) });
       case "retire":
       case "promoteReplica":
         return Promise.reject(refuse("this cell follows no other one: it accepts changes already"));

@@ -4,9 +4,11 @@ import { shardsMax, slotCount } from "@quipu/routing";
 import { type KnownNode, nodesToldMax, replicasMax } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
 import { z } from "zod";
+import type { StoppedReplica } from "../node-status.ts";
 import type { PeerAddress } from "../peers/peer-transport.ts";
 import { type EngineName, engineNames } from "../engines/engine-names.ts";
 import { cellNodesMax, labelsMax, namePattern } from "./cell-settings.ts";
+import { stoppedReplicaSchema } from "./node-report.ts";
 import { leftMachineSchema } from "./planning/planning-entry.ts";
 import type { PlanningRequest } from "./planning/planning-requests.ts";
 
@@ -49,7 +51,32 @@ export type CellRequest =
   | { readonly type: "promoteReplica"; readonly force: boolean }
   /** Another cell has taken over from the cell with this id. `by`: id of that replica. The node answers when it acknowledges no more changes. */
   | { readonly type: "retire"; readonly cell: string; readonly by?: string | undefined }
+  | VoidRequest
   | PlanningRequest;
+
+/** No replica can apply this command ("12/3"), so all go on without it. Without `acceptLoss`, it is only checked. */
+export interface VoidRequest {
+  readonly type: "voidCommand";
+  readonly shard: number;
+  readonly command: string;
+  readonly acceptLoss: boolean;
+}
+
+/** From the leader to each member, before it voids a command. */
+export interface ProgressRequest {
+  readonly type: "replicaProgress";
+  readonly shard: number;
+}
+
+export interface ReplicaProgress {
+  /** Of the replica; "none": the node has no replica of the shard. */
+  readonly phase: string;
+  /** The last record that it has begun to apply. */
+  readonly position: number;
+  readonly stopped?: StoppedReplica | undefined;
+  /** The first key of the command at which it has stopped. */
+  readonly key?: string | undefined;
+}
 
 export type RemoveRequest = Extract<CellRequest, { readonly type: "remove" }>;
 
@@ -65,12 +92,14 @@ export interface AdmitRequest {
   readonly shards: number | null;
 }
 
-/** What the leader carries out. */
-export type LeaderRequest = CellRequest | AdmitRequest;
+/** What the leader carries out, or asks of others. */
+export type LeaderRequest = CellRequest | AdmitRequest | ProgressRequest;
 
 /** One sentence for the operator. */
 export interface CellAnswer {
   readonly text: string;
+  /** Only in the answer to {@link ProgressRequest}. */
+  readonly progress?: ReplicaProgress | undefined;
   /** Only in the answer to {@link AdmitRequest}. */
   readonly admitted?:
     | { readonly name: string; readonly node: number; readonly nodes: readonly KnownNode[] }
@@ -92,6 +121,7 @@ function mayBeNode(host: string): boolean {
   return version === 0 || !neverNodes.check(host, version === 6 ? "ipv6" : "ipv4");
 }
 
+const commandPlacePattern = /^\d{1,16}\/\d{1,10}$/;
 const name = z.string().regex(namePattern, "a name is letters, digits, dots, dashes and underscores");
 const address = z.object({
   host: z
@@ -143,6 +173,12 @@ export const cellRequestSchema: z.ZodType<CellRequest, CellRequest> = z
       shard,
       to: z.array(name).min(1).max(7),
     }),
+    z.object({
+      type: z.literal("voidCommand"),
+      shard,
+      command: z.string().regex(commandPlacePattern, "a command is named as quipu status does it, such as 1204/3"),
+      acceptLoss: z.boolean(),
+    }),
     z.object({ type: z.literal("drain"), name, isCancelled: z.boolean() }),
     z.object({
       type: z.literal("switchEngine"),
@@ -178,6 +214,7 @@ export const leaderRequestSchema: z.ZodType<LeaderRequest> = z.union([
     featureLevelMax: z.number().int().min(1),
     shards: z.number().int().min(1).nullable(),
   }),
+  z.object({ type: z.literal("replicaProgress"), shard }),
   cellRequestSchema,
 ]);
 
@@ -185,6 +222,14 @@ const knownNode = z.object({ name: z.string(), node: z.number().int(), host: z.s
 
 export const leaderAnswerSchema: z.ZodType<CellAnswer> = z.object({
   text: z.string(),
+  progress: z
+    .object({
+      phase: z.string(),
+      position: z.number().int(),
+      stopped: stoppedReplicaSchema.optional(),
+      key: z.string().optional(),
+    })
+    .optional(),
   admitted: z
     .object({ name: z.string(), node: z.number().int(), nodes: z.array(knownNode).max(nodesToldMax) })
     .optional(),

@@ -1,7 +1,7 @@
 /** What a node tells the others about itself, some times a second; the rows of `quipu status` are made of these. */
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
-import type { ListenAddress } from "../node-status.ts";
+import type { ListenAddress, StoppedReplica } from "../node-status.ts";
 import { cellNodesMax, labelsMax } from "./cell-settings.ts";
 import { type WorkReport, workReportSchema } from "./planning/work-report.ts";
 
@@ -10,7 +10,7 @@ export interface NodeReport {
   readonly member: number;
   readonly incarnation: number;
   readonly ready: boolean;
-  /** Of a shard, the first that does not serve: loading, replaying, serving, fetching, stopped. */
+  /** Of a shard, the first that does not serve: loading, replaying, serving, fetching, failed, stopped. */
   readonly phase: string;
   readonly role: string;
   readonly term: number;
@@ -24,6 +24,8 @@ export interface NodeReport {
   readonly loads?: readonly (readonly [shard: number, perSecond: number])[] | undefined;
   /** Shards that it does not serve at present: it fetches their state, say, or is stopping. Absent in older versions. */
   readonly unserved?: readonly number[] | undefined;
+  /** Its replicas that have stopped on a record. */
+  readonly stopped?: readonly StoppedReplica[] | undefined;
   /** Shards whose replicas are only on some nodes, and that it leads: the other nodes cannot know. Absent: none. */
   readonly leads?: readonly (readonly [shard: number, term: number])[] | undefined;
   /** See `CellNode.chainVersionsReached`. Absent in older versions. */
@@ -48,6 +50,13 @@ export interface NodeReport {
 const count = z.number().int();
 const address = z.object({ host: z.string(), port: count.min(0).max(65_535) });
 
+export const stoppedReplicaSchema: z.ZodType<StoppedReplica> = z.object({
+  shard: count,
+  position: z.string(),
+  command: z.string().nullable(),
+  what: z.string(),
+});
+
 export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
   version: z.string(),
   member: count,
@@ -65,6 +74,7 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
     .max(shardsMax)
     .optional(),
   unserved: z.array(count).max(shardsMax).optional(),
+  stopped: z.array(stoppedReplicaSchema).max(shardsMax).optional(),
   leads: z
     .array(z.tuple([count, count]))
     .max(shardsMax)

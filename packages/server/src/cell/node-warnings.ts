@@ -4,8 +4,11 @@ import type { Configuration } from "../config/settings.ts";
 import { warnOfTornTail } from "../core-start.ts";
 import type { Log } from "../log.ts";
 import { divergenceText } from "./log-texts.ts";
+import { keyTextOf } from "./stopped-replicas.ts";
 
-type Warnings = Required<Pick<NodeOptions, "onPublishFailure" | "onGivenUp" | "onTornTail" | "onDivergence">>;
+type Warnings = Required<
+  Pick<NodeOptions, "onPublishFailure" | "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">
+>;
 
 export function nodeWarnings(log: Log): Warnings {
   return {
@@ -16,6 +19,11 @@ export function nodeWarnings(log: Log): Warnings {
     },
     onGivenUp: (error) => log.warn({ error: error.message }, "no room for a checkpoint; it is tried again"),
     onTornTail: (torn) => warnOfTornTail(log, torn),
+    onApplyFailure: (shard, { position, what, key, cause }) =>
+      log.error(
+        { shard, position, what, key: keyTextOf(key), error: cause instanceof Error ? cause.stack : String(cause) },
+        "a bug has stopped the replica of this shard; quipu status says what to do. Please report it",
+      ),
     onDivergence: ({ whose, ...report }) =>
       log.error(report, `replicas differ in their state: ${divergenceText[whose]}`),
   };

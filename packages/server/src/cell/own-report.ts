@@ -5,6 +5,7 @@ import type { ListenAddress, NodeEndpoints } from "../node-status.ts";
 import { version } from "../version.ts";
 import type { NodeReport } from "./node-report.ts";
 import type { WorkReport } from "./planning/work-report.ts";
+import { stoppedReplicas } from "./stopped-replicas.ts";
 
 export interface OwnReportParts {
   readonly node: CellNode;
@@ -46,6 +47,7 @@ export function ownReport(parts: OwnReportParts): NodeReport | undefined {
     committedPosition: view.committedPosition,
     loads,
     unserved: shards.map.shards.filter((each) => !isReady || shards.find(each)?.isServing !== true),
+    stopped: stoppedReplicas(node),
     leads: shards.map.shards.flatMap((each) => {
       const { role, term } = node.leadershipOf(each);
       return role === "leader" && node.placements?.of(each) !== undefined ? [[each, term] as const] : [];

@@ -1,6 +1,6 @@
 /**
  * `quipu shards`: shows the slots, leader, replicas and load of each shard; `quipu shards move`: moves a shard to other nodes; `quipu shards
- * split`: divides one.
+ * split`: divides one; `quipu shards void`: lets one go on without a command that has stopped it.
  */
 import { keySlot, shardsMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
@@ -35,7 +35,34 @@ Examples:
         [describe(shards), ...describePlanning(endpoint, status.cell?.planning)].join("\n"),
       );
     });
-  return command.addCommand(moveCommand()).addCommand(splitCommand());
+  return command.addCommand(moveCommand()).addCommand(splitCommand()).addCommand(voidCommand());
+}
+
+interface VoidOptions {
+  readonly acceptLoss?: true;
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+function voidCommand(): Command {
+  return new Command("void")
+    .description("let a shard go on without a command that has stopped all its replicas")
+    .argument("<SHARD>", "number of the shard", parseShard)
+    .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
+    .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+Every node of the cell has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
+Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
+    )
+    .action(async (shard: number, place: string, _: VoidOptions, command: Command) => {
+      const { acceptLoss = false, endpoint, output } = command.optsWithGlobals<VoidOptions>();
+      const answer = await askCell(endpoint, { type: "voidCommand", shard, command: place, acceptLoss }, process.env);
+      printResult(output, answer, () => answer.text);
+    });
 }
 
 type SlotRange = Readonly<Record<"first" | "last", number>>;

@@ -42,6 +42,8 @@ const shardSchema = z
     longestCheckpointSliceMs: z.number(),
     checkpointedAtMs: count.nullable().describe("When the last checkpoint ended; null: there was none since the start"),
     engineSwitches: count.describe("Times that the log moved to another engine since the start"),
+    isStopped: z.boolean().describe("A bug has stopped this replica"),
+    applyFailures: count.describe("Times that this has happened since the start"),
   })
   .meta({ id: "ShardStatus" });
 
@@ -151,6 +153,19 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     cell: cellSchema.nullable().describe("null: a node in front of a service"),
     waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
     replacedAt: z.string().exactOptional().describe("When another cell took over from this one"),
+    stoppedReplicas: z
+      .array(
+        z.object({
+          node: z.string(),
+          shard: count,
+          position: z.string(),
+          command: z.string().nullable().describe("As the request voidCommand takes it; null: it cannot be voided"),
+          what: z.string(),
+        }),
+      )
+      .readonly()
+      .exactOptional()
+      .describe("Replicas that a bug has stopped while they applied a record"),
     notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),
     limits: z.record(z.string(), z.number()),
     follows: z

@@ -52,6 +52,8 @@ const rows: readonly Row[] = [
   ["gauge", "quipu_queued_commands", "Commands that wait for the log.", (s) => s.queuedCommands],
   ["gauge", "quipu_queued_bytes", "Bytes that wait for the log.", (s) => s.queuedBytes],
   ["counter", "quipu_records_applied_total", "Log records applied since the start.", (s) => s.recordsApplied],
+  ["gauge", "quipu_shard_stopped", "1 while a bug has stopped this replica.", (s) => Number(s.isStopped)],
+  ["counter", "quipu_apply_failures_total", "Times that a bug has stopped this replica.", (s) => s.applyFailures],
   ["counter", "quipu_checkpoints_total", "Checkpoints written since the start.", (s) => s.checkpoints],
   [
     "gauge",

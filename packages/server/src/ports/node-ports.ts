@@ -1,5 +1,6 @@
 /** The ports of a node in production. Tests replace them to inject faults. */
 import type { Clock } from "@quipu/core";
+import type { MachineOptions } from "@quipu/counters";
 import { NodeClock } from "./node-clock.ts";
 import { NodeDisk, type WatchedDisk } from "./node-disk.ts";
 
@@ -7,6 +8,8 @@ export interface NodePorts {
   readonly clock: Clock;
   /** Opens a disk with `directory` as its root. */
   openDisk(directory: string): WatchedDisk;
+  /** Tests only: makes chosen commands throw while they are applied. */
+  readonly failpoint?: MachineOptions["failpoint"];
 }
 
 /** `onSync`: called with the duration of each fdatasync. */

@@ -48,7 +48,7 @@ export class Reading {
       return this.#linearizable;
     }
     const { machine } = replica;
-    if (machine === undefined) return null;
+    if (machine === undefined || machine.failure !== undefined) return null;
     const position = this.position();
     return typeof position === "number" && machine.appliedLsn >= position ? machine : null;
   }

@@ -2,6 +2,7 @@
  * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process. For
  * tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
  */
+import { type Command, eachKey, operationsOf } from "@quipu/counters";
 import { z } from "zod";
 import { describeError, exitCodeOf } from "../cli/exit.ts";
 import { runStart } from "../cli/run-start.ts";
@@ -12,12 +13,15 @@ import { FaultPorts } from "./fault-ports.ts";
 export type FaultCommand =
   | { readonly type: "disk"; readonly state: "good" | "full" | "failing" }
   | { readonly type: "clock"; readonly offsetMs: number; readonly rate: number }
+  /** Commands on this key throw while they are applied. */
+  | { readonly type: "failpoint"; readonly key: string }
   /** Blocks the event loop for this long, like a long garbage collection. */
   | { readonly type: "block"; readonly ms: number };
 
 const commandSchema: z.ZodType<FaultCommand> = z.discriminatedUnion("type", [
   z.object({ type: z.literal("disk"), state: z.enum(["good", "full", "failing"]) }),
   z.object({ type: z.literal("clock"), offsetMs: z.number(), rate: z.number().positive() }),
+  z.object({ type: z.literal("failpoint"), key: z.string() }),
   z.object({ type: z.literal("block"), ms: z.number().nonnegative() }),
 ]);
 
@@ -29,6 +33,9 @@ function carryOut(ports: FaultPorts, command: FaultCommand): void {
     case "clock":
       ports.clock.shift(command.offsetMs, command.rate);
       return;
+    case "failpoint":
+      poison = command.key;
+      return;
     case "block":
       // Unlike a busy loop, this leaves the CPU to other processes.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.ms);
@@ -36,7 +43,19 @@ function carryOut(ports: FaultPorts, command: FaultCommand): void {
   }
 }
 
-const ports = new FaultPorts();
+/** The key of the failpoint. One from the environment counts from the start, so also in the replay. */
+let poison = process.env["FAILPOINT_KEY"];
+
+function failpoint(command: Command): void {
+  if (poison === undefined) return;
+  for (const operation of operationsOf(command)) {
+    eachKey(operation, (_, key) => {
+      if (Buffer.from(key).toString() === poison) throw new Error("the failpoint of a test");
+    });
+  }
+}
+
+const ports = Object.assign(new FaultPorts(), { failpoint });
 process.on("message", (message: unknown) => {
   carryOut(ports, commandSchema.parse(message));
   process.send?.("done");

@@ -1,0 +1,94 @@
+/**
+ * The commands that an operator has voided, because no replica could apply them (decision 0064). They are in a register of
+ * the cell's metadata, so they can be stored while their shard is stopped.
+ *
+ * A log never changes. Instead, everybody who reads the log of a shard passes its records through
+ * {@link VoidedCommands.mark}. Backups, archives and replica cells get the marked records, and need no register.
+ */
+import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
+import { type LinePlace, withVoided } from "@quipu/counters";
+import type { MetadataStore, Subscription } from "@quipu/log";
+
+const voidedKey = "voided";
+/** The metadata of a cell are small, and a cell that needs more has to get a fixed version. */
+const voidedMax = 1_024;
+
+export interface VoidedCommand {
+  readonly shard: number;
+  /** The record at which the replicas stopped. */
+  readonly position: number;
+  readonly place: LinePlace;
+}
+
+type Registers = Pick<MetadataStore, "known" | "watch">;
+
+export class VoidedCommands {
+  readonly #registers: Registers | undefined;
+  #version = 0;
+  #all: readonly VoidedCommand[] = [];
+
+  /** Without registers, nothing is voided. */
+  constructor(registers: Registers | undefined) {
+    this.#registers = registers;
+  }
+
+  /** As far as this node knows. */
+  has({ shard, position, place }: VoidedCommand): boolean {
+    return this.#at(shard, position).some((each) => each.lsn === place.lsn && each.command === place.command);
+  }
+
+  /** The record as machines must apply it: the same object, unless it has voided commands. */
+  mark(shard: number, position: number, record: Uint8Array): Uint8Array {
+    if (this.#known.length === 0) return record;
+    const places = this.#at(shard, position);
+    return places.length === 0 ? record : withVoided(record, places);
+  }
+
+  /** Calls `onChange` when a command may have been voided. */
+  watch(onChange: () => void): Subscription | undefined {
+    return this.#registers?.watch?.(onChange);
+  }
+
+  #at(shard: number, position: number): readonly LinePlace[] {
+    return this.#known.flatMap((each) => (each.shard === shard && each.position === position ? [each.place] : []));
+  }
+
+  get #known(): readonly VoidedCommand[] {
+    const stored = this.#registers?.known?.(voidedKey);
+    if (stored !== undefined && stored.version !== this.#version) {
+      this.#all = decode(stored.value);
+      this.#version = stored.version;
+    }
+    return this.#all;
+  }
+}
+
+/** Stores the decision. The caller has made sure that no replica has applied the command. Rejects without a quorum. */
+export async function storeVoided(metadata: MetadataStore, command: VoidedCommand): Promise<void> {
+  const stored = await metadata.get(voidedKey);
+  const before = stored === undefined ? [] : decode(stored.value);
+  if (before.length >= voidedMax) {
+    throw new QuipuError("INVALID_ARGUMENT", `${voidedMax} commands were voided already; install a fixed version`);
+  }
+  if (await metadata.compareAndSet(voidedKey, stored?.version ?? 0, encode([...before, command]))) return;
+  throw new QuipuError("OVERLOADED", "another command was voided at the same time; retry");
+}
+
+function encode(commands: readonly VoidedCommand[]): Uint8Array {
+  const writer = new ByteWriter();
+  for (const { shard, position, place } of commands) {
+    for (const number of [shard, position, place.lsn, place.command]) writer.varint(number);
+  }
+  return writer.copy();
+}
+
+function decode(value: Uint8Array): readonly VoidedCommand[] {
+  const reader = new ByteReader();
+  reader.reset(value);
+  const commands: VoidedCommand[] = [];
+  while (reader.remaining > 0) {
+    const [shard, position] = [reader.varint(), reader.varint()];
+    commands.push({ shard, position, place: { lsn: lsn(reader.varint()), command: reader.varint() } });
+  }
+  return commands;
+}

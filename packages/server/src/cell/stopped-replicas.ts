@@ -1,0 +1,109 @@
+/** Reports replicas that have stopped on a record, and voids the command if none can apply it (decision 0064). */
+import { type CellNode, storeVoided } from "@quipu/cluster";
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { lsn, QuipuError } from "@quipu/core";
+import { linePlaceText } from "@quipu/counters";
+import type { StoppedReplica } from "../node-status.ts";
+import type { CellAnswer, ReplicaProgress, VoidRequest } from "./cell-requests.ts";
+import { rosterOf } from "./roster.ts";
+
+/** The replicas of this node that have stopped, and do not serve again yet. */
+export function stoppedReplicas(node: CellNode | undefined): readonly StoppedReplica[] {
+  return [...(node?.openShards?.entries() ?? [])].flatMap(([shard, { failure }]) => {
+    if (failure === undefined) return [];
+    const { position, place, what } = failure;
+    return [{ shard, position: String(position), command: place === undefined ? null : linePlaceText(place), what }];
+  });
+}
+
+/** How far this node's replica of the shard has come. Throws OVERLOADED while the node does not know its shards. */
+export function replicaProgress(node: CellNode, shard: number): ReplicaProgress {
+  const shards = node.openShards;
+  if (shards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const replica = shards.find(shard);
+  if (replica === undefined) return { phase: "none", position: 0 };
+  const { phase, appliedLsn: position } = replica.status;
+  const stopped = stoppedReplicas(node).find((each) => each.shard === shard);
+  // While it installs a copy, it still has the phase "failed"; but then the sender has applied the command, and says so.
+  if (phase !== "failed" || stopped === undefined) return { phase, position };
+  return { phase, position, stopped, key: keyTextOf(replica.failure?.key) };
+}
+
+/** For logs and admins. */
+export function keyTextOf(key: Uint8Array | undefined): string | undefined {
+  return key && new TextDecoder().decode(key);
+}
+
+interface Answer extends ReplicaProgress {
+  readonly name: string;
+}
+
+/**
+ * Voids the command, if every member of the cell answers that it has not applied it and is not about to. `ask` gets the
+ * progress of another member. Rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing, otherwise.
+ */
+export async function voidCommand(
+  node: CellNode,
+  { shard, command, acceptLoss }: VoidRequest,
+  ask: (member: MemberId) => Promise<ReplicaProgress | undefined>,
+): Promise<CellAnswer> {
+  const { metadata, view } = node;
+  if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const answers = await askMembers(node, membersOf(view.configuration), (member) =>
+    member === view.member ? Promise.resolve(replicaProgress(node, shard)) : ask(member),
+  );
+  const failed = answers.find(({ stopped }) => stopped?.command === command);
+  if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
+  const { position, stopped, key } = failed;
+  for (const answer of answers) requireNotApplied(answer, failed);
+  const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
+  if (!acceptLoss) {
+    const risk = "A replica may have acknowledged it before a crash, and then its change is lost";
+    throw refuse(`no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-loss`);
+  }
+  const [record = 0, index = 0] = command.split("/").map(Number);
+  await storeVoided(metadata, { shard, position, place: { lsn: lsn(record), command: index } });
+  return { text: `${what} is voided. The replicas go on without it; quipu status shows when they serve again` };
+}
+
+async function askMembers(
+  node: CellNode,
+  members: readonly MemberId[],
+  ask: (member: MemberId) => Promise<ReplicaProgress | undefined>,
+): Promise<readonly Answer[]> {
+  const listed = rosterOf(node.machine)?.nodes ?? [];
+  const names = members.map((each) => listed.find((one) => one.node === nodeOf(each))?.name ?? `node ${nodeOf(each)}`);
+  const asked = await Promise.allSettled(members.map(ask));
+  const answers = names.flatMap((name, at) => {
+    const result = asked[at];
+    return result?.status === "fulfilled" && result.value !== undefined ? [{ ...result.value, name }] : [];
+  });
+  const silent = names.filter((name) => !answers.some((answer) => answer.name === name));
+  if (answers.length === members.length) return answers;
+  const todo = "Start each of them, or take it out of the cell (quipu cell remove); nothing was changed";
+  throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
+}
+
+function notStoppedAt(shard: number, command: string, answers: readonly Answer[]): QuipuError {
+  const other = answers.find(({ stopped }) => stopped !== undefined)?.stopped;
+  if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
+  if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);
+  const why = "Steps of transactions, splits and expiries cannot be voided, because other data relies on them";
+  return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: install a version of Quipu that fixes the bug`);
+}
+
+/** A replica that has stopped earlier, or waits for a copy, will not apply the command before it hears of the decision. */
+function requireNotApplied({ name, phase, position, stopped }: Answer, failed: Answer): void {
+  const isSame = position === failed.position && stopped?.command === failed.stopped?.command;
+  if (phase === "none" || isSame) return;
+  if (position >= failed.position) {
+    const next = stopped === undefined ? "the other replicas copy its state" : `it has stopped at ${stopped.what}`;
+    throw new QuipuError("CONFLICT", `${name} may have applied the command, so it cannot be voided: ${next}`);
+  }
+  if (phase === "failed" || phase === "fetching") return;
+  throw new QuipuError("CONFLICT", `${name} has not come to the command yet, and may be able to apply it; retry`);
+}
+
+function refuse(message: string): QuipuError {
+  return new QuipuError("INVALID_ARGUMENT", message);
+}

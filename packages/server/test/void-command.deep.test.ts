@@ -1,0 +1,71 @@
+/** The runbook "A command stops a shard" of docs/operations.md, with real processes. */
+import path from "node:path";
+import { ChildServer, LocalCell, RawConnection } from "quipudb/testing";
+import { expect, onTestFinished, test } from "vitest";
+import { runCli } from "./run-cli.ts";
+import { temporaryDirectory } from "./temporary.ts";
+
+const root = temporaryDirectory();
+const withBug = {
+  program: [process.execPath, path.resolve(import.meta.dirname, "../dist/testing/fault-node.js")],
+  environment: { FAILPOINT_KEY: "{b}poison" },
+} as const;
+const patience = { timeout: 60_000, interval: 200 };
+
+const ask = (server: ChildServer, ...words: string[]): Promise<string> =>
+  RawConnection.askOnce(server.respPort, ...words).then(
+    (reply) => JSON.stringify(reply),
+    (error: unknown) => String(error),
+  );
+const quipu = (server: ChildServer, ...words: string[]): ReturnType<typeof runCli> =>
+  runCli([...words, "--endpoint", server.httpUrl]);
+
+/** The words after `quipu` of the command that `quipu status` advises. */
+async function advisedWords(server: ChildServer): Promise<string[]> {
+  await expect.poll(async () => (await quipu(server, "status")).stdout, patience).toContain("quipu shards void");
+  const { code, stdout } = await quipu(server, "status");
+  expect(code).toBe(1);
+  expect(stdout).toMatch(/^A bug has stopped shard 0.* at position \d+, in command \d+\/0 \(add\)/);
+  return /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
+}
+
+test("a single server starts although its only shard stops in the replay, and goes on without the command", async () => {
+  const server = await ChildServer.start({ dataDirectory: path.join(root, "single"), ...withBug });
+  onTestFinished(() => server.killNow());
+  await ask(server, "SET", "b", "5");
+  expect(await ask(server, "INCR", "{b}poison")).toContain("INDOUBT");
+  await server.stop("SIGTERM");
+  const restarted = server.restart();
+  const words = await advisedWords(server);
+  expect(await ask(server, "GET", "b")).toContain("a bug has stopped the replica");
+  const metrics = await (await fetch(`${server.httpUrl}/metrics`)).text();
+  expect(metrics).toContain('quipu_shard_stopped{shard="0"} 1');
+  const checked = await quipu(server, ...words);
+  expect(checked.code).not.toBe(0);
+  expect(checked.stderr).toMatch(/"\{b\}poison".*--accept-loss/);
+  expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
+  await restarted;
+  await expect.poll(() => ask(server, "MGET", "b", "{b}other"), patience).toBe('["5",null]');
+  expect(await ask(server, "DBSIZE")).toBe("1");
+  expect(await quipu(server, "status")).toMatchObject({ code: 0 });
+});
+
+test("a cell serves its other shard, and voids the command only when every node answers", async () => {
+  const directory = path.join(root, "cell");
+  const cell = await LocalCell.start({ directory, nodes: 3, extraArguments: ["--shards", "2"], ...withBug });
+  onTestFinished(() => cell.killNow());
+  const [first, second, third] = cell.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
+  await expect.poll(() => ask(first, "SET", "b", "5"), patience).toContain("OK");
+  expect(await ask(first, "INCR", "{b}poison")).toContain("INDOUBT");
+  const words = [...(await advisedWords(second)), "--accept-loss"];
+  expect(await ask(second, "INCR", "a")).toBe("1");
+  await third.stop("SIGKILL");
+  await expect.poll(async () => (await quipu(first, ...words)).stderr, patience).toContain("no answer from n3");
+  await third.restart();
+  await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
+  for (const server of [first, second, third]) {
+    await expect.poll(() => ask(server, "MGET", "a", "b"), patience).toBe('["1","5"]');
+    expect(await ask(server, "KEYS", "*poison")).toBe("[]");
+  }
+  await expect.poll(async () => (await quipu(third, "status")).stdout, patience).toContain("The cell is healthy");
+});
