@@ -18,7 +18,8 @@ function failpoint(command: Command): void {
 
 const withBug: Partial<CellNodeOptions> = { settings: { machine: { failpoint } }, onApplyFailure: () => undefined };
 
-const failureOf = (cell: TestCell, number: number): ApplyFailure | undefined => cell.host(number).node?.openShard?.failure;
+const failureOf = (cell: TestCell, number: number): ApplyFailure | undefined =>
+  cell.host(number).node?.openShard?.failure;
 const areServing = (cell: TestCell): boolean => cell.hosts.every(({ node }) => node?.openShard?.isServing === true);
 
 /** Submits all in one turn, so that those of one shard are in one record. */

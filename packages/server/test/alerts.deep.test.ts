@@ -180,7 +180,7 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
 
   test("a command that throws on one node", async () => {
     const [, victim] = followers;
-    await victim.server.send({ type: "failpoint", key: "poison" });
+    await victim.server.tell({ type: "failpoint", key: "poison" });
     await write(leader, "poison");
     await raised("QuipuShardStopped", at(victim));
     await cell.whenWhole();
