@@ -319,7 +319,10 @@ class CellCore implements NodeCore {
       clock: this.#options.ports.clock,
       reports: () => this.#neighbours?.reports.values() ?? [],
       askLeader: (each) => this.#askLeader(each),
-      ask: (member, each) => this.#neighbours?.ask(member, each),
+      members: {
+        nameOf: (member) => (member === this.#node?.member ? this.#name : this.#neighbours?.nameOf(member)),
+        ask: (member, each) => this.#neighbours?.ask(member, each),
+      },
     });
     return this.#neighbours === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
   }

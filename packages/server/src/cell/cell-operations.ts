@@ -16,7 +16,7 @@ import { type DrainRequest, PlacementOperations } from "./placement-operations.t
 import type { NodeReport } from "./node-report.ts";
 import { operatePlanning } from "./planning/planning-operations.ts";
 import { changeRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "./roster.ts";
-import { replicaProgress, voidCommand } from "./stopped-replicas.ts";
+import { type Members, replicaProgress, voidCommand } from "./stopped-replicas.ts";
 
 /** A transfer takes a round trip and an election; the core gives up after an election timeout. */
 const transferMsMax = 5_000;
@@ -58,15 +58,14 @@ export interface CellOperationsOptions {
   readonly reports: () => Iterable<NodeReport>;
   /** Has the node carry it out that leads now. */
   readonly askLeader: (request: LeaderRequest) => Promise<CellAnswer>;
-  /** Asks another member. Undefined: there are none. */
-  readonly ask: (member: MemberId, request: LeaderRequest) => Promise<CellAnswer> | undefined;
+  readonly members: Members;
 }
 
 export class CellOperations {
   readonly #node: CellNode;
   readonly #clock: Clock;
   readonly #askLeader: CellOperationsOptions["askLeader"];
-  readonly #ask: CellOperationsOptions["ask"];
+  readonly #reached: Members;
   readonly #members: MemberChanges;
   readonly #departures: Departures;
   readonly #placement: PlacementOperations;
@@ -77,11 +76,11 @@ export class CellOperations {
   /** A change of members or of the engine is under way. */
   #isChanging = false;
 
-  constructor({ node, clock, reports, askLeader, ask }: CellOperationsOptions) {
+  constructor({ node, clock, reports, askLeader, members }: CellOperationsOptions) {
     this.#node = node;
     this.#clock = clock;
     this.#askLeader = askLeader;
-    this.#ask = ask;
+    this.#reached = members;
     const nameOf = (number: number): string =>
       rosterOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
     this.#members = new MemberChanges({
@@ -144,12 +143,8 @@ export class CellOperations {
         return this.#placement.splitShard(request, this.#clock.monotonicMs() + followMsMax);
       case "drain":
         return request.isCancelled ? this.#placement.cancelDrain(request.name) : this.#letGo(request);
-      case "voidCommand": {
-        const question = { type: "replicaProgress", shard: request.shard } as const;
-        const ask = async (member: MemberId): Promise<CellAnswer["progress"]> =>
-          (await this.#ask(member, question))?.progress;
-        return this.#inTurn(() => voidCommand(this.#node, request, ask));
-      }
+      case "voidCommand":
+        return this.#inTurn(() => voidCommand(this.#node, request, this.#reached));
       case "replicaProgress":
         return Promise.resolve({ text: "", progress: replicaProgress(this.#node, request.shard) });
       case "retire":

@@ -173,14 +173,16 @@ export class Neighbours {
     const own = this.#options.ownReport();
     if (own === undefined) return;
     const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
-    const leader = own.leader === null ? undefined : this.#nameOf(own.leader);
+    const leader = own.leader === null ? undefined : this.nameOf(own.leader);
     const audience = hasChanged ? others : reportAudience(others, leader, this.#turn++);
     for (const name of audience) this.#control.sendReport(name, own);
   }
 
-  #nameOf(member: number): string | undefined {
+  /** By the roster, or else by what the node says of itself: a stopped shard 0 may lack the newest roster. */
+  nameOf(member: number): string | undefined {
     const number = nodeOf(member as MemberId);
-    return this.#roster.roster?.nodes.find(({ node }) => node === number)?.name;
+    const isIt = ({ node }: { readonly node: number }): boolean => node === number;
+    return (this.#roster.roster?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
   }
 
   /** Takes over what the roster says. `node` once its log is open. */
@@ -197,7 +199,7 @@ export class Neighbours {
 
   /** Has another node carry out a request. */
   async ask(leader: MemberId, request: LeaderRequest): Promise<CellAnswer> {
-    const name = this.#nameOf(leader);
+    const name = this.nameOf(leader);
     if (name === undefined) throw new QuipuError("OVERLOADED", "the cell is starting; retry");
     return leaderAnswerSchema.parse(await this.#control.request(name, request));
   }

@@ -4,8 +4,7 @@ import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
 import { linePlaceText } from "@quipu/counters";
 import type { StoppedReplica } from "../node-status.ts";
-import type { CellAnswer, ReplicaProgress, VoidRequest } from "./cell-requests.ts";
-import { rosterOf } from "./roster.ts";
+import type { CellAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "./cell-requests.ts";
 
 /** The replicas of this node that have stopped, and do not serve again yet. */
 export function stoppedReplicas(node: CellNode | undefined): readonly StoppedReplica[] {
@@ -34,23 +33,37 @@ export function keyTextOf(key: Uint8Array | undefined): string | undefined {
   return key && new TextDecoder().decode(key);
 }
 
+/** The members of the cell, as its leader reaches them. */
+export interface Members {
+  /** Undefined: its name is not known here. */
+  nameOf(member: MemberId): string | undefined;
+  /** Undefined: there is no way to other nodes. */
+  ask(member: MemberId, request: ProgressRequest): Promise<CellAnswer> | undefined;
+}
+
 interface Answer extends ReplicaProgress {
   readonly name: string;
 }
 
 /**
- * Voids the command, if every member of the cell answers that it has not applied it and is not about to. `ask` gets the
- * progress of another member. Rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing, otherwise.
+ * Voids the command, if every member of the cell answers that it has not applied it and is not about to.
+ * Rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing, otherwise.
  */
 export async function voidCommand(
   node: CellNode,
   { shard, command, acceptLoss }: VoidRequest,
-  ask: (member: MemberId) => Promise<ReplicaProgress | undefined>,
+  members: Members,
 ): Promise<CellAnswer> {
   const { metadata, view } = node;
   if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-  const answers = await askMembers(node, membersOf(view.configuration), (member) =>
-    member === view.member ? Promise.resolve(replicaProgress(node, shard)) : ask(member),
+  const answers = await answersOf(
+    membersOf(view.configuration).map((member) => ({
+      name: members.nameOf(member) ?? `node ${nodeOf(member)}`,
+      progress:
+        member === view.member
+          ? replicaProgress(node, shard)
+          : members.ask(member, { type: "replicaProgress", shard })?.then(({ progress }) => progress),
+    })),
   );
   const failed = answers.find(({ stopped }) => stopped?.command === command);
   if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
@@ -66,20 +79,22 @@ export async function voidCommand(
   return { text: `${what} is voided. The replicas go on without it; quipu status shows when they serve again` };
 }
 
-async function askMembers(
-  node: CellNode,
-  members: readonly MemberId[],
-  ask: (member: MemberId) => Promise<ReplicaProgress | undefined>,
-): Promise<readonly Answer[]> {
-  const listed = rosterOf(node.machine)?.nodes ?? [];
-  const names = members.map((each) => listed.find((one) => one.node === nodeOf(each))?.name ?? `node ${nodeOf(each)}`);
-  const asked = await Promise.allSettled(members.map(ask));
-  const answers = names.flatMap((name, at) => {
-    const result = asked[at];
-    return result?.status === "fulfilled" && result.value !== undefined ? [{ ...result.value, name }] : [];
-  });
-  const silent = names.filter((name) => !answers.some((answer) => answer.name === name));
-  if (answers.length === members.length) return answers;
+interface Asked {
+  readonly name: string;
+  readonly progress: ReplicaProgress | Promise<ReplicaProgress | undefined> | undefined;
+}
+
+/** Rejects with CONFLICT unless all answer. */
+async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
+  const results = await Promise.allSettled(asked.map(({ progress }) => Promise.resolve(progress)));
+  const answers: Answer[] = [];
+  const silent: string[] = [];
+  for (const [at, { name }] of asked.entries()) {
+    const result = results[at];
+    if (result?.status === "fulfilled" && result.value !== undefined) answers.push({ ...result.value, name });
+    else silent.push(name);
+  }
+  if (silent.length === 0) return answers;
   const todo = "Start each of them, or take it out of the cell (quipu cell remove); nothing was changed";
   throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
 }
