@@ -251,7 +251,8 @@ export class ByteTable implements KeyOrder {
     const offset = this.entries.offset(id);
     const hash = this.#tieHash;
     hash.start(0);
-    hash.word(chunk[offset + shapeField] as number);
+    // The order of SCAN comes from this hash, so it must not depend on the layout of an entry.
+    hash.word((this.keyLength(id) << 16) | this.space(id));
     hash.words(chunk, offset + this.inlineField, offset + this.inlineField + this.inlineKeyWords(id));
     this.hashOutlyingKey(id, hash);
     hash.finish();

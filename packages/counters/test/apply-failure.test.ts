@@ -74,6 +74,13 @@ test("a command that has waited for a transaction is voided in the record that l
   expect(machine.claimedKeys).toBe(0);
 });
 
+test("a transaction that names a key one byte above the limit throws nothing", () => {
+  const machine = new CounterMachine();
+  const get = { type: "get", database: 0, key: new Uint8Array(65_536) } as const;
+  machine.apply(lsn(1), recordOf(1, prepare(1, [get, add("a", 1)])));
+  expect(machine.failure).toBeUndefined();
+});
+
 test("a step of a transaction cannot be voided", () => {
   const failure = failureOf([recordOf(1, prepare(1, [add("a", poison)]))]);
   expect(failure.place).toBeUndefined();

@@ -47,6 +47,7 @@ const status: NodeStatus = {
       clockAheadMs: 0,
       clockBelievedInMs: null,
       ...{ openHolds: 0, locks: 0, clockOffsetMs: 0, checkpointedAtMs: null, engineSwitches: 0 },
+      ...{ isStopped: false, applyFailures: 0 },
       longestCheckpointSliceMs: 0.5,
     },
   ],
