@@ -181,7 +181,7 @@ export class Neighbours {
   /** By the roster, or else by what the node says of itself: a stopped shard 0 may lack the newest roster. */
   nameOf(member: number): string | undefined {
     const number = nodeOf(member as MemberId);
-    const isIt = ({ node }: { readonly node: number }): boolean => node === number;
+    const isIt = ({ node }: { readonly node: number | undefined }): boolean => node === number;
     return (this.#roster.roster?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
   }
 
