@@ -31,6 +31,7 @@ import { benchmarkScale } from "./bench/groups/scale.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
 import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
 import { benchmarkSizes } from "./bench/groups/sizes.ts";
+import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
@@ -78,6 +79,7 @@ const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<vo
   raft: benchmarkCores,
   groups: benchmarkGroups,
   "open-holds": benchmarkOpenHolds,
+  steps: benchmarkSteps,
   backup: benchmarkBackup,
   "replica-lag": benchmarkReplicaLag,
   import: benchmarkImport,
@@ -110,7 +112,8 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
                               follows another one), import (a million counters from redis)
              no server        raft, groups (1,000 idle consensus groups on three nodes; twelve busy ones beside one),
                               open-holds (memory of a million holds, additions beside them), history (of one counter,
-                              among 100 million additions to others)
+                              among 100 million additions to others), steps (searches for the requests whose
+                              steps take longest)
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
   --nodes  of our cell: 3, 5, or 1 for a single process in its place (default 3)

@@ -51,6 +51,7 @@ export type ErrorCode =
   | "NOT_FOUND"
   | "KEY_TOO_LARGE"
   | "VALUE_TOO_LARGE"
+  | "TOO_MANY_STEPS"
   | "IDEMPOTENCY_MISMATCH"
   | "IDEMPOTENCY_EXPIRED"
   | "SESSION_EXPIRED"
@@ -125,6 +126,11 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),
   KEY_TOO_LARGE: definite(400, "ERR", "The key is longer than the limit."),
   VALUE_TOO_LARGE: definite(413, "ERR", "The value is longer than the limit."),
+  TOO_MANY_STEPS: definite(
+    422,
+    "ERR",
+    "The request takes more than 1000000 steps, so this command changed nothing; ask for less at once.",
+  ),
   IDEMPOTENCY_MISMATCH: definite(
     422,
     "IDEMPOTENCYMISMATCH",

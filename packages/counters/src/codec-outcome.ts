@@ -73,6 +73,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   CROSS_SLOT: 48,
   WRONG_TYPE: 49,
   BACKUP_PLACE_UNUSABLE: 50,
+  TOO_MANY_STEPS: 55,
 };
 
 /** The error code of each number; undefined if there is none. */

@@ -27,6 +27,9 @@ const leadingZerosMax = 4950;
 /** Larger exponents count as this: with any text of `textBytesMax` the number is out of range. */
 const exponentCeiling = 20_000;
 
+const usualDigitsMax = 64;
+const usualMax = 10n ** BigInt(usualDigitsMax);
+
 export const zeroDecimal: Decimal = { digits: 0n, scale: 0 };
 
 const codePlus = 43;
@@ -64,6 +67,18 @@ export function parseDecimal(text: Uint8Array): Decimal | DecimalFailure {
   const exponent = parseExponent(text, at);
   if (exponent === undefined) return "NOT_A_FLOAT";
   return fromParts(negative, digits, fractionDigits - exponent);
+}
+
+/** The most steps of {@link stepsOfDecimal}. */
+export const decimalStepsMax: number = 2 * textBytesMax;
+
+/** Steps to compute with this number. Usual ones take none, so that no transaction is refused for them. */
+export function stepsOfDecimal(text: Uint8Array): number {
+  if (text.length > textBytesMax) return 0;
+  let at = 0;
+  while (at < text.length && ((text[at] as number) | lowerCaseBit) !== codeE) at++;
+  const digits = text.length + Math.abs(parseExponent(text, at) ?? 0);
+  return digits <= usualDigitsMax ? 0 : Math.min(2 * digits, decimalStepsMax);
 }
 
 function isDigit(byte: number): boolean {
@@ -110,7 +125,7 @@ export function addDecimals(left: Decimal, right: Decimal): Decimal | "NOT_FINIT
   const sum = roundDecimal({ digits: digitsAt(left, scale) + digitsAt(right, scale), scale });
   const magnitude = sum.digits < 0n ? -sum.digits : sum.digits;
   // Numbers of 4,900 digits are rare, so the cheap check comes first.
-  if (magnitude >= 10n ** 18n && magnitude >= 10n ** BigInt(integerDigitsMax + sum.scale)) return "NOT_FINITE";
+  if (magnitude >= usualMax && magnitude >= 10n ** BigInt(integerDigitsMax + sum.scale)) return "NOT_FINITE";
   return sum;
 }
 

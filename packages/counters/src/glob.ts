@@ -4,6 +4,10 @@
  * Bytes, not characters. Time is at most pattern length × string length whatever the pattern: every token but `*`
  * eats exactly one byte, so on a mismatch only the last `*` need try again, one byte further on.
  */
+import type { Budget } from "./budget.ts";
+
+/** So many bytes of a pattern are compared in one step. */
+const comparisonsPerStep = 8;
 
 const codeStar = 42;
 const codeMinus = 45;
@@ -13,20 +17,27 @@ const codeBackslash = 92;
 const codeClose = 93;
 const codeCaret = 94;
 
-/** True if `pattern` matches the whole `text`. */
-export function globMatches(pattern: Uint8Array, text: Uint8Array): boolean {
+/** True if `pattern` matches the whole `text`. Throws OutOfSteps. Without a budget, the caller limits the lengths. */
+export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budget): boolean {
+  let comparisons = 0;
   let patternAt = 0;
   let textAt = 0;
   /** Position after the last `*`, and the position in the text from which it is tried; -1: no `*` yet. */
   let starPattern = -1;
   let starText = 0;
   while (textAt < text.length) {
+    if (++comparisons >= comparisonsPerStep) {
+      budget?.spend(Math.floor(comparisons / comparisonsPerStep));
+      comparisons = 0;
+    }
     if (patternAt < pattern.length && pattern[patternAt] === codeStar) {
       starPattern = ++patternAt;
       starText = textAt;
       continue;
     }
     const next = patternAt < pattern.length ? matchToken(pattern, patternAt, text[textAt] as number) : -1;
+    // The end of a class that does not match is not known.
+    if (pattern[patternAt] === codeOpen) comparisons += (next >= 0 ? next : pattern.length) - patternAt;
     if (next >= 0) {
       patternAt = next;
       textAt++;
@@ -34,11 +45,12 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array): boolean {
       patternAt = starPattern;
       textAt = ++starText;
     } else {
-      return false;
+      break;
     }
   }
-  while (patternAt < pattern.length && pattern[patternAt] === codeStar) patternAt++;
-  return patternAt === pattern.length;
+  for (; textAt === text.length && pattern[patternAt] === codeStar; patternAt++) comparisons++;
+  budget?.spend(Math.floor(comparisons / comparisonsPerStep));
+  return textAt === text.length && patternAt === pattern.length;
 }
 
 /** Where the pattern continues if the token at `at`, which is not `*`, matches `byte`; otherwise -1. */

@@ -15,6 +15,10 @@ import type { State } from "./state.ts";
  */
 export const slotPageKeys: number = listKeysMax;
 
+/** Steps to look at a key or a field, and to sort it into a reply, besides those for its length and a pattern. */
+export const lookSteps = 2;
+export const listSteps = 7;
+
 /** The keys that one SCAN or KEYS has found. */
 export class Search {
   readonly found: OutcomeValue[] = [];
@@ -35,21 +39,24 @@ export class Search {
     this.#bytesLeft = bytesMax;
   }
 
-  /** Checks the keys of one slot. False: the reply would be too long. */
+  /** Checks the keys of one slot. False: the reply would be too long. Throws OutOfSteps. */
   take(ids: readonly number[]): boolean {
-    const { counters } = this.#state;
+    const { counters, budget } = this.#state;
     const matching: Uint8Array[] = [];
     for (const id of ids) {
       const key = counters.key(id);
+      budget.spend(lookSteps + (key.length >> 6));
       this.keys++;
       this.bytes += itemBytes + key.length;
       if (this.#state.hasOverdue && isOverdue(this.#state, id)) continue;
-      if (this.#pattern !== null && !globMatches(this.#pattern, key)) continue;
+      if (this.#pattern !== null && !globMatches(this.#pattern, key, budget)) continue;
       if (this.#of !== undefined && counters.fields.isHash(id) !== (this.#of === "hash")) continue;
       this.#bytesLeft -= itemBytes + key.length;
-      if (this.#bytesLeft < 0) return false;
+      budget.spend(listSteps + (key.length >> 5));
       matching.push(key);
     }
+    // Only now: the steps that were spent must not depend on the order of `ids`.
+    if (this.#bytesLeft < 0) return false;
     for (const key of sortBytes(matching)) this.found.push(bytes(key));
     return true;
   }

@@ -23,6 +23,8 @@ export interface MachineLimits {
   readonly readBytesMax: number;
   /** Fields of a hash that HGETALL, HKEYS and HVALS read. For a larger hash they get VALUE_TOO_LARGE, and HSCAN reads it. */
   readonly hashFieldsReadMax: number;
+  /** Steps of one request, with all its scripts and patterns: see budget.ts. More get TOO_MANY_STEPS. */
+  readonly requestStepsMax: number;
   /** Live idempotency entries. */
   readonly idempotencyEntriesMax: number;
   /** Total size of stored outcomes that are arrays or byte strings. One reply may exceed it. */
@@ -95,6 +97,7 @@ export const defaultLimits: MachineLimits = {
   outcomeBytesMax: 64 * 1024 * 1024, // An outcome is in memory, and may be stored, as a whole.
   readBytesMax: 64 * 1024 * 1024, // As outcomeBytesMax: an MGET may name one long value a million times.
   hashFieldsReadMax: 100_000, // About 100 ms, in which the event loop does nothing else.
+  requestStepsMax: 1_000_000, // At most about 100 ms, in which the node does nothing else.
   idempotencyEntriesMax: 20_000_000, // A day of 230 keyed requests a second.
   idempotencyOutcomeBytesMax: 512 * 1024 * 1024, // Replies of transactions and GETs. Those of additions cost nothing here.
   idempotencyIdBytesMax: 255, // As long as the Idempotency-Key header that payment services accept.

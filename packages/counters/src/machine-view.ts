@@ -202,7 +202,8 @@ export abstract class MachineView {
     const state = this.state;
     if (state.expiresLazily) removeDueKeys(state);
     // Log time stops while no record is written, but the remaining time of a key does not.
-    const nowMs = operation.type === "timeToLive" ? this.presentMs : state.logTimeMs;
+    const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
+    state.budget.begin();
     const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
     // The cell's own documents are looked at all the time.
     if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);

@@ -257,7 +257,8 @@ export class CounterMachine extends MachineView {
 
   /** Before `pass`: a later script may be called by the hash of one in this command. */
   learnScripts(command: Command): void {
-    const { scripts } = this.state;
+    const { scripts, budget } = this.state;
+    budget.begin();
     for (const operation of operationsOf(command)) {
       if (operation.type !== "runScript" || operation.source === null) continue;
       if (scripts.runner?.check(operation.hash, operation.source) === undefined)
@@ -309,6 +310,7 @@ export class CounterMachine extends MachineView {
     const reader = this.#reader;
     const state = this.state;
     state.outcomeBytesLeft = state.limits.outcomeBytesMax;
+    state.budget.begin();
     const start = reader.position;
     const opcode = reader.u8();
     // If no transaction claims the key, commands have no other cost for transactions than this line.

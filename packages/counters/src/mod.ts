@@ -36,6 +36,7 @@ export {
   eachKey,
   isOnDatabase,
   isRead,
+  stepsMaxOf,
   type Operation,
   type ReadOperation,
   readOperation,

@@ -6,6 +6,7 @@
  * retry has the same bytes.
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { OutOfSteps } from "./budget.ts";
 import { systemDatabase } from "./codec-fields.ts";
 import type { Hold, Settle } from "./holds/commands.ts";
 import { firstFieldDatabase, hashNameOf } from "./hashes/field-name.ts";
@@ -249,6 +250,11 @@ export function canBeUndone(operation: Operation): boolean {
   return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
 }
 
+/** The most steps that the operation can spend. Infinity: all that a request has. */
+export function stepsMaxOf(operation: Operation): number {
+  return kinds[operation.type].stepsMax ?? 0;
+}
+
 /** The feature level that a reader of the operation needs. */
 export function levelOf(operation: Operation): number {
   return kinds[operation.type].level;
@@ -316,9 +322,20 @@ export function readOperation(reader: ByteReader, opcode: number = reader.u8()):
  * could start any more. So the command gets an error: INDOUBT if it may have changed something.
  */
 export function applyOperation(state: State, operation: Operation): OutcomeValue {
-  const outcome = outcomeOf(state, operation);
+  let outcome: OutcomeValue;
+  try {
+    outcome = outcomeOf(state, operation);
+  } catch (error) {
+    outcome = refusalOfSteps(error);
+  }
   if (state.counters.fields.hasEmptied) state.counters.fields.removeEmptied(state.lsn, state.index);
   return isEncodable(outcome) ? outcome : failure(isRead(operation) ? "OVERFLOW" : "INDOUBT");
+}
+
+/** Operations spend their steps before they change anything. */
+function refusalOfSteps(error: unknown): OutcomeValue {
+  if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
+  throw error;
 }
 
 function outcomeOf(state: State, operation: Operation): OutcomeValue {
@@ -332,10 +349,8 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
     return isRefused ? failure("ONLY_UP") : kind.apply(state, operation);
   }
   const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.logTimeMs);
-  if (outcome.type === "error" && outcome.detail !== undefined) return outcome;
+  if (outcome.type === "error" && (outcome.detail !== undefined || outcome.code === "TOO_MANY_STEPS")) return outcome;
   if (outcome.type !== "error" && state.takesOutcome(outcome)) return outcome;
-  // It has looked at the whole hash. Without this, thousands of such reads in a transaction would stop each replica for minutes.
-  if (kind.on === "hashes") state.outcomeBytesLeft >>>= 1;
   return failure("VALUE_TOO_LARGE");
 }
 
@@ -387,7 +402,11 @@ export function evaluateRead(
 ): OutcomeValue {
   const kind = kinds[operation.type] as ReadKind<Operation>;
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
-  return kind.evaluate(state, operation, bytesMax, nowMs);
+  try {
+    return kind.evaluate(state, operation, bytesMax, nowMs);
+  } catch (error) {
+    return refusalOfSteps(error);
+  }
 }
 
 /** The number of keys that the read names, and of those that exist. 0 and 0 for reads that do not count. */

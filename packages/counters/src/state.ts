@@ -2,6 +2,7 @@
 import { ByteWriter, type ErrorCode, type Int64, invariant, type Lsn } from "@quipu/core";
 import { firstEpoch, type SlotSet } from "@quipu/routing";
 import { tableKeyBytesMax } from "./byte-table.ts";
+import { Budget } from "./budget.ts";
 import { CounterStore } from "./counter-store.ts";
 import { HashSum } from "./hash.ts";
 import { firstFieldDatabase } from "./hashes/field-name.ts";
@@ -83,10 +84,13 @@ export class State implements EndContext, Meta {
   stayed = 0;
   /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
   outcomeBytesLeft = 0;
+  /** Steps that the present command or read may still take. */
+  readonly budget: Budget;
 
   constructor(limits: MachineLimits, seed: number, mutation: CounterMutation | undefined) {
     this.limits = limits;
     this.mutation = mutation;
+    this.budget = new Budget(limits.requestStepsMax);
     this.expiresLazily = mutation === "expire-lazily-on-read";
     invariant(2 * limits.keyBytesMax < tableKeyBytesMax, `keys of ${limits.keyBytesMax} bytes leave no room for names`);
     const writer = new ByteWriter(1_024);

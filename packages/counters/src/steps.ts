@@ -1,7 +1,7 @@
 /** One step of INCREX and INCRBYFLOAT: the next value, and the outcome. */
 import { type Int64, int64Parse } from "@quipu/core";
 import { refusalOfWrite } from "./bounds.ts";
-import { type Decimal, type DecimalFailure, parseDecimal } from "./decimal.ts";
+import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal } from "./decimal.ts";
 import { refusalOfValue } from "./holds/refusal.ts";
 import type { KeyName } from "./keys.ts";
 import type { OutcomeValue } from "./outcome.ts";
@@ -51,6 +51,11 @@ export function takeStep(
 export function failureOf(parsed: readonly (Decimal | DecimalFailure | null)[]): DecimalFailure | null {
   if (parsed.includes("NOT_A_FLOAT")) return "NOT_A_FLOAT";
   return parsed.includes("NOT_FINITE") ? "NOT_FINITE" : null;
+}
+
+/** Call this before these values are read as decimals. Throws OutOfSteps. */
+export function spendOnDecimals({ budget }: State, ...values: readonly (Int64 | Uint8Array | null)[]): void {
+  for (const value of values) if (typeof value === "object" && value !== null) budget.spend(stepsOfDecimal(value));
 }
 
 /** Any value as a decimal. */

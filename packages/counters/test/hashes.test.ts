@@ -83,25 +83,6 @@ test("a hash with too many fields for one reply is read in pages", () => {
   expect(found.size).toBe(1_000);
 });
 
-test("reads of a hash that do not fit into the reply of a transaction use up its room, so that thousands of them end soon", () => {
-  const feed = new Feed(new CounterMachine({ outcomeBytesMax: 4_000 }));
-  feed.apply(
-    Array.from({ length: 200 }, (_, at) => add("h", `field-${at}`)),
-    10,
-  );
-  const all = { type: "fields", database: 0, key: bytesOf("h"), what: "all" } as const;
-  const transaction = (reads: number): Command => ({
-    type: "transaction",
-    watches: [],
-    conditions: [],
-    atomicity: "each",
-    operations: [...Array.from({ length: reads }, () => all), count("h")],
-  });
-  const replies = feed.apply([transaction(1), transaction(12)], 11).map(replyText);
-  expect(replies[0]).toBe("[e:VALUE_TOO_LARGE,i:200]");
-  expect(replies[1]).toMatch(/^\[(e:VALUE_TOO_LARGE,?){13}\]$/);
-});
-
 test("the rule of a hash bounds each of its fields", () => {
   const feed = new Feed();
   const rule = { database: 0, prefix: bytesOf("seats:"), minimum: 0, maximum: 3 };

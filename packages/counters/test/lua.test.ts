@@ -1,17 +1,24 @@
 /** Lua 5.1 as Redis has it: the language, its limits, and the same results on every replica. */
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
+import { Budget } from "../src/budget.ts";
 import { Interpreter } from "../src/lua/interpreter.ts";
 import { type LuaLimits, luaLimits } from "../src/lua/limits.ts";
 import { LuaTable, type Value } from "../src/lua/table.ts";
 import { luaSnippets, printable, showing } from "../src/testing/lua-snippets.ts";
 
-function run(source: string, limits: Partial<LuaLimits> = {}, seed: number = 0): readonly Value[] {
-  const lua = new Interpreter("user_script", { ...luaLimits, ...limits });
+type Limits = Partial<LuaLimits> & { readonly steps?: number };
+
+function interpreter({ steps = 1_000_000, ...limits }: Limits = {}): Interpreter {
+  return new Interpreter("user_script", new Budget(steps), { ...luaLimits, ...limits });
+}
+
+function run(source: string, limits: Limits = {}, seed: number = 0): readonly Value[] {
+  const lua = interpreter(limits);
   return lua.run(lua.compile(source), seed);
 }
 
-function messageOf(source: string, limits: Partial<LuaLimits> = {}): string {
+function messageOf(source: string, limits: Limits = {}): string {
   try {
     return `no error: ${run(source, limits).length} results`;
   } catch (error) {
@@ -21,7 +28,7 @@ function messageOf(source: string, limits: Partial<LuaLimits> = {}): string {
 
 describe("Lua", () => {
   test("answers as in Redis", () => {
-    const lua = new Interpreter("user_script");
+    const lua = interpreter({ steps: 100_000_000 });
     const snippets = luaSnippets(readFileSync(new URL("support/lua-in-redis.txt", import.meta.url), "latin1"));
     expect(snippets.length).toBeGreaterThan(350);
     const replyTo = (source: string): string => {
@@ -85,7 +92,7 @@ describe("Lua", () => {
   });
 
   test("passes nothing from one run to the next", () => {
-    const lua = new Interpreter("user_script");
+    const lua = interpreter();
     for (const source of [
       "x = 1",
       "string.x = 1",
@@ -162,7 +169,7 @@ describe("limits of Lua", () => {
     "while true do local t = {} end",
   ];
   test.each(endless)("%s: ends after a number of steps", (source) => {
-    expect(messageOf(source, { steps: 100_000 })).toBe("the script takes more than 100000 steps");
+    expect(messageOf(source, { steps: 100_000 })).toBe("the request has no steps left");
   });
 
   const long = [
@@ -175,7 +182,9 @@ describe("limits of Lua", () => {
     "local s = ('x'):rep(1e5) while true do s = s:upper() end",
   ];
   test.each(long)("%s: ends after a number of bytes", (source) => {
-    expect(messageOf(source, { bytes: 2_000_000 })).toBe("the script makes strings of more than 2000000 bytes");
+    expect(messageOf(source, { bytes: 2_000_000, steps: 10_000_000 })).toBe(
+      "the script makes strings of more than 2000000 bytes",
+    );
   });
 
   test("numbers with the same hash in Node.js do not slow a table down", () => {

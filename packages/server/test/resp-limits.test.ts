@@ -60,16 +60,33 @@ test("long replies that wait for a write are limited, and arrive in order after 
   expect(replies.split("Describe all commands for clients")).toHaveLength(asked + 1);
 });
 
-test("a transaction accepts only a few KEYS and SCAN, because each replica applies it without a pause", async () => {
+test("the commands of a transaction share its steps, and those that need none are still executed", async () => {
   const { client } = await openTestDoor();
   const caller = await client();
-  const execute = (walks: number): Promise<string> =>
-    caller.ask(`MULTI\r\nSELECT 1\r\nINCR a\r\n${"KEYS none\r\n".repeat(walks)}EXEC`);
-  expect(await execute(17)).toContain("-OVERLOADED a transaction holds at most 16 KEYS and SCAN");
-  // Nothing was executed, not even the SELECT.
-  await caller.ask("SET b 1");
-  expect(await caller.ask("MGET a b")).toBe("*2\r\n$-1\r\n$1\r\n1\r\n");
-  expect(await execute(16)).toContain("*18\r\n+OK\r\n:1\r\n*0\r\n");
+  const replies = await caller.ask(`MULTI\r\n${"KEYS none\r\n".repeat(600)}INCR a\r\nEXEC`);
+  expect(replies).toMatch(/\*601\r\n(\*0\r\n){400,}(-ERR The request takes more than 1000000 steps.*\r\n)+:1\r\n$/);
+});
+
+test("patterns that no budget pays for are short", async () => {
+  const { client } = await openTestDoor();
+  const caller = await client();
+  for (const command of ["CONFIG GET", "COMMAND LIST FILTERBY PATTERN"]) {
+    expect(await caller.ask(`${command} ${"x".repeat(256)}`)).toBe("*0\r\n");
+    expect(await caller.ask(`${command} ${"x".repeat(257)}`)).toBe("-ERR a pattern has at most 256 bytes\r\n");
+  }
+});
+
+test("a pipeline of scripts reaches the log a few at a time", async () => {
+  const { client, door, appends } = await openTestDoor();
+  const caller = await client();
+  appends.hold();
+  caller.lines(...Array.from({ length: 300 }, () => `EVAL "return redis.call('INCR', KEYS[1])" 1 a`));
+  await until(() => appends.waiting > 0);
+  for (let turn = 0; turn < 50; turn++) await new Promise((resolve) => setImmediate(resolve));
+  expect(door.statistics.commands).toBe(2);
+  appends.release();
+  const replies = Array.from({ length: 300 }, (_, index) => `:${index + 1}\r\n`).join("");
+  expect(await caller.take(replies)).toBe(replies);
 });
 
 test("a reply above 64 MiB is refused before it is created, and the connection stays open", async () => {

@@ -19,6 +19,7 @@ import type { EndContext, EndingTable } from "../state-table.ts";
 import type { CounterMutation } from "../mutation.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
 import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
+import { HoldSummaries } from "./hold-summaries.ts";
 import {
   type HeldAmount,
   type HoldContent,
@@ -69,6 +70,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #words: EntryChunks;
   /** Contents of open and expired holds. Those of others are not needed any more. */
   readonly #contents = new ByteColumn();
+  readonly summaries: HoldSummaries = new HoldSummaries();
   readonly #writer: ByteWriter;
   readonly #reader = new ByteReader();
   readonly #ends: HoldEnds;
@@ -188,6 +190,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return readHoldContent(this.#reader);
   }
 
+  /** The size of that content. */
+  contentBytes(id: number): number {
+    return this.#contents.lengthOf(id);
+  }
+
   /** The live counter from which the hold has taken the amount; -1 if it is gone, or the amount was taken from a name. */
   counterOf(id: number, { key, mark }: HeldAmount): number {
     if (mark === null) return -1;
@@ -209,6 +216,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#writer.reset();
     writeHoldContent(this.#writer, hold);
     this.#setContent(id, this.#writer.copy());
+    this.summaries.set(id, hold);
     this.#ends.set(id, hold.end);
     this.take(id, hold.amounts);
   }
@@ -466,8 +474,9 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#ends.set(id, end);
     if (!this.hasContent(id)) return id;
     const start = reader.position;
-    const { spread } = readHoldContent(reader);
-    if (spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
+    const content = readHoldContent(reader);
+    this.summaries.set(id, content);
+    if (content.spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
     this.#setContent(id, reader.source.subarray(start, reader.position));
     return id;
   }

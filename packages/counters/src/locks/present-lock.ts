@@ -4,6 +4,17 @@ import type { OutcomeValue } from "../outcome.ts";
 import type { State } from "../state.ts";
 import type { Holder, Lock } from "./lock.ts";
 
+/** A command looks at all holders and waiters of its lock. So many take no steps, so that no request is refused for them. */
+const fewPlacesMax = 256;
+
+/** As {@link presentLock}, for a client's command. Throws OutOfSteps. */
+export function lockOfCommand(state: State, name: KeyName): Lock | undefined {
+  const lock = presentLock(state, name);
+  const places = lock === undefined ? 0 : lock.holders.length + lock.waiters.length;
+  if (places > fewPlacesMax) state.budget.spend(places >> 1);
+  return lock;
+}
+
 /** Undefined: nobody holds the lock, or waits for it. If many entries end at once, this one may still have to be ended. */
 export function presentLock(state: State, name: KeyName): Lock | undefined {
   const lock = state.locks.find(name);

@@ -80,6 +80,8 @@ export type LibraryFunction = (args: Values, read: Arguments) => Values;
 
 /** Steps of a call, besides those for its arguments and results. */
 const callSteps = 20;
+/** Levels of the stack that a library function takes. They can call each other without a function of the script. */
+const callDepth = 8;
 
 /** The functions as a table that scripts cannot change. */
 export function libraryOf(
@@ -92,7 +94,9 @@ export function libraryOf(
     table.set(name, (args: Values) => {
       runtime.spend(callSteps + args.length);
       for (const value of args) if (typeof value === "string") runtime.readString(value);
+      runtime.descend(callDepth);
       const results = run(args, read);
+      runtime.ascend(callDepth);
       runtime.spend(results.length);
       return results;
     });

@@ -1,5 +1,6 @@
 /** The basic functions (Lua 5.1 reference manual, §5.1), without those that load code or change environments. */
 import { Arguments, type LibraryFunction } from "./arguments.ts";
+import type { Runtime } from "./runtime.ts";
 import { isTrue, LuaError, noValues, typeName } from "./value.ts";
 import type { Value } from "./table.ts";
 
@@ -76,7 +77,7 @@ const unpack: LibraryFunction = (args, read) => {
   if (last - first >= resultsMax) throw read.runtime.error("too many results to unpack");
   const values: Value[] = [];
   // Counted from 0: from 2^53 on, `at++` changes nothing.
-  for (let index = 0; index <= last - first; index++) values.push(table.get(first + index));
+  for (let index = 0; index <= last - first; index++) values.push(read.runtime.field(table, first + index));
   return values;
 };
 
@@ -86,12 +87,6 @@ function protectedCall(read: Arguments, run: () => Values, fail: (value: Value) 
     (value) => [false, ...fail(value)],
   );
 }
-
-const nextItem = (args: Values): Values => {
-  const at = (args[1] as number) + 1;
-  const value = (args[0] as ReturnType<Arguments["table"]>).get(at);
-  return value === undefined ? [undefined] : [at, value];
-};
 
 export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
   assert: (args, read) => {
@@ -105,7 +100,6 @@ export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
     const metatable = read.runtime.metatable(read.any(args, 1));
     return [metatable?.get("__metatable") ?? metatable];
   },
-  ipairs: (args, read) => [nextItem, read.table(args, 1), 0],
   next,
   pcall: (args, read) => {
     const called = read.any(args, 1);
@@ -121,7 +115,7 @@ export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
     );
   },
   rawequal: (args, read) => [read.any(args, 1) === read.any(args, 2)],
-  rawget: (args, read) => [read.table(args, 1).get(read.any(args, 2))],
+  rawget: (args, read) => [read.runtime.field(read.table(args, 1), read.any(args, 2))],
   rawset: (args, read) => {
     const table = read.table(args, 1);
     read.runtime.setField(table, read.any(args, 2), read.any(args, 3));
@@ -142,6 +136,17 @@ export const baseFunctions: Readonly<Record<string, LibraryFunction>> = {
     );
   },
 };
+
+/** The function that `ipairs` gives out runs for each item, so it takes fewer steps than other library functions. */
+export function ipairsOf(runtime: Runtime): LibraryFunction {
+  const ofItem = new Arguments(runtime, "?");
+  const nextItem = (args: Values): Values => {
+    const at = ofItem.int(args, 2) + 1;
+    const value = runtime.field(ofItem.table(args, 1), at);
+    return value === undefined ? noValues : [at, value];
+  };
+  return (args, read) => [nextItem, read.table(args, 1), 0];
+}
 
 /** `pairs` gives out `next`, which scripts may compare with the global one. */
 export function pairsOf(nextFunction: Value): LibraryFunction {

@@ -18,7 +18,10 @@ type Execute = (frame: Frame) => Ending;
 type Assign = (frame: Frame, value: Value) => void;
 
 /** Levels of the stack that a call takes besides those of its syntax tree. */
-const callDepth = 4;
+const callDepth = 2;
+/** Levels of a statement in its block. */
+const statementDepth = 2;
+const loopDepth = 3;
 
 export class Compiler extends ExpressionCompiler {
   /** A function that makes the function of Lua for the frame around it. */
@@ -33,20 +36,13 @@ export class Compiler extends ExpressionCompiler {
       );
   }
 
-  makerOf({
-    parameters,
-    hasVarargs,
-    body,
-    frameSize,
-    cost,
-    depth,
-  }: FunctionBody): (outers: readonly Cell[]) => LuaFunction {
+  makerOf({ parameters, hasVarargs, body, frameSize, cost }: FunctionBody): (outers: readonly Cell[]) => LuaFunction {
     const { runtime } = this;
-    const run = this.#block(body);
+    const { result: run, depth } = this.measured(() => this.#block(body));
     const count = parameters.length;
     const shared = parameters.filter(({ isShared }) => isShared);
     return (outers) => (args) => {
-      runtime.enter(cost + args.length, depth + callDepth);
+      runtime.enter(cost + frameSize + args.length, depth + callDepth);
       const frame = newFrame(frameSize, outers, hasVarargs ? args.slice(count) : noValues);
       for (let at = 0; at < count; at++) frame.places[at] = args[at];
       for (const { place } of shared) frame.places[place] = new Cell(frame.places[place] as Value);
@@ -57,7 +53,9 @@ export class Compiler extends ExpressionCompiler {
   }
 
   #block(block: Block): Execute {
-    const statements = block.map((statement) => this.#statement(statement));
+    const statements = block.map((statement) =>
+      this.deeper("cost" in statement ? loopDepth : statementDepth, () => this.#statement(statement)),
+    );
     const [first, second] = statements;
     if (first === undefined) return () => wentOn;
     if (second === undefined) return first;
@@ -195,7 +193,7 @@ export class Compiler extends ExpressionCompiler {
       }
       case "index": {
         const { line } = target;
-        const [object, key, named] = [this.one(target.object), this.key(target.key), this.nameOf(target.object)];
+        const [object, key, named] = [this.one(target.object), this.one(target.key), this.nameOf(target.object)];
         return (frame) => {
           const [into, at] = [object(frame), key(frame)];
           return (_, value) => runtime.setIndex(into, at, value, line, named);
@@ -283,7 +281,7 @@ export class Compiler extends ExpressionCompiler {
         const results = runtime.call(next, [state, control], line);
         control = results[0];
         if (control === undefined) return wentOn;
-        runtime.spend(cost);
+        runtime.spend(cost + declare.length);
         for (let at = 0; at < declare.length; at++) (declare[at] as Assign)(frame, results[at]);
         const ending = run(frame);
         if (ending === broke) return wentOn;

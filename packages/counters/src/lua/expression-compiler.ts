@@ -1,6 +1,6 @@
 /** Compiles expressions to JavaScript closures. */
 import { Cell, type Frame } from "./frame.ts";
-import { type Arithmetic, calculate, type Named, type Runtime } from "./runtime.ts";
+import { type Arithmetic, calculate, type Named, powerSteps, type Runtime } from "./runtime.ts";
 import type { Expression, FunctionBody, OpenExpression } from "./syntax.ts";
 import { LuaTable, type LuaFunction, type Value } from "./table.ts";
 import { isTrue, noValues } from "./value.ts";
@@ -11,6 +11,11 @@ export type EvaluateAll = (frame: Frame) => readonly Value[];
 /** Steps of a new table. */
 const tableSteps = 10;
 
+/** Levels of the stack that the closures of an expression take while its parts run. Others take one. */
+const depths: Readonly<Partial<Record<Expression["type"], number>>> = { concat: 3, table: 2, call: 0, method: 0 };
+/** The same for a call and the list of its arguments. */
+const argumentsDepth = 3;
+
 type Variant<Type extends Expression["type"]> = Extract<Expression, { readonly type: Type }>;
 
 export abstract class ExpressionCompiler {
@@ -18,12 +23,34 @@ export abstract class ExpressionCompiler {
   /** Scripts cannot change them, but they get other KEYS and ARGV for each run. */
   readonly globals: LuaTable;
 
+  /** Levels of the stack from the beginning of the function to the part that is being compiled, and the most so far. */
+  #depth = 0;
+  #deepest = 0;
+
   constructor(runtime: Runtime, globals: LuaTable) {
     this.runtime = runtime;
     this.globals = globals;
   }
 
   protected abstract closure(body: FunctionBody): (frame: Frame) => LuaFunction;
+
+  /** Compiles parts that run `levels` deeper in the stack. */
+  protected deeper<Result>(levels: number, compile: () => Result): Result {
+    this.#depth += levels;
+    this.#deepest = Math.max(this.#deepest, this.#depth);
+    const result = compile();
+    this.#depth -= levels;
+    return result;
+  }
+
+  /** Compiles the body of a function. `depth`: the most levels of the stack that one call takes. */
+  protected measured<Result>(compile: () => Result): { readonly result: Result; readonly depth: number } {
+    const around = [this.#depth, this.#deepest] as const;
+    [this.#depth, this.#deepest] = [0, 0];
+    const measured = { result: compile(), depth: this.#deepest };
+    [this.#depth, this.#deepest] = around;
+    return measured;
+  }
 
   /** How error messages call the value. */
   protected nameOf(expression: Expression): Named {
@@ -47,6 +74,10 @@ export abstract class ExpressionCompiler {
 
   /** The first value. */
   protected one(expression: Expression): Evaluate {
+    return this.deeper(depths[expression.type] ?? 1, () => this.#one(expression));
+  }
+
+  #one(expression: Expression): Evaluate {
     const { runtime, globals } = this;
     switch (expression.type) {
       case "constant": {
@@ -64,7 +95,7 @@ export abstract class ExpressionCompiler {
       }
       case "global": {
         const { name, line } = expression;
-        return () => globals.get(name) ?? runtime.index(globals, name, line, "");
+        return () => runtime.field(globals, name) ?? runtime.index(globals, name, line, "");
       }
       case "index":
         return this.#index(expression);
@@ -94,6 +125,10 @@ export abstract class ExpressionCompiler {
 
   /** All values of a call or of `...`. */
   protected many(expression: OpenExpression): EvaluateAll {
+    return this.deeper(argumentsDepth, () => this.#many(expression));
+  }
+
+  #many(expression: OpenExpression): EvaluateAll {
     const { runtime } = this;
     if (expression.type === "varargs") return (frame) => frame.varargs;
     const { line } = expression;
@@ -106,16 +141,18 @@ export abstract class ExpressionCompiler {
       };
     }
     const { name } = expression;
+    const methodNamed = `method '${name}'`;
     const [object, named] = [this.one(expression.object), this.nameOf(expression.object)];
     return (frame) => {
       const self = object(frame);
       const method = runtime.index(self, name, line, named);
-      return runtime.call(method, [self, ...args(frame)], -line, `method '${name}'`);
+      return runtime.call(method, [self, ...args(frame)], -line, methodNamed);
     };
   }
 
   /** Several expressions: one value of each, and all values of the last one. */
   protected list(expressions: readonly Expression[]): EvaluateAll {
+    const { runtime } = this;
     const last = expressions.at(-1);
     if (last === undefined) return () => noValues;
     const isOpen = last.type === "call" || last.type === "method" || last.type === "varargs";
@@ -129,30 +166,20 @@ export abstract class ExpressionCompiler {
     return (frame) => {
       const values: Value[] = [];
       for (const single of singles) values.push(single(frame));
-      if (rest !== undefined) for (const value of rest(frame)) values.push(value);
+      if (rest === undefined) return values;
+      for (const value of rest(frame)) values.push(value);
+      runtime.spend(values.length);
       return values;
-    };
-  }
-
-  /** A key of a table, which is compared with others. */
-  protected key(expression: Expression): Evaluate {
-    const { runtime } = this;
-    const key = this.one(expression);
-    if (expression.type === "constant") return key;
-    return (frame) => {
-      const value = key(frame);
-      if (typeof value === "string") runtime.readString(value);
-      return value;
     };
   }
 
   #index({ object, key, line }: Variant<"index">): Evaluate {
     const { runtime } = this;
-    const [from, at, named] = [this.one(object), this.key(key), this.nameOf(object)];
+    const [from, at, named] = [this.one(object), this.one(key), this.nameOf(object)];
     return (frame) => {
       const table = from(frame);
       const place = at(frame);
-      const value = typeof table === "object" ? table.get(place) : undefined;
+      const value = typeof table === "object" ? runtime.field(table, place) : undefined;
       return value === undefined ? runtime.index(table, place, line, named) : value;
     };
   }
@@ -208,6 +235,7 @@ export abstract class ExpressionCompiler {
     return (frame) => {
       const left = a(frame);
       const right = b(frame);
+      if (operator === "^") runtime.spend(powerSteps);
       if (typeof left === "number" && typeof right === "number") return calculate(operator, left, right);
       return runtime.arithmetic(operator, left, right, line, names);
     };
@@ -240,7 +268,7 @@ export abstract class ExpressionCompiler {
       if (rest !== undefined) for (const value of rest(frame)) list.push(value);
       runtime.spend(tableSteps + list.length);
       if (named === undefined) return new LuaTable(list);
-      for (let at = 0; at < list.length; at++) named.set(at + 1, list[at]);
+      for (let at = 0; at < list.length; at++) runtime.setField(named, at + 1, list[at]);
       return named;
     };
   }

@@ -46,7 +46,10 @@ export abstract class ExpressionParser {
   protected token: Token;
   #ahead: Token | undefined;
   #scope: FunctionScope | undefined;
+  /** Level of the syntax tree at which the parser is. */
   #nesting = 0;
+  /** The deepest level within the innermost {@link ExpressionParser.nested}. */
+  #deepest = 0;
   /** Parts of the syntax tree so far. */
   protected parts = 0;
 
@@ -64,49 +67,36 @@ export abstract class ExpressionParser {
 
   protected inFunction(scope: FunctionScope, parameters: readonly Local[], parse: () => Block): FunctionBody {
     const [around, before] = [this.#scope, this.parts];
-    const nesting = this.#nesting;
     this.#scope = scope;
-    this.#nesting = 0;
     scope.openBlock();
     this.show(parameters);
-    const body = this.#within(nesting, parse);
-    this.#scope = around;
-    this.#nesting = nesting;
-    const { hasVarargs, outers, frameSize, depth } = scope;
-    return { parameters, hasVarargs, body, outers, frameSize, cost: this.parts - before + 1, depth };
-  }
-
-  /** Functions in functions are nested too. */
-  #within(nesting: number, parse: () => Block): Block {
-    this.#outside += nesting;
     const body = parse();
-    this.#outside -= nesting;
-    return body;
+    scope.closeBlock();
+    this.#scope = around;
+    const { hasVarargs, outers, frameSize } = scope;
+    return { parameters, hasVarargs, body, outers, frameSize, cost: this.parts - before + 1 };
   }
-  #outside = 0;
 
+  /** Parses a part of the tree, one level deeper. */
   protected nested<Result>(parse: () => Result): Result {
-    this.#nesting++;
-    this.#reach(this.#nesting);
+    const deepest = this.#deepest;
+    this.#deepest = this.#nesting++;
+    this.#deepen();
     const result = parse();
     this.#nesting--;
+    this.#deepest = Math.max(deepest, this.#deepest);
     return result;
   }
 
-  /** Each field makes the tree one level deeper. */
-  protected fields(object: Target): Target {
-    let target = object;
-    let depth = this.#nesting;
-    while (this.take(".")) {
-      this.#reach(++depth);
-      target = this.field(target, this.name());
-    }
-    return target;
+  /** An operator, a field or a call puts everything on its left side one level deeper. */
+  #deepen(): void {
+    if (++this.#deepest > nestingMax) throw this.error("chunk has too many syntax levels");
   }
 
-  #reach(depth: number): void {
-    if (depth + this.#outside > nestingMax) throw this.error("chunk has too many syntax levels");
-    this.scope.depth = Math.max(this.scope.depth, depth);
+  protected fields(object: Target): Target {
+    let target = object;
+    while (this.take(".")) target = this.field(target, this.name());
+    return target;
   }
 
   protected error(text: string): LuaError {
@@ -163,6 +153,7 @@ export abstract class ExpressionParser {
 
   protected field(object: Expression, name: string): Target {
     this.parts++;
+    this.#deepen();
     return { type: "index", object, key: { type: "constant", value: name }, line: this.token.line };
   }
 
@@ -179,13 +170,11 @@ export abstract class ExpressionParser {
   protected expression(above: number = 0): Expression {
     return this.nested(() => {
       let left = this.#operand();
-      // Each operator makes the tree deeper on its left side.
-      let depth = this.#nesting;
       for (;;) {
-        const { text, line } = this.token;
-        const priority = this.token.type === "string" ? undefined : priorities[text];
+        const { type, text, line } = this.token;
+        const priority = type === "symbol" || type === "keyword" ? priorities[text] : undefined;
         if (priority === undefined || priority[0] <= above) return left;
-        this.#reach(++depth);
+        this.#deepen();
         this.#next();
         left = this.#joined(text, left, this.expression(priority[1]), line);
       }
@@ -231,12 +220,11 @@ export abstract class ExpressionParser {
   /** A variable or an expression in parentheses, with its fields and calls. */
   protected suffixed(): Expression {
     let expression = this.#primary();
-    let depth = this.#nesting;
     for (;;) {
       const { line } = this.token;
-      this.#reach(++depth);
       if (this.take(".")) expression = this.field(expression, this.name());
       else if (this.take("[")) {
+        this.#deepen();
         const key = this.expression();
         this.expect("]");
         this.parts++;
@@ -263,6 +251,7 @@ export abstract class ExpressionParser {
 
   #arguments(): readonly Expression[] {
     this.parts++;
+    this.#deepen();
     const { token } = this;
     if (token.type === "string") {
       this.#next();

@@ -1,7 +1,7 @@
 /** `string.format`: the conversions of C's printf, and `%q`. */
 import type { Arguments } from "./arguments.ts";
 import { formatExponent, formatFixed, formatGeneral, textOfSpecial } from "./number.ts";
-import type { Runtime } from "./runtime.ts";
+import { fractionSteps, type Runtime } from "./runtime.ts";
 import type { Value } from "./table.ts";
 import { textOfC } from "./value.ts";
 
@@ -73,7 +73,7 @@ function convert(conversion: Conversion, args: readonly Value[], number: number,
     case "G":
       return decimalText(read.number(args, number), conversion, read.runtime);
     case "q":
-      return quoted(read.string(args, number));
+      return quoted(read.string(args, number), read.runtime);
     case "s": {
       const text = read.string(args, number);
       if (precision === undefined && text.length >= longText) return text;
@@ -127,7 +127,7 @@ function unsignedText(value: bigint, conversion: Conversion): string {
 
 function decimalText(value: number, conversion: Conversion, runtime: Runtime): string {
   const { flags, precision = 6, letter } = conversion;
-  if (precision > 20 || Math.abs(value) > 1e21) runtime.spend(longNumberSteps);
+  runtime.spend(precision > 20 || Math.abs(value) > 1e21 ? longNumberSteps : fractionSteps);
   const special = textOfSpecial(value);
   const text = special ?? digitsOf(value, letter.toLowerCase(), precision, flags.includes("#"));
   const isNegative = text.startsWith("-");
@@ -142,7 +142,8 @@ function digitsOf(value: number, letter: string, precision: number, isMarked: bo
   return isMarked && precision === 0 ? text.replace(/^-?\d+/, "$&.") : text;
 }
 
-function quoted(text: string): string {
+function quoted(text: string, runtime: Runtime): string {
+  runtime.spend(2 * text.length);
   const escaped = text
     .replace(/["\\\n]/g, "\\$&")
     .replaceAll("\r", "\\r")

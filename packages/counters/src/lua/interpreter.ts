@@ -2,8 +2,9 @@
  * Lua 5.1 for scripts that every replica runs: without clock and chance, within limits, and with the same order of `pairs` everywhere.
  * Scripts cannot change global variables, so nothing passes from one run to the next.
  */
-import { libraryOf } from "./arguments.ts";
-import { baseFunctions, pairsOf } from "./base-library.ts";
+import type { Budget } from "../budget.ts";
+import { type LibraryFunction, libraryOf } from "./arguments.ts";
+import { baseFunctions, ipairsOf, pairsOf } from "./base-library.ts";
 import { compile } from "./compiler.ts";
 import { type LuaLimits, luaLimits } from "./limits.ts";
 import { mathConstants, mathFunctions, RandomNumbers } from "./math-library.ts";
@@ -20,11 +21,11 @@ export class Interpreter {
   readonly #random = new RandomNumbers();
 
   /** `chunk`: the name of scripts in messages. */
-  constructor(chunk: string, limits: LuaLimits = luaLimits) {
-    this.runtime = new Runtime(chunk, limits);
+  constructor(chunk: string, budget: Budget, limits: LuaLimits = luaLimits) {
+    this.runtime = new Runtime(chunk, budget, limits);
     const { runtime, globals } = this;
     libraryOf(runtime, baseFunctions, globals);
-    libraryOf(runtime, { pairs: pairsOf(globals.get("next")) }, globals);
+    libraryOf(runtime, { pairs: pairsOf(globals.get("next")), ipairs: ipairsOf(runtime) }, globals);
     this.addLibrary("string", libraryOf(runtime, stringFunctions, runtime.strings));
     this.addLibrary("table", libraryOf(runtime, tableFunctions));
     const math = libraryOf(runtime, mathFunctions(this.#random));
@@ -33,10 +34,11 @@ export class Interpreter {
     globals.set("_G", globals);
     globals.set("_VERSION", "Lua 5.1");
     const metatable = new LuaTable();
-    metatable.set("__index", ([, name]: readonly Value[]) => {
+    const missing: LibraryFunction = ([, name]) => {
       const text = stringOf(runtime.textOf(name)) ?? "";
       throw runtime.error(`Script attempted to access nonexistent global variable '${text}'`);
-    });
+    };
+    libraryOf(runtime, { __index: missing }, metatable);
     metatable.isReadOnly = true;
     globals.metatable = metatable;
     globals.isReadOnly = true;
@@ -53,7 +55,7 @@ export class Interpreter {
     return compile(parseScript(source, this.runtime.chunk), this.runtime, this.globals);
   }
 
-  /** `seed`: of random numbers, the same on every replica. Throws LuaError, or LuaLimitError. */
+  /** `seed`: of random numbers, the same on every replica. Throws LuaError, LuaLimitError or OutOfSteps. */
   run(script: LuaFunction, seed: number = 0): readonly Value[] {
     this.runtime.reset();
     this.#random.seed(seed);

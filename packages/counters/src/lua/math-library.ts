@@ -3,7 +3,8 @@
  * random numbers is given for each run, so every replica gets the same.
  */
 import type { LibraryFunction } from "./arguments.ts";
-import { exponential, logarithm, power, scaleNumber, splitNumber } from "./deterministic-math.ts";
+import { exponential, logarithm, logarithm10, power, scaleNumber, splitNumber } from "./deterministic-math.ts";
+import { powerSteps } from "./runtime.ts";
 import type { Value } from "./table.ts";
 
 /** The generator of POSIX' lrand48, with numbers of 31 bits. */
@@ -49,11 +50,19 @@ function ofTwo(calculate: (first: number, second: number) => number): LibraryFun
   };
 }
 
-const remainder = ofTwo((value, divisor) => value % divisor);
+/** For functions that take as long as a power. */
+function slow(run: LibraryFunction): LibraryFunction {
+  return (args, read) => {
+    read.runtime.spend(powerSteps);
+    return run(args, read);
+  };
+}
+
+const remainder = slow(ofTwo((value, divisor) => value % divisor));
 
 /** Both parts have the sign of the number, also if they are 0. */
 function splitFraction(value: number): readonly [whole: number, fraction: number] {
-  const fraction = Math.abs(value) === Infinity ? 0 : Math.abs(value) % 1;
+  const fraction = Math.abs(value) === Infinity ? 0 : Math.abs(value - Math.trunc(value));
   return [Math.trunc(value), value < 0 || Object.is(value, -0) ? -fraction : fraction];
 }
 
@@ -76,7 +85,7 @@ export function mathFunctions(numbers: RandomNumbers): Readonly<Record<string, L
     abs: ofOne(Math.abs),
     ceil: ofOne(Math.ceil),
     deg: ofOne((value) => value / (Math.PI / 180)),
-    exp: ofOne(exponential),
+    exp: slow(ofOne(exponential)),
     floor: ofOne(Math.floor),
     fmod: remainder,
     frexp: (args, read) => splitNumber(read.number(args, 1)),
@@ -84,13 +93,13 @@ export function mathFunctions(numbers: RandomNumbers): Readonly<Record<string, L
       const exponent = read.int(args, 2);
       return [scaleNumber(read.number(args, 1), exponent)];
     },
-    log: ofOne(logarithm),
-    log10: ofOne((value) => logarithm(value) / Math.LN10),
+    log: slow(ofOne(logarithm)),
+    log10: slow(ofOne(logarithm10)),
     max: best((value, than) => value > than),
     min: best((value, than) => value < than),
     mod: remainder,
     modf: (args, read) => splitFraction(read.number(args, 1)),
-    pow: ofTwo(power),
+    pow: slow(ofTwo(power)),
     rad: ofOne((value) => value * (Math.PI / 180)),
     random: random(numbers),
     randomseed: (args, read) => {

@@ -1,5 +1,7 @@
 /** Numbers as text, as C's printf and strtod do it, because scripts compare and store such texts. */
 
+import { scaleNumber } from "./deterministic-math.ts";
+
 /** Spaces of C's isspace around the number are allowed. */
 const decimalPattern = /^[ \f\n\r\t\v]*([-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d+)?)[ \f\n\r\t\v]*$/;
 /** Longer texts are no numbers. The patterns would need much memory for them. */
@@ -24,13 +26,18 @@ export function numberOfText(text: string): number | undefined {
       ? word?.toLowerCase() === "nan"
         ? NaN
         : Infinity
-      : Number(`0x${digits}${fraction}`) * 2 ** (Number(exponent) - 4 * fraction.length);
+      : scaleNumber(Number(`0x${digits}${fraction}`), Number(exponent) - 4 * fraction.length);
   return sign === "-" ? -size : size;
+}
+
+/** True if Lua writes all its digits. */
+export function isShortInteger(value: number): boolean {
+  return Number.isInteger(value) && value < 1e14 && value > -1e14;
 }
 
 /** `%.14g`: how Lua writes numbers. */
 export function textOfNumber(value: number): string {
-  if (Number.isInteger(value) && value < 1e14 && value > -1e14) return Object.is(value, -0) ? "-0" : String(value);
+  if (isShortInteger(value)) return Object.is(value, -0) ? "-0" : String(value);
   return formatGeneral(value, 14, false);
 }
 

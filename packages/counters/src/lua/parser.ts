@@ -173,6 +173,7 @@ class Parser extends ExpressionParser {
   #locals(): Statement {
     const names = [this.name()];
     while (this.take(",")) names.push(this.name());
+    this.parts += names.length - 1;
     const values = this.take("=") ? this.expressions() : [];
     const locals = names.map((name) => this.scope.create(name));
     this.show(locals);

@@ -135,6 +135,7 @@ export class Matcher {
       if (at >= pattern.length) throw this.#runtime.error("malformed pattern (missing ']')");
       at += pattern[at] === "%" ? 2 : 1;
     } while (pattern[at] !== "]");
+    this.#runtime.walkString(at - part);
     return at + 1;
   }
 
@@ -151,7 +152,7 @@ export class Matcher {
 
   #isInSet(code: number, part: number, last: number): boolean {
     const pattern = this.#pattern;
-    this.#runtime.spend((last - part) >> 2);
+    this.#runtime.spend((last - part) >> 1);
     const isNegated = pattern[part + 1] === "^";
     for (let at = part + (isNegated ? 2 : 1); at < last; at++) {
       if (pattern[at] === "%") {
@@ -244,6 +245,8 @@ export class Matcher {
 
   /** All captures, or the whole match. */
   values(start: number, end: number): readonly Value[] {
-    return Array.from({ length: Math.max(1, this.captures.length) }, (_, index) => this.capture(index, start, end));
+    const values = [this.capture(0, start, end)];
+    for (let index = 1; index < this.captures.length; index++) values.push(this.capture(index, start, end));
+    return values;
   }
 }

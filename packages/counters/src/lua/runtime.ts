@@ -1,7 +1,8 @@
 /** What running scripts do with values: calls, fields, operators, metatables (Lua 5.1 reference manual, §2.5 and §2.8). */
+import type { Budget } from "../budget.ts";
 import { power } from "./deterministic-math.ts";
 import type { LuaLimits } from "./limits.ts";
-import { numberOfText, textOfNumber } from "./number.ts";
+import { isShortInteger, numberOfText, textOfNumber } from "./number.ts";
 import { LuaTable, type Value } from "./table.ts";
 import { isTrue, LuaError, LuaLimitError, typeName } from "./value.ts";
 
@@ -9,11 +10,15 @@ import { isTrue, LuaError, LuaLimitError, typeName } from "./value.ts";
 export type Named = string;
 
 /** Steps of an error that is caught. JavaScript takes long to make one. */
-const errorSteps = 500;
-/** Levels of the stack that a library function and what it calls take. */
-const callBackDepth = 8;
-/** Steps of the text of a number with a fraction. */
-const fractionSteps = 20;
+export const errorSteps = 500;
+/** Steps of the text of a number that is not a short integer. */
+export const fractionSteps = 60;
+/** Steps of a power or a logarithm. */
+export const powerSteps = 30;
+/** Steps of a number as the key of a table, outside its list. */
+const numberKeySteps = 6;
+/** Node.js hashes only the length of longer strings, so a table compares such a key with all others. */
+const hashedLength = 16_383;
 /** Longer strings take time where they are read. */
 const shortLength = 64;
 
@@ -30,7 +35,9 @@ export class Runtime {
   /** The functions of strings, which `("x"):rep(3)` finds. */
   readonly strings: LuaTable = new LuaTable();
   readonly stringMetatable: LuaTable = new LuaTable();
-  stepsLeft = 0;
+  readonly #budget: Budget;
+  /** Keys above {@link hashedLength} that the script has added to tables. */
+  #longKeys = 0;
   bytesLeft = 0;
   #depth = 0;
   /** Number of calls of the script's functions that are running. */
@@ -40,7 +47,8 @@ export class Runtime {
   /** Tables and functions of which the script has seen the text, which contains a number. */
   #numbered = new Map<Value, number>();
 
-  constructor(chunk: string, limits: LuaLimits) {
+  constructor(chunk: string, budget: Budget, limits: LuaLimits) {
+    this.#budget = budget;
     this.chunk = chunk;
     this.limits = limits;
     this.stringMetatable.set("__index", this.strings);
@@ -48,7 +56,7 @@ export class Runtime {
 
   /** Begins a run. */
   reset(): void {
-    this.stepsLeft = this.limits.steps;
+    this.#longKeys = 0;
     this.bytesLeft = this.limits.bytes;
     this.#depth = 0;
     this.#level = 0;
@@ -57,13 +65,26 @@ export class Runtime {
   }
 
   spend(steps: number): void {
-    this.stepsLeft -= steps;
-    if (this.stepsLeft < 0) throw new LuaLimitError(`the script takes more than ${this.limits.steps} steps`);
+    this.#budget.spend(steps);
   }
 
   /** Call this before a string is compared or searched, unless it is known to be short. */
   readString(text: string): void {
     if (text.length > shortLength) this.spend(text.length >> 5);
+  }
+
+  /** The value of a key, without metatables. */
+  field(table: LuaTable, key: Value): Value {
+    this.#readKey(table, key);
+    return table.get(key);
+  }
+
+  #readKey(table: LuaTable, key: Value): void {
+    if (typeof key === "number") {
+      if (!table.isInList(key)) this.spend(numberKeySteps);
+    } else if (typeof key === "string" && key.length > shortLength) {
+      this.spend((key.length >> 5) * (key.length > hashedLength ? 1 + this.#longKeys : 1));
+    }
   }
 
   /** Call this before a string is read or made character by character. */
@@ -77,17 +98,24 @@ export class Runtime {
     if (this.bytesLeft < 0) {
       throw new LuaLimitError(`the script makes strings of more than ${this.limits.bytes} bytes`);
     }
+    this.spend(length >> 6);
   }
 
   /** A function of the script begins. */
   enter(cost: number, depth: number): void {
     this.spend(cost);
-    this.#depth += depth;
-    if (this.#depth > this.limits.depth) {
-      this.#depth -= depth;
-      throw this.error("stack overflow");
-    }
+    this.descend(depth);
     this.#lines[++this.#level] = 0;
+  }
+
+  /** Counts levels of the host's stack. After an error, {@link Runtime.protect} gives them back. */
+  descend(depth: number): void {
+    if (this.#depth + depth > this.limits.depth) throw this.error("stack overflow");
+    this.#depth += depth;
+  }
+
+  ascend(depth: number): void {
+    this.#depth -= depth;
   }
 
   leave(depth: number): void {
@@ -143,21 +171,18 @@ export class Runtime {
     if (typeof callee === "function") return callee(args);
     const method = this.metamethod(callee, "__call");
     if (typeof method !== "function") throw this.#typeError("call", callee, line, named);
+    this.spend(args.length);
     return method([callee, ...args]);
   }
 
   /** Calls a function for a function that is not the script's. */
   callBack(callee: Value, args: readonly Value[]): readonly Value[] {
-    // Library functions can call each other without a function of the script between them.
-    if (this.#depth + callBackDepth > this.limits.depth) throw this.error("stack overflow");
-    this.#depth += callBackDepth;
-    const results = this.call(callee, args, Math.abs(this.line));
-    this.#depth -= callBackDepth;
-    return results;
+    return this.call(callee, args, Math.abs(this.line));
   }
 
   /** The next key and value of a table: see {@link LuaTable.next}. */
   next(table: LuaTable, key: Value): ReturnType<LuaTable["next"]> {
+    this.#readKey(table, key);
     const found = table.next(key);
     this.spend(table.passed >> 3);
     return found;
@@ -173,7 +198,7 @@ export class Runtime {
     for (let turn = 0; turn < metatablesMax; turn++) {
       let next: Value;
       if (typeof from === "object") {
-        const value = from.get(key);
+        const value = this.field(from, key);
         if (value !== undefined || from.metatable === undefined) return value;
         next = from.metatable.get("__index");
         if (next === undefined) return undefined;
@@ -182,6 +207,7 @@ export class Runtime {
         if (next === undefined) throw this.#typeError("index", from, line, named);
       }
       if (typeof next === "function") return this.call(next, [from, key], line)[0];
+      this.spend(2);
       from = next;
     }
     throw this.error("loop in gettable", line);
@@ -193,7 +219,7 @@ export class Runtime {
       let next: Value;
       if (typeof into === "object") {
         next = into.metatable === undefined ? undefined : into.metatable.get("__newindex");
-        if (next === undefined || into.get(key) !== undefined) return this.setField(into, key, value, line);
+        if (next === undefined || this.field(into, key) !== undefined) return this.setField(into, key, value, line);
       } else {
         next = this.metamethod(into, "__newindex");
         if (next === undefined) throw this.#typeError("index", into, line, named);
@@ -202,6 +228,7 @@ export class Runtime {
         this.call(next, [into, key, value], line);
         return;
       }
+      this.spend(2);
       into = next;
     }
     throw this.error("loop in settable", line);
@@ -212,7 +239,12 @@ export class Runtime {
     if (table.isReadOnly) throw this.error("Attempt to modify a readonly table", line);
     if (key === undefined) throw this.error("table index is nil", line);
     if (typeof key === "number" && Number.isNaN(key)) throw this.error("table index is NaN", line);
+    this.#readKey(table, key);
+    const { size } = table;
     table.set(key, value);
+    if (table.size <= size) return;
+    this.spend(4);
+    if (typeof key === "string" && key.length > hashedLength) this.#longKeys++;
   }
 
   /** For operands of which one is not a number. */
@@ -243,7 +275,8 @@ export class Runtime {
   numberOf(value: Value): number | undefined {
     if (typeof value === "number") return value;
     if (typeof value !== "string") return undefined;
-    this.readString(value);
+    this.spend(4);
+    this.walkString(value.length);
     return numberOfText(value);
   }
 
@@ -312,7 +345,7 @@ export class Runtime {
 
   /** As {@link stringOf}, within a script. */
   textFrom(value: Value): string | undefined {
-    if (typeof value === "number" && !Number.isInteger(value)) this.spend(fractionSteps);
+    if (typeof value === "number" && !isShortInteger(value)) this.spend(fractionSteps);
     return stringOf(value);
   }
 

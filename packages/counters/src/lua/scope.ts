@@ -11,16 +11,18 @@ export class FunctionScope {
   readonly outers: Outer[] = [];
   /** Visible ones, the newest last. */
   readonly #visible: Local[] = [];
-  /** The same by name, since a function may have 200 of them, and there are many functions around each other. */
-  readonly #byName = new Map<string, Local[]>();
+  /** Those of this function and of all around it, by name: a search must not take longer if there are many. */
+  readonly #byName: Map<string, { readonly local: Local; readonly scope: FunctionScope }[]>;
+  /** Places in {@link FunctionScope.outers}. */
+  readonly #outerPlaces = new Map<Local, number>();
   readonly #blocks: number[] = [];
   frameSize = 0;
   /** Loops around the present statement. */
   loops = 0;
-  depth = 0;
 
   constructor(around: FunctionScope | undefined, hasVarargs: boolean) {
     this.around = around;
+    this.#byName = around === undefined ? new Map() : around.#byName;
     this.hasVarargs = hasVarargs;
   }
 
@@ -42,34 +44,30 @@ export class FunctionScope {
     for (const local of locals) {
       this.#visible.push(local);
       const alike = this.#byName.get(local.name);
-      if (alike === undefined) this.#byName.set(local.name, [local]);
-      else alike.push(local);
+      if (alike === undefined) this.#byName.set(local.name, [{ local, scope: this }]);
+      else alike.push({ local, scope: this });
     }
     return this.#visible.length > localsMax ? undefined : this.#visible.length;
   }
 
   /** Undefined: it is a global variable. Null: the function uses too many variables of others. */
   find(name: string): Extract<Target, { readonly type: "local" | "outer" }> | undefined | null {
-    const local = this.#byName.get(name)?.at(-1);
-    if (local !== undefined) return { type: "local", local };
-    const known = this.outers.findIndex((outer) => outer.name === name && this.#isSame(outer, name));
-    if (known >= 0) return { type: "outer", name, place: known };
-    const found = this.around?.find(name);
-    if (found === undefined || found === null) return found;
-    if (found.type === "local") found.local.isShared = true;
-    this.outers.push(
-      found.type === "local"
-        ? { name, from: "frame", place: found.local.place }
-        : { name, from: "outer", place: found.place },
-    );
-    return this.outers.length > outersMax ? null : { type: "outer", name, place: this.outers.length - 1 };
+    const found = this.#byName.get(name)?.at(-1);
+    if (found === undefined) return undefined;
+    if (found.scope === this) return { type: "local", local: found.local };
+    const place = this.#outerPlace(found.local, found.scope);
+    return place === null ? null : { type: "outer", name, place };
   }
 
-  /** A name can stand for different variables around a function only if one hides the other, and then it is not this one. */
-  #isSame(outer: Outer, name: string): boolean {
-    const found = this.around?.find(name);
-    if (found === undefined || found === null) return false;
-    const place = found.type === "local" ? found.local.place : found.place;
-    return outer.place === place && (outer.from === "frame") === (found.type === "local");
+  /** `owner`: a function around this one. Each function between them passes the variable on. */
+  #outerPlace(local: Local, owner: FunctionScope): number | null {
+    const known = this.#outerPlaces.get(local);
+    if (known !== undefined) return known;
+    const around = this.around as FunctionScope;
+    const place = around === owner ? local.place : around.#outerPlace(local, owner);
+    if (place === null || this.outers.length === outersMax) return null;
+    local.isShared = true;
+    this.#outerPlaces.set(local, this.outers.length);
+    return this.outers.push({ name: local.name, from: around === owner ? "frame" : "outer", place }) - 1;
   }
 }

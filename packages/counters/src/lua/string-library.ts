@@ -11,7 +11,7 @@ type Values = readonly Value[];
 
 /** Most values that `byte` returns. */
 const bytesMax = 8_000;
-/** Steps of `gsub` for a match, besides those of the pattern. */
+/** Steps of `gsub` and `gmatch` for a match, besides those of the pattern. */
 const matchSteps = 10;
 
 /** A position from 1; negative ones count from the end. */
@@ -23,7 +23,7 @@ function changed(change: (bytes: Uint8Array) => Uint8Array): LibraryFunction {
   return (args, read) => {
     const text = read.string(args, 1);
     read.runtime.makeString(text.length);
-    read.runtime.walkString(text.length);
+    read.runtime.walkString(2 * text.length);
     return [stringOfBytes(change(bytesOfString(text)))];
   };
 }
@@ -70,6 +70,7 @@ function sub(args: Values, read: Arguments): Values {
 function search(args: Values, read: Arguments, isFind: boolean): Values {
   const [text, pattern] = [read.string(args, 1), read.string(args, 2)];
   const first = Math.min(text.length, Math.max(0, fromEnd(read.integer(args, 3, 1), text.length) - 1));
+  read.runtime.walkString(pattern.length);
   if (isFind && (isTrue(args[3]) || !/[\^$*+?.([%-]/.test(pattern))) {
     const at = findText(read.runtime, text, pattern, first);
     return at < 0 ? [undefined] : [at + 1, at + pattern.length];
@@ -92,6 +93,7 @@ function gmatch(args: Values, read: Arguments): Values {
   const matcher = new Matcher(read.runtime, text, pattern);
   let from = 0;
   const next = (): Values => {
+    read.runtime.spend(matchSteps);
     for (let start = from; start <= text.length; start++) {
       const end = matcher.match(start, 0);
       if (end < 0) continue;
@@ -168,6 +170,8 @@ function templateReplacer(template: string, { runtime }: Arguments): Replace {
       else if (digit < "0" || digit > "9") text += digit;
       else if (digit === "0") text += matcher.text.slice(start, end);
       else text += stringOf(matcher.capture(Number(digit) - 1, start, end)) ?? "";
+      // The caller counts the bytes, but a template can repeat a match until the host refuses the string.
+      if (text.length > runtime.bytesLeft) runtime.makeString(text.length);
     }
     return text;
   };

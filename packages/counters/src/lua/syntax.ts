@@ -106,6 +106,4 @@ export interface FunctionBody {
   readonly frameSize: number;
   /** How many parts of the syntax tree one call may run, without loops. */
   readonly cost: number;
-  /** How deep its syntax tree is: this much of the stack one call may need. */
-  readonly depth: number;
 }

@@ -11,8 +11,8 @@ const concat: LibraryFunction = (args, read) => {
   const last = read.int(args, 4, table.length);
   const parts: string[] = [];
   for (let at = first; at <= last; at++) {
-    read.runtime.spend(1);
-    const value = table.get(at);
+    read.runtime.spend(2);
+    const value = read.runtime.field(table, at);
     const text = read.runtime.textFrom(value);
     if (text === undefined) {
       throw read.runtime.error(`invalid value (${typeName(value)}) at index ${at} in table for 'concat'`);
@@ -29,7 +29,8 @@ const insert: LibraryFunction = (args, read) => {
   if (args.length !== 2 && args.length !== 3) throw read.runtime.error("wrong number of arguments to 'insert'");
   const place = args.length === 2 ? end : read.int(args, 2);
   read.runtime.spend(Math.max(0, end - place));
-  for (let at = Math.max(end, place); at > place; at--) read.runtime.setField(table, at, table.get(at - 1));
+  for (let at = Math.max(end, place); at > place; at--)
+    read.runtime.setField(table, at, read.runtime.field(table, at - 1));
   read.runtime.setField(table, place, args.at(-1));
   return [];
 };
@@ -46,6 +47,9 @@ const remove: LibraryFunction = (args, read) => {
   return [removed];
 };
 
+/** Levels of the stack below an order function: one for each halving of the longest list. */
+const sortDepth = 20;
+
 const sort: LibraryFunction = (args, read) => {
   const table = read.table(args, 1);
   const order = args[1] === undefined ? undefined : read.function(args, 2);
@@ -54,7 +58,9 @@ const sort: LibraryFunction = (args, read) => {
     runtime.spend(1);
     return order === undefined ? runtime.isLess(left, right, 0) : isTrue(runtime.callBack(order, [left, right])[0]);
   };
+  runtime.descend(sortDepth);
   new TableSort(runtime, table, isLess).sort(1, table.length);
+  runtime.ascend(sortDepth);
   return [];
 };
 

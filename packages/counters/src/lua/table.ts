@@ -73,11 +73,13 @@ export class LuaTable {
     return this.list.length + (this.#others?.keys.length ?? 0);
   }
 
+  /** True for the keys of the list, and the next one. */
+  isInList(key: number): boolean {
+    return key >= 1 && key <= this.list.length + 1 && Number.isInteger(key);
+  }
+
   get(key: Value): Value {
-    if (typeof key === "number") {
-      const value = this.list[key - 1];
-      if (value !== undefined) return value;
-    }
+    if (typeof key === "number" && key <= this.list.length && this.isInList(key)) return this.list[key - 1];
     if (this.#others === undefined) return undefined;
     const place = this.#others.places.get(placeKey(key));
     return place === undefined ? undefined : this.#others.values[place];
@@ -85,7 +87,7 @@ export class LuaTable {
 
   /** `key` is neither nil nor NaN. */
   set(key: Value, value: Value): void {
-    if (typeof key === "number" && key >= 1 && key <= this.list.length + 1 && Number.isInteger(key)) {
+    if (typeof key === "number" && this.isInList(key)) {
       this.#setInList(key, value);
     } else {
       this.#setOther(key, value);
@@ -119,7 +121,7 @@ export class LuaTable {
   #push(value: Value): void {
     const { list } = this;
     list.push(value);
-    if (list.length > this.#arraySize) this.#arraySize = 2 ** Math.ceil(Math.log2(list.length));
+    if (list.length > this.#arraySize) this.#arraySize = 1 << (32 - Math.clz32(list.length - 1));
   }
 
   #trim(): void {

@@ -1,9 +1,10 @@
 /** INCRBYFLOAT: exact decimal addition, 17 digits after the point kept. bytes | error. Keeps the expiry. */
 import type { Int64 } from "@quipu/core";
-import { addDecimals, type Decimal, formatDecimal, parseDecimal } from "../decimal.ts";
+import { addDecimals, type Decimal, decimalStepsMax, formatDecimal, parseDecimal } from "../decimal.ts";
 import type { KeyName } from "../keys.ts";
 import { bytes, failure } from "../outcomes.ts";
-import { decimalOf, failureOf, stay, type Step, storedForm, takeStep } from "../steps.ts";
+import type { State } from "../state.ts";
+import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../steps.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 export interface AddDecimal extends KeyName {
@@ -16,6 +17,7 @@ export const addDecimal: WriteKind<AddDecimal> = {
   opcode: 16,
   level: 1,
   mode: "write",
+  stepsMax: 2 * decimalStepsMax,
   keys: oneKey,
   growsOnly: () => true,
   write(writer, operation) {
@@ -26,10 +28,11 @@ export const addDecimal: WriteKind<AddDecimal> = {
     const { database, key } = readName(reader);
     return { type: "addDecimal", database, key, increment: reader.bytes() };
   },
-  apply: (state, operation) => takeStep(state, operation, (current) => sum(current, operation.increment)),
+  apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation.increment)),
 };
 
-function sum(current: Int64 | Uint8Array, increment: Uint8Array): Step {
+function sum(state: State, current: Int64 | Uint8Array, increment: Uint8Array): Step {
+  spendOnDecimals(state, current, increment);
   const before = decimalOf(current);
   const by = parseDecimal(increment);
   const refusal = failureOf([before, by]);

@@ -20,6 +20,7 @@ import {
   addDecimals,
   compareDecimals,
   type Decimal,
+  decimalStepsMax,
   formatDecimal,
   parseDecimal,
   roundDecimal,
@@ -28,7 +29,8 @@ import {
 } from "../decimal.ts";
 import type { KeyName } from "../keys.ts";
 import { array, bytes, failure, integer, isZero, zero } from "../outcomes.ts";
-import { decimalOf, failureOf, stay, type Step, storedForm, takeStep } from "../steps.ts";
+import type { State } from "../state.ts";
+import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../steps.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 interface ByInteger {
@@ -59,6 +61,7 @@ export const addWithin: WriteKind<AddWithin> = {
   opcode: 17,
   level: 1,
   mode: "write",
+  stepsMax: 4 * decimalStepsMax,
   keys: oneKey,
   growsOnly: ({ expiry }) => expiry.type === "keep",
   write(writer, operation) {
@@ -105,7 +108,8 @@ export const addWithin: WriteKind<AddWithin> = {
     return takeStep(
       state,
       operation,
-      (current) => (by.type === "integer" ? integerStep(current, by, saturate) : decimalStep(current, by, saturate)),
+      (current) =>
+        by.type === "integer" ? integerStep(current, by, saturate) : decimalStep(state, current, by, saturate),
       (id) => {
         if (setsExpiry(id)) changeExpiry(state, id, resolved);
       },
@@ -133,7 +137,8 @@ function integerStep(current: Int64 | Uint8Array, by: ByInteger, saturate: boole
   return { next, outcome: array([integer(next), integer(applied)]) };
 }
 
-function decimalStep(current: Int64 | Uint8Array, by: ByDecimal, saturate: boolean): Step {
+function decimalStep(state: State, current: Int64 | Uint8Array, by: ByDecimal, saturate: boolean): Step {
+  spendOnDecimals(state, current, by.increment, by.lower, by.upper);
   const parsed = [
     decimalOf(current),
     parseDecimal(by.increment),

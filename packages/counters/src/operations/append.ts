@@ -15,11 +15,15 @@ export interface Append extends KeyName {
   readonly value: Uint8Array;
 }
 
+/** The present value is copied. A short one takes no steps, so that no transaction is refused for it. */
+const shortBytesMax = 4_096;
+
 export const append: WriteKind<Append> = {
   type: "append",
   opcode: 30,
   level: 1,
   mode: "write",
+  stepsMax: 4_096,
   keys: oneKey,
   write(writer, operation) {
     writeName(writer, operation);
@@ -34,6 +38,7 @@ export const append: WriteKind<Append> = {
     const found = counters.find(database, key);
     const present = found < 0 ? new Uint8Array(0) : counters.value(found);
     const before = typeof present === "object" ? present : formatDecimal({ digits: BigInt(present), scale: 0 });
+    if (before.length > shortBytesMax) state.budget.spend(before.length >> 8);
     const text = new Uint8Array(before.length + value.length);
     text.set(before);
     text.set(value, before.length);

@@ -6,7 +6,7 @@
  * the client's node asks again. So a node that fails leaves no waiters behind.
  */
 import type { KeyName } from "../keys.ts";
-import { holderOf, presentLock } from "../locks/present-lock.ts";
+import { holderOf, lockOfCommand } from "../locks/present-lock.ts";
 import { nil, one, zero } from "../outcomes.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
@@ -33,7 +33,7 @@ export const awaitLock: WriteKind<AwaitLock> = {
     return { type: "awaitLock", ...name, token: reader.varint() };
   },
   apply(state, operation) {
-    const lock = presentLock(state, operation);
+    const lock = lockOfCommand(state, operation);
     if (holderOf(lock, operation.token) !== undefined) return one;
     return lock?.waiters.some(({ token }) => token === operation.token) === true ? zero : nil;
   },

@@ -3,6 +3,7 @@ import { DecodeError } from "@quipu/core";
 import type { CounterStore } from "../counter-store.ts";
 import { fieldStartOf } from "../hashes/field-name.ts";
 import { SortedFields } from "../hashes/sorted-fields.ts";
+import { listSteps, lookSteps } from "../key-search.ts";
 import type { KeyName } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, bytes, failure, itemBytes, valueOutcome } from "../outcomes.ts";
@@ -32,6 +33,7 @@ export const fields: ReadKind<Fields> = {
   opcode: 101,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   on: "hashes",
   keys: oneKey,
   write(writer, operation) {
@@ -54,6 +56,7 @@ export const fields: ReadKind<Fields> = {
     }
     // Known before the fields are looked at.
     if (count * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
+    state.budget.spend(count * (lookSteps + listSteps));
     const ids = counters.fields.lists.idsOf(counters.fields.listOf(hash));
     if (sizeOf(counters, ids, fieldStartOf(key.length), what) > bytesMax) return failure("VALUE_TOO_LARGE");
     const sorted = new SortedFields(counters, ids, key.length);

@@ -1,4 +1,5 @@
 /** FLUSHDB, FLUSHALL (database null): ok. Data of the cell itself stays. */
+import { tableWalkSteps } from "../budget.ts";
 import { readDatabaseOrAll, systemDatabase, writeDatabaseOrAll } from "../codec-fields.ts";
 import { clientDatabaseOf } from "../hashes/field-name.ts";
 import type { Database } from "../keys.ts";
@@ -15,11 +16,13 @@ export const flush: WriteKind<Flush> = {
   opcode: 27,
   level: 1,
   mode: "write",
+  stepsMax: Infinity,
   keys: null,
   write: (writer, { database }) => writeDatabaseOrAll(writer, database),
   read: (reader) => ({ type: "flush", database: readDatabaseOrAll(reader) }),
   apply(state, operation) {
     const { counters } = state;
+    state.budget.spend(tableWalkSteps);
     for (let id = 0; id < counters.idLimit; id++) {
       if (!counters.isPresent(id)) continue;
       const database = clientDatabaseOf(counters.database(id));

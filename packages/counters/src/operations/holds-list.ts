@@ -2,7 +2,9 @@
  * Q.HOLDS: open holds of a database, the oldest first. array of arrays [id, owner | nil, opened at, ends at, counter,
  * amount, counter, amount, …]. It looks at every hold.
  */
+import { tableWalkSteps } from "../budget.ts";
 import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../codec-fields.ts";
+import { FirstOf } from "../first-of.ts";
 import type { HoldContent } from "../holds/hold.ts";
 import type { Database } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
@@ -28,6 +30,7 @@ export const holdsList: ReadKind<HoldsList> = {
   opcode: 92,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   keys: null,
   write(writer, operation) {
     writeDatabase(writer, operation.database);
@@ -47,7 +50,9 @@ export const holdsList: ReadKind<HoldsList> = {
     let bytesLeft = bytesMax;
     for (const id of oldest(state, operation, nowMs)) {
       const item = describeHold(state, id);
-      bytesLeft -= outcomeBytes(item);
+      const size = outcomeBytes(item);
+      state.budget.spend(size >> 2);
+      bytesLeft -= size;
       if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
       items.push(item);
     }
@@ -55,24 +60,39 @@ export const holdsList: ReadKind<HoldsList> = {
   },
 };
 
-/** The first `count` holds that are wanted. Sorts now and then, so that it never remembers many more. */
+/** Steps to sort a hold among the oldest, and to decode it. */
+const candidateSteps = 20;
+
+/** The first `count` holds that are wanted. Decodes only the oldest that may be; more if too few of them are. */
 function oldest(state: State, operation: HoldsList, nowMs: number): readonly number[] {
-  const { holds } = state;
-  const { count, database, olderMs } = operation;
-  const order = (left: number, right: number): number =>
-    holds.openedAtMs(left) - holds.openedAtMs(right) || compareBytes(holds.name(left), holds.name(right));
-  let found: number[] = [];
-  for (let id = 0; id < holds.idLimit; id++) {
-    if (!holds.isOpen(id) || holds.database(id) !== database) continue;
-    if (holds.endsAtMs(id) <= state.logTimeMs || nowMs - holds.openedAtMs(id) < olderMs) continue;
-    if (!isWanted(holds.content(id), operation)) continue;
-    found.push(id);
-    if (found.length >= 2 * count + sortedAtLeast) found = found.sort(order).slice(0, count);
+  const { holds, budget } = state;
+  const { count, counter, owner } = operation;
+  for (let most = count + (counter === null && owner === null ? 0 : 1_000); ; most *= 8) {
+    budget.spend(tableWalkSteps + (holds.size >> 2) + Math.min(most, holds.openCount) * candidateSteps);
+    const candidates = oldestCandidates(state, operation, nowMs, most);
+    const found = candidates.filter((id) => {
+      budget.spend(holds.contentBytes(id) >> 3);
+      return isWanted(holds.content(id), operation);
+    });
+    if (found.length >= count || candidates.length < most) return found.slice(0, count);
   }
-  return found.sort(order).slice(0, count);
 }
 
-const sortedAtLeast = 1_000;
+function oldestCandidates(state: State, operation: HoldsList, nowMs: number, most: number): readonly number[] {
+  const { holds } = state;
+  const { database, olderMs } = operation;
+  const mayBeWanted = holds.summaries.filter(operation.counter, operation.owner);
+  const first = new FirstOf<number>(
+    most,
+    (left, right) =>
+      holds.openedAtMs(left) - holds.openedAtMs(right) || compareBytes(holds.name(left), holds.name(right)),
+  );
+  for (let id = 0; id < holds.idLimit; id++) {
+    if (!holds.isOpen(id) || !mayBeWanted(id) || holds.database(id) !== database) continue;
+    if (holds.endsAtMs(id) > state.logTimeMs && nowMs - holds.openedAtMs(id) >= olderMs) first.add(id);
+  }
+  return first.sorted();
+}
 
 function isWanted({ owner, amounts }: HoldContent, operation: HoldsList): boolean {
   const { counter } = operation;

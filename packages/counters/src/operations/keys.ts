@@ -17,6 +17,7 @@ export const keys: ReadKind<Keys> = {
   opcode: 71,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   keys: null,
   write(writer, { database, pattern }) {
     writeDatabase(writer, database);
@@ -24,6 +25,7 @@ export const keys: ReadKind<Keys> = {
   },
   read: (reader) => ({ type: "keys", database: readDatabase(reader), pattern: reader.bytes() }),
   evaluate(state, { database, pattern }, bytesMax) {
+    state.budget.spend(slotCount >> 3);
     const search = new Search(state, pattern, bytesMax);
     const lists = state.counters.slotLists(database);
     for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {

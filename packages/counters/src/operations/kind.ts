@@ -23,6 +23,11 @@ interface Kind<Operation extends { readonly type: string }> {
    * are names of holds and locks.
    */
   readonly on?: "hashes" | "anything";
+  /**
+   * Set if the length of the operation does not limit its work: the most steps that it spends of `state.budget`, before it
+   * changes anything. Infinity: all that a request has. Front doors pace such operations.
+   */
+  readonly stepsMax?: number;
   /** Calls `take` with each key of the operation. Null: it is on a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
   /** Writes everything after the opcode. */
@@ -56,7 +61,7 @@ export interface WriteKind<Operation extends { readonly type: string }> extends 
 export interface ReadKind<Operation extends { readonly type: string }> extends Kind<Operation> {
   readonly mode: "read";
   /**
-   * Returns VALUE_TOO_LARGE, and no other error, if the outcome would have more than `bytesMax` bytes; this must be
+   * Returns VALUE_TOO_LARGE, and no other error but that of steps, if the outcome would have more than `bytesMax` bytes; this must be
    * known before it is built. The outcome must not depend on the order or layout of tables. `nowMs`: the present, for
    * the remaining time of keys.
    */

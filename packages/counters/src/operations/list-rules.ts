@@ -20,6 +20,7 @@ export const listRules: ReadKind<ListRules> = {
   opcode: 75,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   keys: null,
   write(writer, { database, prefix }) {
     writeDatabase(writer, database);
@@ -29,12 +30,14 @@ export const listRules: ReadKind<ListRules> = {
     const database = readDatabase(reader);
     return { type: "listRules", database, prefix: reader.bytes() };
   },
-  evaluate({ counters }, { database, prefix }, bytesMax) {
+  evaluate({ counters, budget }, { database, prefix }, bytesMax) {
     const { version, rules } = counters.rules.list;
+    budget.spend(rules.length * (4 + (prefix.length >> 5)));
     const isWanted = (rule: (typeof rules)[number]): boolean =>
       (database === systemDatabase || rule.database === database) &&
       compareBytes(rule.prefix.subarray(0, prefix.length), prefix) === 0;
     const encoded = encodeRules({ version, rules: rules.filter(isWanted) });
+    budget.spend(encoded.length >> 2);
     return encoded.length > bytesMax ? failure("VALUE_TOO_LARGE") : bytes(encoded);
   },
 };

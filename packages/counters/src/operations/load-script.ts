@@ -19,6 +19,7 @@ export const loadScript: WriteKind<LoadScript> = {
   opcode: 61,
   level: 1,
   mode: "write",
+  stepsMax: Infinity,
   keys: null,
   write(writer, { script }) {
     writeDatabaseOrAll(writer, null);

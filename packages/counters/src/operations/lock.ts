@@ -7,7 +7,7 @@ import { readOptionalBytes, writeOptionalBytes } from "../codec-fields.ts";
 import type { KeyName } from "../keys.ts";
 import { deadlineIn } from "../deadline.ts";
 import { hasPlace } from "../locks/lock.ts";
-import { presentLock } from "../locks/present-lock.ts";
+import { lockOfCommand } from "../locks/present-lock.ts";
 import { array, failure, integer, nil } from "../outcomes.ts";
 import type { State } from "../state.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
@@ -32,6 +32,7 @@ export const takeLock: WriteKind<TakeLock> = {
   level: 1,
   mode: "write",
   on: "anything",
+  stepsMax: 10_000,
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
@@ -54,7 +55,7 @@ export const takeLock: WriteKind<TakeLock> = {
     const { database, key, leaseMs, waitMs, delayMs } = operation;
     if (!isValid(state, operation)) return failure("INVALID_ARGUMENT");
     const permits = operation.permits === 0 ? limits.lockHoldersMax : operation.permits;
-    const lock = presentLock(state, operation);
+    const lock = lockOfCommand(state, operation);
     const isFree = lock === undefined || (lock.waiters.length === 0 && hasPlace(lock, permits));
     if (!isFree && waitMs === 0) return nil;
     const isFull =

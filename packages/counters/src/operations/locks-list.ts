@@ -2,7 +2,9 @@
  * Q.LOCKS: who holds the locks of a database, and who waits for them. array of arrays [name, token, "held" | "waiting" | "lost", permits
  * or 0 for a shared lock, owner | nil, since | nil, ends at], by name and token. It looks at every lock.
  */
+import { tableWalkSteps } from "../budget.ts";
 import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../codec-fields.ts";
+import { FirstOf } from "../first-of.ts";
 import { globMatches } from "../glob.ts";
 import type { Database } from "../keys.ts";
 import { isReached } from "../deadline.ts";
@@ -28,6 +30,7 @@ export const locksList: ReadKind<LocksList> = {
   opcode: 95,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   keys: null,
   write(writer, { database, pattern, owner, count }) {
     writeDatabase(writer, database);
@@ -46,6 +49,7 @@ export const locksList: ReadKind<LocksList> = {
     for (const lock of wanted(state, operation)) {
       for (const item of placesOf(state, lock, operation.owner)) {
         if (items.length === operation.count) return array(items);
+        state.budget.spend(placeSteps);
         bytesLeft -= outcomeBytes(item);
         if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
         items.push(item);
@@ -55,10 +59,26 @@ export const locksList: ReadKind<LocksList> = {
   },
 };
 
-function wanted({ locks }: State, { database, pattern }: LocksList): readonly Lock[] {
-  return [...locks.entries.items()]
-    .filter(({ name }) => name.database === database && (pattern === null || globMatches(pattern, name.key)))
-    .sort((left, right) => compareBytes(left.name.key, right.name.key));
+/** Steps to sort a holder or waiter into the reply. */
+const placeSteps = 40;
+
+/** The first `count` locks with a wanted place. */
+function wanted({ locks, budget }: State, { database, pattern, owner, count }: LocksList): readonly Lock[] {
+  budget.spend(tableWalkSteps);
+  const first = new FirstOf<Lock>(count, (left, right) => compareBytes(left.name.key, right.name.key));
+  const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
+  for (const lock of locks.entries.items()) {
+    const { name, holders, waiters } = lock;
+    budget.spend(2 + (name.key.length >> 5) + (owner === null ? 0 : holders.length + waiters.length));
+    if (name.database !== database || (pattern !== null && !globMatches(pattern, name.key, budget))) continue;
+    if (holders.some(isWanted) || waiters.some(isWanted)) first.add(lock);
+  }
+  return first.sorted();
+}
+
+/** `owner` null: of anyone. */
+function isOf(place: Holder | Waiter, owner: Uint8Array | null): boolean {
+  return owner === null || (place.owner !== null && compareBytes(place.owner, owner) === 0);
 }
 
 function* placesOf(
@@ -66,8 +86,7 @@ function* placesOf(
   { name, holders, waiters }: Lock,
   owner: Uint8Array | null,
 ): Generator<OutcomeValue, void> {
-  const isWanted = (place: { readonly owner: Uint8Array | null }): boolean =>
-    owner === null || (place.owner !== null && compareBytes(place.owner, owner) === 0);
+  const isWanted = (place: Holder | Waiter): boolean => isOf(place, owner);
   const shown = (place: Holder | Waiter, word: string, times: readonly OutcomeValue[]): OutcomeValue => {
     const permits = place.permits === state.limits.lockHoldersMax ? 0 : place.permits;
     const shownOwner = place.owner === null ? nil : bytes(place.owner);

@@ -1,7 +1,7 @@
 /** RANDOMKEY: bytes | nil; `choice` is a random unsigned 32-bit integer drawn by the caller. */
 import { slotCount } from "@quipu/routing";
 import { readDatabase, writeDatabase } from "../codec-fields.ts";
-import { pageOf, slotPageKeys } from "../key-search.ts";
+import { listSteps, pageOf, slotPageKeys } from "../key-search.ts";
 import type { Database } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { bytes, nil } from "../outcomes.ts";
@@ -25,6 +25,7 @@ export const randomKey: ReadKind<RandomKey> = {
   opcode: 72,
   level: 1,
   mode: "read",
+  stepsMax: 10_000,
   keys: null,
   write(writer, { database, choice }) {
     writeDatabase(writer, database);
@@ -41,7 +42,9 @@ function anyKey(state: State, { database, choice }: RandomKey): OutcomeValue {
   const rest = Math.floor(choice / slotCount);
   let slot = choice % slotCount;
   for (let tries = 0; tries < randomKeyTriesMax; tries++) {
-    while (lists.sizeOf(slot) === 0) slot = (slot + 1) % slotCount;
+    let passed = 0;
+    for (; lists.sizeOf(slot) === 0; passed++) slot = (slot + 1) % slotCount;
+    state.budget.spend((passed >> 4) + Math.min(lists.sizeOf(slot), slotPageKeys) * listSteps);
     const isLarge = lists.sizeOf(slot) > slotPageKeys;
     const ids = isLarge ? firstFrom(state, lists, slot, rest * slotCount) : lists.idsOf(slot);
     const present = state.hasOverdue ? ids.filter((id) => !isOverdue(state, id)) : ids;

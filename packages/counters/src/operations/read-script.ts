@@ -12,6 +12,7 @@ export const readScript: ReadKind<ReadScript> = {
   opcode: 85,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   on: "anything",
   keys: allKeys,
   write: writeCall,

@@ -1,6 +1,6 @@
 /** Q.RENEW: the lease of a lock ends later, counted from now; never earlier. integer, when it ends | error FENCED: the lock is lost. */
 import type { KeyName } from "../keys.ts";
-import { fenced, holderOf, presentLock } from "../locks/present-lock.ts";
+import { fenced, holderOf, lockOfCommand } from "../locks/present-lock.ts";
 import { failure, integer } from "../outcomes.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
@@ -31,7 +31,7 @@ export const renewLock: WriteKind<RenewLock> = {
   apply(state, operation) {
     const { token, leaseMs } = operation;
     if (leaseMs === 0 || leaseMs > state.limits.lockTimeMaxMs) return failure("INVALID_ARGUMENT");
-    const lock = presentLock(state, operation);
+    const lock = lockOfCommand(state, operation);
     const holder = holderOf(lock, token);
     if (lock === undefined || holder === undefined) return fenced(operation, token);
     return integer(state.locks.renew(lock, holder, leaseMs, state));

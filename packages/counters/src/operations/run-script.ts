@@ -14,6 +14,7 @@ export const runScript: WriteKind<RunScript> = {
   opcode: 60,
   level: 1,
   mode: "write",
+  stepsMax: Infinity,
   on: "anything",
   keys: allKeys,
   // Each command of the script is checked.

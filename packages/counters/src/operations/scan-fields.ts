@@ -2,7 +2,7 @@
 import { readFlag, readOptionalBytes, writeFlag, writeOptionalBytes } from "../codec-fields.ts";
 import { globMatches } from "../glob.ts";
 import { SortedFields } from "../hashes/sorted-fields.ts";
-import { pageOf, slotPageKeys } from "../key-search.ts";
+import { listSteps, lookSteps, pageOf, slotPageKeys } from "../key-search.ts";
 import type { KeyName } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, bytes, failure, integer, itemBytes, valueOutcome, zero } from "../outcomes.ts";
@@ -25,6 +25,7 @@ export const scanFields: ReadKind<ScanFields> = {
   opcode: 102,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   on: "hashes",
   keys: oneKey,
   write(writer, operation) {
@@ -41,19 +42,21 @@ export const scanFields: ReadKind<ScanFields> = {
     return { type: "scanFields", database, key, cursor, count, pattern, withValues: readFlag(reader) };
   },
   evaluate(state, { database, key, cursor, count, pattern, withValues }, bytesMax) {
-    const { counters } = state;
+    const { counters, budget } = state;
     const id = findForRead(state, database, key);
     if (id < 0 || cursor >= positionEnd) return array([zero, array([])]);
     const { fields } = counters;
     // A small hash comes as a whole, as in Redis.
     const room = { keys: Math.max(slotPageKeys, count), bytes: Math.min(bytesMax, pageBytesMax), isEmpty: true };
+    budget.spend(Math.min(room.keys, fields.count(id)) * (lookSteps + listSteps));
     const { ids, end } = pageOf(state, fields.lists, fields.listOf(id), cursor, room);
     const sorted = new SortedFields(counters, ids, key.length);
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
     for (let index = 0; index < sorted.length; index++) {
       const field = sorted.name(index);
-      if (pattern !== null && !globMatches(pattern, field)) continue;
+      budget.spend(field.length >> 5);
+      if (pattern !== null && !globMatches(pattern, field, budget)) continue;
       const each = sorted.id(index);
       bytesLeft -= itemBytes + field.length + (withValues ? itemBytes + counters.textBytes(each) : 0);
       if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");

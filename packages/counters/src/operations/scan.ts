@@ -29,11 +29,15 @@ const types: readonly Scan["of"][] = [undefined, "hash", "string"];
  */
 export const pageBytesMax: number = 1024 * 1024;
 
+/** Steps to look into a slot, which may be empty. */
+const slotSteps = 2;
+
 export const scan: ReadKind<Scan> = {
   type: "scan",
   opcode: 70,
   level: 1,
   mode: "read",
+  stepsMax: Infinity,
   keys: null,
   write(writer, { database, cursor, count, pattern, of }) {
     writeDatabase(writer, database);
@@ -69,6 +73,7 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
       bytes: pageBytes - search.bytes,
       isEmpty: search.keys === 0,
     };
+    state.budget.spend(slotSteps);
     const page = pageOf(state, lists, slot, position, room);
     if (!search.take(page.ids)) return failure("VALUE_TOO_LARGE");
     position = page.end;

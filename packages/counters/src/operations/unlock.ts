@@ -1,6 +1,6 @@
 /** Q.UNLOCK: gives a lock back, or leaves the line. integer 1; 0 if the token neither holds the lock nor waits for it. */
 import type { KeyName } from "../keys.ts";
-import { presentLock } from "../locks/present-lock.ts";
+import { lockOfCommand } from "../locks/present-lock.ts";
 import { one, zero } from "../outcomes.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
@@ -27,7 +27,7 @@ export const unlock: WriteKind<Unlock> = {
     return { type: "unlock", ...name, token: reader.varint() };
   },
   apply(state, operation) {
-    const lock = presentLock(state, operation);
+    const lock = lockOfCommand(state, operation);
     if (lock === undefined) return zero;
     return state.locks.leave(lock, operation.token, state) === "nothing" ? zero : one;
   },

@@ -1,10 +1,10 @@
 /** The library `redis` of scripts (https://redis.io/docs/latest/develop/programmability/lua-api/). */
 import { redisErrorText } from "@quipu/core";
 import { type LibraryFunction, libraryOf } from "../lua/arguments.ts";
-import { formatGeneral, numberOfText } from "../lua/number.ts";
-import type { Runtime } from "../lua/runtime.ts";
+import { formatGeneral } from "../lua/number.ts";
+import { errorSteps, fractionSteps, type Runtime } from "../lua/runtime.ts";
 import { LuaTable, type Value } from "../lua/table.ts";
-import { LuaError, stringOfBytes, textOfC } from "../lua/value.ts";
+import { bytesOfString, LuaError, stringOfBytes, textOfC } from "../lua/value.ts";
 import type { Operation } from "../operations.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import type { Shape } from "./call.ts";
@@ -28,11 +28,17 @@ function field(name: "err" | "ok", text: string): LuaTable {
   return table;
 }
 
+/** Steps of a word of a command, besides those for its length. */
+const wordSteps = 5;
+
 /** A number as Redis passes it to a command: `%.17g`. */
-function wordOf(value: Value): string {
+function wordOf(value: Value, runtime: Runtime): string {
+  runtime.spend(wordSteps + (typeof value === "string" ? value.length >> 3 : 0));
   if (typeof value === "string") return value;
   if (typeof value !== "number") throw new CallError("ERR Lua redis lib command arguments must be strings or integers");
-  return Number.isSafeInteger(value) && value !== 0 ? String(value) : formatGeneral(value, 17, false);
+  if (Number.isSafeInteger(value) && !Object.is(value, -0)) return String(value);
+  runtime.spend(fractionSteps);
+  return formatGeneral(value, 17, false);
 }
 
 function valueOf(outcome: OutcomeValue, shape: Shape): Value {
@@ -57,10 +63,9 @@ function valueOf(outcome: OutcomeValue, shape: Shape): Value {
 
 function call(context: CallContext, args: Values, runtime: Runtime): Value {
   if (args.length === 0) throw new CallError("ERR Please specify at least one argument for this redis lib call");
-  for (const word of args) if (typeof word === "string") runtime.spend(word.length >> 3);
-  const words = new Words(args.map(wordOf));
+  const words = new Words(args.map((word) => wordOf(word, runtime)));
   if (words.name === "ping" && words.count > 2) throw new CallError("ERR wrong number of arguments for 'ping' command");
-  const wordsMax = { echo: 2, time: 1 }[words.name] ?? Infinity;
+  const wordsMax = words.name === "echo" ? 2 : words.name === "time" ? 1 : Infinity;
   if (words.count > wordsMax || (words.name === "echo" && words.count < wordsMax)) throw wrongCount();
   switch (words.name) {
     case "ping":
@@ -81,9 +86,10 @@ function call(context: CallContext, args: Values, runtime: Runtime): Value {
 
 /** `redis.error_reply` and `redis.status_reply`. */
 function replyOf(name: "err" | "ok"): LibraryFunction {
-  return ([text, ...rest]) => {
+  return ([text, ...rest], { runtime }) => {
     if (typeof text !== "string" || rest.length > 0) return [field("err", "ERR wrong number or type of arguments")];
     if (name === "ok") return [field(name, text)];
+    runtime.walkString(text.length);
     return [field(name, withCode(textOfC(text).replace(/^-/, "")))];
   };
 }
@@ -91,23 +97,24 @@ function replyOf(name: "err" | "ok"): LibraryFunction {
 /** The first word of an error is its code. Redis gives one to an error that has only one word. */
 function withCode(text: string): string {
   const end = text.indexOf(" ");
-  const message = text.slice(end + 1).replace(/^[\r\n]+|[\r\n]+$/g, "");
+  const message = text.slice(end + 1).replace(/^[\r\n]+|(?<![\r\n])[\r\n]+$/g, "");
   return `${end < 0 ? "ERR" : text.slice(0, end)} ${message}`;
 }
 
-function errorOfLog([level, ...texts]: Values): string | undefined {
+function errorOfLog([level, ...texts]: Values, runtime: Runtime): string | undefined {
   if (texts.length === 0) return "ERR redis.log() requires two arguments or more.";
-  const number = typeof level === "string" ? numberOfText(level) : level;
+  const number = runtime.numberOf(level);
   if (typeof number !== "number") return "ERR First argument must be a number (log level).";
   return Math.trunc(number) >= 0 && Math.trunc(number) <= 3 ? undefined : "ERR Invalid debug level.";
 }
 
 /** Runs `run`, and gives its error to `fail`. */
-function attempt(run: () => Value, fail: (error: LuaTable) => Value): Values {
+function attempt(runtime: Runtime, run: () => Value, fail: (error: LuaTable) => Value): Values {
   try {
     return [run()];
   } catch (error) {
     if (!(error instanceof CallError)) throw error;
+    runtime.spend(errorSteps);
     return [fail(field("err", error.text))];
   }
 }
@@ -117,9 +124,10 @@ export function redisLibrary(runtime: Runtime, context: CallContext): LuaTable {
     throw new LuaError(error);
   };
   const library = libraryOf(runtime, {
-    call: (args) => attempt(() => call(context, args, runtime), raise),
+    call: (args) => attempt(runtime, () => call(context, args, runtime), raise),
     pcall: (args) =>
       attempt(
+        runtime,
         () => call(context, args, runtime),
         (error) => error,
       ),
@@ -128,11 +136,11 @@ export function redisLibrary(runtime: Runtime, context: CallContext): LuaTable {
     sha1hex: (args, read) => {
       if (args.length !== 1) return raise(field("err", "ERR wrong number of arguments"));
       const text = read.string(args, 1);
-      read.runtime.spend(text.length);
-      return [hashText(sha1(Uint8Array.from(text, (character) => character.charCodeAt(0))))];
+      read.runtime.spend(200 + text.length);
+      return [hashText(sha1(bytesOfString(text)))];
     },
     log: (args) => {
-      const error = errorOfLog(args);
+      const error = errorOfLog(args, runtime);
       // Every replica would write the line.
       return error === undefined ? [] : raise(field("err", error));
     },

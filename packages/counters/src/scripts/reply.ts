@@ -3,11 +3,15 @@
  * string (https://redis.io/docs/latest/develop/programmability/lua-api/, "Data type conversion").
  */
 import { formatGeneral } from "../lua/number.ts";
+import { fractionSteps, type Runtime } from "../lua/runtime.ts";
 import { LuaTable, type Value } from "../lua/table.ts";
 import { textOfC } from "../lua/value.ts";
 
 /** Deeper tables are refused, as in Redis. */
 const depthMax = 100;
+
+/** Steps of a table, besides those of its items. */
+const tableSteps = 10;
 
 export const nullReply = "$-1\r\n";
 
@@ -27,12 +31,16 @@ export class ReplyWriter {
   readonly #parts: string[] = [];
   #bytesLeft: number;
 
-  constructor(bytesMax: number) {
+  readonly #runtime: Runtime;
+
+  constructor(runtime: Runtime, bytesMax: number) {
+    this.#runtime = runtime;
     this.#bytesLeft = bytesMax;
   }
 
-  static of(value: Value, bytesMax: number): string {
-    const writer = new ReplyWriter(bytesMax);
+  /** Throws ReplyTooLong or OutOfSteps. */
+  static of(runtime: Runtime, value: Value, bytesMax: number): string {
+    const writer = new ReplyWriter(runtime, bytesMax);
     writer.#value(value, 0);
     return writer.#parts.join("");
   }
@@ -40,7 +48,27 @@ export class ReplyWriter {
   #push(text: string): void {
     this.#bytesLeft -= text.length;
     if (this.#bytesLeft < 0) throw new ReplyTooLong();
+    this.#runtime.spend(3 + (text.length >> 4));
     this.#parts.push(text);
+  }
+
+  /** A string of the table that becomes one line, if it has one. */
+  #line(table: LuaTable, name: string): string | undefined {
+    const text = table.get(name);
+    if (typeof text !== "string") return undefined;
+    this.#runtime.spend(2 * text.length);
+    return oneLine(text);
+  }
+
+  #entries(table: LuaTable, withValues: boolean): LuaTable {
+    const runtime = this.#runtime;
+    const items: Value[] = [];
+    for (let entry = runtime.next(table, undefined); entry; entry = runtime.next(table, entry[0])) {
+      runtime.spend(2);
+      items.push(entry[0]);
+      if (withValues) items.push(entry[1]);
+    }
+    return new LuaTable(items);
   }
 
   #value(value: Value, depth: number): void {
@@ -60,27 +88,31 @@ export class ReplyWriter {
 
   /** Types that only RESP3 has, as Redis shows them to clients with RESP2: strings, and lists of the keys of a table. */
   #specialOf(table: LuaTable): Value {
-    const number = table.get("big_number");
-    if (typeof number === "string") return oneLine(number);
+    const number = this.#line(table, "big_number");
+    if (number !== undefined) return number;
     const verbatim = table.get("verbatim_string");
     if (typeof verbatim === "object" && typeof verbatim.get("format") === "string") {
       const text = verbatim.get("string");
       if (typeof text === "string") return text;
     }
     const map = table.get("map");
-    if (typeof map === "object") return new LuaTable([...entriesOf(map)].flat());
+    if (typeof map === "object") return this.#entries(map, true);
     const set = table.get("set");
-    return typeof set === "object" ? new LuaTable([...entriesOf(set)].map(([key]) => key)) : undefined;
+    return typeof set === "object" ? this.#entries(set, false) : undefined;
   }
 
   #table(table: LuaTable, depth: number): void {
     if (depth === depthMax) return this.#push(errorReply("ERR reached lua stack limit"));
-    const error = table.get("err");
-    if (typeof error === "string") return this.#push(errorReply(error));
-    const status = table.get("ok");
-    if (typeof status === "string") return this.#push(`+${oneLine(status)}\r\n`);
+    this.#runtime.spend(tableSteps);
+    const error = this.#line(table, "err");
+    if (error !== undefined) return this.#push(`-${error}\r\n`);
+    const status = this.#line(table, "ok");
+    if (status !== undefined) return this.#push(`+${status}\r\n`);
     const double = table.get("double");
-    if (typeof double === "number") return this.#value(formatGeneral(double, 17, false), depth);
+    if (typeof double === "number") {
+      this.#runtime.spend(fractionSteps);
+      return this.#value(formatGeneral(double, 17, false), depth);
+    }
     const special = this.#specialOf(table);
     if (special !== undefined) return this.#value(special, depth);
     let length = 0;
@@ -88,11 +120,6 @@ export class ReplyWriter {
     this.#push(`*${length}\r\n`);
     for (let at = 1; at <= length; at++) this.#value(table.get(at), depth + 1);
   }
-}
-
-function* entriesOf(table: LuaTable): Iterable<readonly [Value, Value]> {
-  for (let entry = table.next(undefined); entry !== undefined && entry !== null; entry = table.next(entry[0]))
-    yield entry;
 }
 
 /** Without the fraction. C turns what does not fit into the lowest integer. */

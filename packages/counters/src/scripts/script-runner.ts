@@ -4,8 +4,10 @@
  * It may use only the keys that it names, because rights, claims of transactions and the choice of the shard depend on them.
  */
 import { invariant } from "@quipu/core";
+import { OutOfSteps } from "../budget.ts";
 import { clientKeyOf } from "../hashes/field-name.ts";
 import { Interpreter } from "../lua/interpreter.ts";
+import { errorSteps } from "../lua/runtime.ts";
 import { LuaTable, type LuaFunction, type Value } from "../lua/table.ts";
 import { LuaError, LuaLimitError, stringOfBytes, textOfC } from "../lua/value.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations.ts";
@@ -23,17 +25,24 @@ import { CallError } from "./words.ts";
 
 /** Redis calls every script so in its messages. */
 const chunk = "user_script";
-/** Compiled scripts in memory, some ten kilobytes each. Redis keeps 500 that came by EVAL. */
-const compiledMax = 500;
+/** Texts of the compiled scripts in memory, which need up to a hundred times as much. */
+const compiledBytesMax: number = 512 * 1024;
+/** A shorter script counts as this long. */
+const compiledBytesMin = 256;
+/** Steps to compile a byte of a script. A request spends them once for each script, also if it was compiled before. */
+const sourceByteSteps = 12;
+/** Steps to begin and end a script. */
+const scriptSteps = 150;
 const replyBytesMax: number = 8 * 1024 * 1024;
-/** Commands of one script. */
-const callsMax = 10_000;
-/** Steps of a command for each of its keys. */
-const keySteps = 50;
+/** Steps of a command for each of its keys, and for each item of a list that it returns. */
+const keySteps = 100;
+const itemSteps = 5;
 
 interface Compiled {
   readonly script: LuaFunction;
   readonly isReadOnly: boolean;
+  /** The last request that has spent the steps to compile it. */
+  request: number;
 }
 
 /** The script that runs. */
@@ -43,7 +52,6 @@ interface Run {
   readonly isReadOnly: boolean;
   /** Undefined: the script is part of the log. Otherwise it only reads, at this time. */
   readonly nowMs: number | undefined;
-  calls: number;
 }
 
 export class StateScriptRunner implements ScriptRunner {
@@ -52,6 +60,9 @@ export class StateScriptRunner implements ScriptRunner {
   readonly #state: State;
   #interpreter: Interpreter | undefined;
   readonly #compiled = new Map<string, Compiled>();
+  #compiledBytes = 0;
+  /** The last request that had a script. */
+  #request = -1;
   #run: Run | undefined;
 
   constructor(state: State) {
@@ -61,7 +72,7 @@ export class StateScriptRunner implements ScriptRunner {
   /** Made when the first script comes: most machines never run one. */
   get #lua(): Interpreter {
     if (this.#interpreter === undefined) {
-      this.#interpreter = new Interpreter(chunk);
+      this.#interpreter = new Interpreter(chunk, this.#state.budget);
       const { runtime } = this.#interpreter;
       const apply = (operation: Operation): OutcomeValue => this.#apply(operation);
       const context = { apply, database: () => this.#present.call.database, timeMs: () => this.#timeMs };
@@ -85,20 +96,32 @@ export class StateScriptRunner implements ScriptRunner {
   }
 
   #compile(hash: Uint8Array, source: Uint8Array): Compiled | OutcomeValue {
+    const { budget } = this.#state;
+    const { request } = budget;
+    if (!budget.take(scriptSteps)) return failure("TOO_MANY_STEPS");
+    // Only between requests: the steps of a request must not depend on what this replica has compiled before.
+    if (request !== this.#request && this.#compiledBytes > compiledBytesMax) {
+      this.#compiled.clear();
+      this.#compiledBytes = 0;
+    }
+    this.#request = request;
     const name = hashText(hash);
     const known = this.#compiled.get(name);
-    if (known !== undefined) return known;
+    if (known?.request === request) return known;
     if (source.length > scriptBytesMax) {
       return textOutcome(errorReply(`ERR the script is longer than ${scriptBytesMax} bytes`));
     }
+    if (!budget.take(source.length * sourceByteSteps)) return failure("TOO_MANY_STEPS");
+    if (known !== undefined) return Object.assign(known, { request });
     if (compareBytes(sha1(source), hash) !== 0) return failure("INVALID_ARGUMENT");
     try {
       const { text, isReadOnly } = readShebang(stringOfBytes(source));
-      const compiled = { script: this.#lua.compile(text), isReadOnly };
-      if (this.#compiled.size >= compiledMax) this.#compiled.clear();
+      const compiled = { script: this.#lua.compile(text), isReadOnly, request };
+      this.#compiledBytes += Math.max(source.length, compiledBytesMin);
       this.#compiled.set(name, compiled);
       return compiled;
     } catch (error) {
+      budget.take(2 * errorSteps);
       if (error instanceof CallError) return textOutcome(errorReply(error.text));
       if (!(error instanceof LuaError)) throw error;
       return textOutcome(errorReply(`ERR Error compiling script (new function): ${error.message}`));
@@ -127,9 +150,10 @@ export class StateScriptRunner implements ScriptRunner {
   #runCompiled({ script, isReadOnly }: Compiled, call: ScriptCall, nowMs: number | undefined): OutcomeValue {
     const state = this.#state;
     const { index, outcomeBytesLeft } = state;
+    if (!state.budget.take(stepsOfArguments(call))) return failure("TOO_MANY_STEPS");
     const keys = new NameList();
     for (const key of call.keys) keys.add(call.database, key);
-    const run: Run = { call, keys, isReadOnly, nowMs, calls: 0 };
+    const run: Run = { call, keys, isReadOnly, nowMs };
     this.#run = run;
     const { globals } = this.#lua;
     globals.set("KEYS", new LuaTable(call.keys.map(stringOfBytes)));
@@ -139,35 +163,40 @@ export class StateScriptRunner implements ScriptRunner {
     state.journal.begin();
     try {
       const [value] = this.#lua.run(script, state.lsn + index);
-      outcome = textOutcome(ReplyWriter.of(value, replyBytesMax));
+      outcome = textOutcome(ReplyWriter.of(this.#lua.runtime, value, replyBytesMax));
       if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
       if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
       state.journal.commit();
     } catch (error) {
       state.journal.rollBack();
       outcome = this.#failed(error, call);
+    } finally {
+      state.counters.fields.endScript();
+      this.#run = undefined;
+      state.index = index;
     }
-    state.counters.fields.endScript();
-    this.#run = undefined;
-    state.index = index;
     return outcome;
   }
 
   #failed(error: unknown, { hash }: ScriptCall): OutcomeValue {
+    const { budget } = this.#state;
+    if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
+    budget.take(2 * errorSteps);
     if (error instanceof ReplyTooLong) return failure("VALUE_TOO_LARGE");
     const { runtime } = this.#lua;
     const place = `script: ${hashText(hash)}, on @${chunk}:${Math.max(1, Math.abs(runtime.line))}.`;
     if (error instanceof LuaLimitError) return textOutcome(errorReply(`ERR ${error.message} ${place}`));
-    // The limits keep far away from it. But an exception here would come again with each replay of the log.
-    if (error instanceof RangeError) return textOutcome(errorReply(`ERR the script needs too much memory ${place}`));
+    // Any other exception is a bug. It must not become a reply, because another replica may not have it.
     if (!(error instanceof LuaError)) throw error;
-    return textOutcome(errorReply(`${textOfC(textOfError(error.value))} ${place}`));
+    const text = textOfError(error.value);
+    return budget.take(2 * text.length)
+      ? textOutcome(errorReply(`${textOfC(text)} ${place}`))
+      : failure("TOO_MANY_STEPS");
   }
 
   #apply(operation: Operation): OutcomeValue {
     const run = this.#present;
     const state = this.#state;
-    if (++run.calls > callsMax) throw new CallError(`ERR a script calls at most ${callsMax} commands`);
     const { runtime } = this.#lua;
     const isReading = isRead(operation);
     if (!isReading && run.isReadOnly) throw new CallError("ERR Write commands are not allowed from read-only scripts.");
@@ -185,15 +214,27 @@ export class StateScriptRunner implements ScriptRunner {
       outcome = applyOperation(state, operation);
       if (!isReading) this.onWrite?.(operation);
     }
-    runtime.spend(bytesOf(operation, outcome) >> 3);
+    runtime.spend(stepsOfOutcome(operation, outcome));
     return outcome;
   }
 }
 
-/** How many bytes a command has read or copied, about. */
-function bytesOf(operation: Operation, outcome: OutcomeValue): number {
-  if (outcome.type === "error") return outcome.code === "VALUE_TOO_LARGE" ? replyBytesMax : 0;
-  return operation.type === "append" && outcome.type === "integer" ? Number(outcome.value) : outcomeBytes(outcome);
+/** Steps to make KEYS and ARGV. */
+function stepsOfArguments({ keys, args }: ScriptCall): number {
+  let steps = 0;
+  for (const key of keys) steps += 20 + (key.length >> 2);
+  for (const word of args) steps += 5 + (word.length >> 3);
+  return steps;
+}
+
+/** Steps for what a command has read or copied. */
+function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
+  if (outcome.type === "error") {
+    // A script cannot catch the first. The second comes after much work.
+    return outcome.code === "TOO_MANY_STEPS" || outcome.code === "VALUE_TOO_LARGE" ? Infinity : 0;
+  }
+  if (operation.type === "append" && outcome.type === "integer") return Number(outcome.value) >> 3;
+  return (outcomeBytes(outcome) >> 3) + (outcome.type === "array" ? outcome.items.length * itemSteps : 0);
 }
 
 const noScript: OutcomeValue = textOutcome(errorReply("NOSCRIPT No matching script. Please use EVAL."));

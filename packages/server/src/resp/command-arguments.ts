@@ -3,7 +3,7 @@ import { type Int64, int64Parse } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/counters";
 import type { RespRequestParser } from "@quipu/protocol";
 import { copyOf } from "./byte-slices.ts";
-import { expiryMsMax, keyBytesMax, namesMax, valueBytesMax } from "./limits.ts";
+import { expiryMsMax, keyBytesMax, namesMax, patternBytesMax, valueBytesMax } from "./limits.ts";
 import { notAnIntegerText, Refusal, syntaxError } from "./refusal.ts";
 
 /** A command as its words, the name first. The bytes do not change while the command exists. */
@@ -70,6 +70,12 @@ export function valueAt(args: CommandArguments, index: number): Uint8Array {
 export function namesFrom(args: CommandArguments, from: number): readonly string[] {
   if (args.length - from > namesMax) throw new Refusal(`OVERLOADED ask for at most ${namesMax} names at a time`);
   return args.slice(from).map((_, offset) => textAt(args, from + offset));
+}
+
+/** A pattern that is matched without a budget of steps. */
+export function shortPattern(pattern: Uint8Array): Uint8Array {
+  if (pattern.length > patternBytesMax) throw new Refusal(`ERR a pattern has at most ${patternBytesMax} bytes`);
+  return pattern;
 }
 
 /** All arguments from `from` on, as keys. */

@@ -20,11 +20,12 @@ import { Fifo } from "./fifo.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
 import { bytesPerCommand, connectionBytes } from "./limits.ts";
 import { newClient } from "./new-client.ts";
-import { isWalk, Reading } from "./reading.ts";
+import { Reading } from "./reading.ts";
 import { evictedText, failureText } from "./refusal.ts";
 import { Replies } from "./replies.ts";
 import { commandTag, formatByContext, formatInteger, replyMask, type ReplyFormat, silentFlag } from "./reply-format.ts";
 import { contextOf } from "./planned-reply.ts";
+import { costOf, StepWindow } from "./step-window.ts";
 import { heldBytesOf, TransactionState } from "./transaction-state.ts";
 import type { TurnTaker } from "./turns.ts";
 import { guardedDoor } from "../users/guarded-door.ts";
@@ -53,6 +54,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   readonly #socket: ClientStream;
   readonly #parser = new RespRequestParser();
   readonly #replies: Replies;
+  readonly #window = new StepWindow();
   #reading: Reading;
   #hotPath: HotPath;
   /** Chunks that arrived while a command was waiting. */
@@ -180,8 +182,6 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   submit({ operation, format, show }: Plan): boolean {
-    // One at a time: reads that wait together are executed together, without turns for other connections.
-    if (isWalk(operation) && this.pendingOrdered + this.pendingReads > 0) return false;
     if (show !== undefined) {
       // Its reply context must come after those of waiting reads.
       if (this.pendingReads > 0) return false;
@@ -195,6 +195,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       const { database, key, delta } = operation;
       this.#replica.submit(this, tag, { type: "add", database, bytes: key, start: 0, end: key.length, delta });
     } else {
+      this.#countCost(operation);
       this.#replica.submit(this, tag, { type: "write", command: operation });
     }
     return true;
@@ -203,7 +204,21 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   submitCommand(command: Command, format: ReplyFormat, context?: ReplyContext): void {
     if (context !== undefined) this.#replies.pushContext(context);
     this.pendingOrdered += 1;
+    this.#countCost(command);
     this.#replica.submit(this, format | this.#silence | this.#command, { type: "write", command });
+  }
+
+  /** The command will wait for the log. */
+  #countCost(command: Command): void {
+    const cost = costOf(command);
+    if (cost > 0) this.#window.add(cost, this.door.clock.monotonicMs());
+  }
+
+  /** True while costly commands have to get their replies before the next command. */
+  #isWindowFull(): boolean {
+    if (this.#window.used === 0) return false;
+    if (this.pendingOrdered + this.pendingReads === 0) this.#window.drained(this.door.clock.monotonicMs());
+    return this.#window.isFull;
   }
 
   submitRead({ operation, format }: Plan, context: ReplyContext): void {
@@ -306,7 +321,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (this.#isRunning) return;
     this.door.turns.countPending(this);
     this.#replies.send();
-    if (this.#isBlocked) this.#scheduleResume();
+    if (!this.#isWindowFull() && this.#isBlocked) this.#scheduleResume();
     this.#closeIfAnswered();
   }
 
@@ -400,7 +415,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       if (replies.writer.length > limits.outputPauseBytes) replies.send();
       if (replies.isFull || replies.isWaitingFull) return false;
       if (this.pendingOrdered + this.pendingReads >= pendingMax) return false;
-      if (turns.taken - takenBefore >= commandsMax) {
+      if (turns.taken - takenBefore >= commandsMax || turns.isOver) {
         this.#waitsForTurn = true;
         return false;
       }
@@ -422,7 +437,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
         statistics.commands += 1;
         turns.taken += 1;
       }
-      this.#isHeld = !this.#startCommand();
+      this.#isHeld = this.#isWindowFull() || !this.#startCommand();
       if (this.#isHeld) return false;
     }
     return true;
@@ -482,6 +497,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   read(operation: ReadOperation, tag: number): boolean {
     if (this.pendingOrdered > 0) {
       this.pendingOrdered += 1;
+      this.#countCost(operation);
       const ifReserved = this.client.readMode.type === "linearizable" ? undefined : "ignore";
       this.#replica.submit(this, tag, { type: "readInOrder", operation, ifReserved });
       return true;
@@ -492,6 +508,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       return true;
     }
     this.pendingReads += 1;
+    this.#countCost(operation);
     this.#readRefusal = undefined;
     this.#isReading = true;
     if (this.#reading.isLinearizable) this.#replica.submit(this, tag, { type: "read", operation });

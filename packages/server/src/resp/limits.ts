@@ -51,10 +51,10 @@ export const keyBytesMax: number = 64 * kibibyte;
 export const valueBytesMax: number = mebibyte;
 
 /**
- * Number of KEYS, SCAN and HSCAN in one MULTI. Every replica applies a record without a pause, and again after a restart.
- * Thousands of these commands would stop the cell for a long time.
+ * Patterns that no budget of steps pays for: those of PSUBSCRIBE, CONFIG GET and COMMAND LIST. Matching takes up to the
+ * length of the pattern times that of the name, which is some ten milliseconds for the longest key.
  */
-export const walksPerTransactionMax = 16;
+export const patternBytesMax = 256;
 
 /** Operations of one Q.BATCH. The SDK never sends more. */
 export const batchOperationsMax = 1_024;

@@ -1,13 +1,8 @@
 /** Decides from which state a connection may read, according to its read mode. */
 import type { CounterDoor, ShardPositions } from "@quipu/cluster";
 import { type Lsn, lsn } from "@quipu/core";
-import type { CounterMachine, Operation } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/counters";
 import type { ClientState } from "./connection-face.ts";
-
-/** True for operations that check many keys. */
-export function isWalk({ type }: Operation): boolean {
-  return type === "scan" || type === "keys";
-}
 
 /** The first shard of a cell, which may be the only one. */
 const onlyShard = 0;

@@ -6,6 +6,7 @@ import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/clu
 import { globMatches } from "@quipu/counters";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { RespConnection } from "./connection-face.ts";
+import { Fifo } from "./fifo.ts";
 import { databaseCount } from "./limits.ts";
 import { notificationWords } from "./notification-word.ts";
 
@@ -15,12 +16,15 @@ export const subscriptionsMax = 1_000;
 const eventsAtOnce = 100;
 /** If the client has not read as much, it gets no more for a while, and then only the last changes. */
 const unsentBytesMax = 256 * 1024;
+/** Time for the events of one connection in one turn. A pattern can take long for a long key. */
+const sendingMsMax = 5;
 const pauseMs = 20;
 
 const keyspaceOf = (database: number): Uint8Array => encodeUtf8(`__keyspace@${database}__:`);
 const keyeventOf = (database: number): Uint8Array => encodeUtf8(`__keyevent@${database}__:`);
 
 interface Subscription {
+  readonly id: string;
   readonly name: Uint8Array;
   readonly isPattern: boolean;
   readonly readers: readonly EventReader[];
@@ -44,6 +48,8 @@ export class Subscriptions {
   readonly #connection: RespConnection;
   readonly #events: KeyEvents;
   readonly #all = new Map<string, Subscription>();
+  /** Events that the readers have given, and that are not sent yet. */
+  readonly #taken = new Fifo<{ readonly subscription: Subscription; readonly event: ChangeEvent }>();
   #isScheduled = false;
 
   constructor(connection: RespConnection, events: KeyEvents) {
@@ -78,7 +84,7 @@ export class Subscriptions {
       reader.take(eventsAtOnce);
       reader.onEvents = () => this.#schedule();
     }
-    this.#all.set(id, { name: name.slice(), isPattern, readers });
+    this.#all.set(id, { id, name: name.slice(), isPattern, readers });
     this.#changed();
     return true;
   }
@@ -118,18 +124,28 @@ export class Subscriptions {
     const { unsent } = connection.buffers;
     // A message may not stand among the replies to reads that wait.
     if (connection.pendingReads > 0 || unsent > unsentBytesMax) return this.#schedule(pauseMs);
-    let hasMore = false;
-    for (const subscription of this.#all.values()) {
-      for (const reader of subscription.readers) {
-        const taken = reader.take(eventsAtOnce);
-        hasMore ||= taken.length >= eventsAtOnce;
-        for (const { event } of taken) if (event.type === "change") this.#tell(subscription, event);
-        // The client connects again, perhaps to another node.
-        if (taken.length === 0 && reader.endedBecause !== undefined) return connection.closeWhenAnswered();
+    const { clock } = connection.door;
+    const untilMs = clock.monotonicMs() + sendingMsMax;
+    let hasMore = this.#taken.length > 0;
+    if (!hasMore) {
+      for (const subscription of this.#all.values()) {
+        for (const reader of subscription.readers) {
+          const taken = reader.take(eventsAtOnce);
+          hasMore ||= taken.length >= eventsAtOnce;
+          for (const { event } of taken) if (event.type === "change") this.#taken.push({ subscription, event });
+          // The client connects again, perhaps to another node.
+          if (taken.length > 0 || reader.endedBecause === undefined) continue;
+          if (this.#taken.length === 0) return connection.closeWhenAnswered();
+          hasMore = true;
+        }
       }
     }
+    for (let next = this.#taken.shift(); next !== undefined; next = this.#taken.shift()) {
+      if (this.#all.get(next.subscription.id) === next.subscription) this.#tell(next.subscription, next.event);
+      if (clock.monotonicMs() >= untilMs) break;
+    }
     connection.flush();
-    if (hasMore) this.#schedule(0);
+    if (hasMore || this.#taken.length > 0) this.#schedule(0);
   }
 
   #tell({ name, isPattern }: Subscription, event: ChangeEvent): void {

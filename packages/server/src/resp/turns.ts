@@ -18,6 +18,9 @@ const microsecondsPerCommand = 4;
 /** A connection may always start this many. With fewer, changing turns would take longer than the commands. */
 const shareMin = 64;
 
+/** After slow commands have taken this long, all connections wait until timers and other nodes had their turn. */
+const slowMsMax = 40;
+
 export interface TurnTaker {
   takeTurn(): void;
 }
@@ -37,6 +40,8 @@ export class Turns {
   readonly #clock: Pick<Clock, "endOfTurn">;
   readonly #waiting = new Fifo<TurnTaker>();
   #isScheduled = false;
+  /** Time of slow commands since the last round. */
+  #slowMs = 0;
 
   constructor(clock: Pick<Clock, "endOfTurn">) {
     this.#clock = clock;
@@ -58,6 +63,12 @@ export class Turns {
   /** A command outside the fast path took this time, which shortens the turn. */
   spend(elapsedMs: number): void {
     this.taken += Math.floor((elapsedMs * 1000) / microsecondsPerCommand);
+    if (elapsedMs >= 1) this.#slowMs += elapsedMs;
+  }
+
+  /** No connection may start a command before the next round. */
+  get isOver(): boolean {
+    return this.#slowMs >= slowMsMax;
   }
 
   countPending(user: LogUser): void {
@@ -81,8 +92,9 @@ export class Turns {
   #round(): void {
     this.#isScheduled = false;
     this.taken = 0;
+    this.#slowMs = 0;
     // Once for each connection. Those with more to do wait again.
-    for (let left = this.#waiting.length; left > 0; left--) this.#waiting.shift()?.takeTurn();
+    for (let left = this.#waiting.length; left > 0 && !this.isOver; left--) this.#waiting.shift()?.takeTurn();
     if (this.#waiting.length > 0) this.#schedule();
   }
 }

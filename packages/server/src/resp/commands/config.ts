@@ -2,7 +2,7 @@
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/counters";
-import { type CommandArguments, namesFrom, textAt } from "../command-arguments.ts";
+import { type CommandArguments, namesFrom, shortPattern, textAt } from "../command-arguments.ts";
 import type { CommandFlag } from "../command.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import { container } from "../container.ts";
@@ -10,7 +10,7 @@ import { redisSettings } from "../settings.ts";
 import { Refusal, syntaxError, wrongArity } from "../refusal.ts";
 
 function get({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
-  const patterns = namesFrom(args, 2).map((pattern) => encodeUtf8(pattern.toLowerCase()));
+  const patterns = namesFrom(args, 2).map((pattern) => shortPattern(encodeUtf8(pattern.toLowerCase())));
   const found = [...redisSettings].filter(([name]) => {
     const bytes = encodeUtf8(name);
     return patterns.some((pattern) => globMatches(pattern, bytes));

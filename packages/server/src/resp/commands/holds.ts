@@ -126,7 +126,7 @@ function planList(args: CommandArguments, { database }: PlanContext): Plan {
 
 /** Holds in one reply of Q.HOLDS. */
 const listedUsually = 100;
-const listedMax = 100_000;
+const listedMax = 10_000;
 
 /** The names of what `info` returns. Later versions may add more at the end. */
 const infoNames = [

@@ -1,7 +1,7 @@
 /** `COMMAND …`: describes the command table to clients (https://redis.io/docs/latest/commands/command/). */
 import { globMatches } from "@quipu/counters";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
-import { type CommandArguments, isWord, keywordAt, namesFrom, textAt } from "../command-arguments.ts";
+import { type CommandArguments, isWord, keywordAt, namesFrom, shortPattern, textAt } from "../command-arguments.ts";
 import { hasArity, keyIndexes } from "../command.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../connection-face.ts";
 import { categoriesOf, writeDocs, writeInfo } from "../command-descriptions.ts";
@@ -67,7 +67,7 @@ function list(table: CommandTable, args: CommandArguments, reply: RespWriter): v
 
 function listFilter(args: CommandArguments): (entry: CommandEntry) => boolean {
   if (args.length !== 5 || !isWord(args[2] as Uint8Array, "filterby")) throw syntaxError();
-  const pattern = new TextEncoder().encode(textAt(args, 4).toLowerCase());
+  const pattern = shortPattern(new TextEncoder().encode(textAt(args, 4).toLowerCase()));
   switch (keywordAt(args, 3)) {
     case "MODULE":
       return () => false;

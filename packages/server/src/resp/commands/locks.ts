@@ -84,7 +84,7 @@ function planList(args: CommandArguments, { database }: PlanContext): Plan {
 
 /** Holders and waiters in one reply of Q.LOCKS. */
 const listedUsually = 100;
-const listedMax = 100_000;
+const listedMax = 10_000;
 
 export const lockCommands: readonly CommandEntry[] = operationRows("quipu", [
   {

@@ -1,7 +1,7 @@
 /** `SUBSCRIBE`, `PSUBSCRIBE` and their opposites, for the notifications in subscriptions.ts. */
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
-import type { CommandArguments } from "../command-arguments.ts";
+import { type CommandArguments, shortPattern } from "../command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import { failureText, Refusal } from "../refusal.ts";
 import { subscriptionsMax, type Subscriptions, subscriptionsOf } from "../subscriptions.ts";
@@ -19,6 +19,7 @@ const subscribe =
     if (subscriptions.count + args.length - 1 > subscriptionsMax) {
       throw new Refusal(`OVERLOADED a connection has at most ${subscriptionsMax} subscriptions`);
     }
+    if (isPattern) for (const pattern of args.slice(1)) shortPattern(pattern);
     for (const name of args.slice(1)) {
       try {
         if (!subscriptions.add(name, isPattern)) throw new Refusal(noChannel);

@@ -8,8 +8,6 @@ import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import type { ReplyContext } from "../plan.ts";
 import { transactionReply } from "../planned-reply.ts";
 import { failureText, Refusal } from "../refusal.ts";
-import { walksPerTransactionMax } from "../limits.ts";
-import { isWalk } from "../reading.ts";
 import { formatByContext } from "../reply-format.ts";
 import { planTransaction } from "../transaction-plan.ts";
 
@@ -53,13 +51,6 @@ export function takeTransaction(connection: RespConnection, name: string): Built
   connection.transactionChanged();
   if (plan === undefined) throw new Refusal("EXECABORT Transaction discarded because of previous errors.");
   const { operations, replies, watches, databaseBefore } = plan;
-  const walks = operations.filter((operation) => isWalk(operation) || operation.type === "scanFields");
-  if (walks.length > walksPerTransactionMax) {
-    connection.client.database = databaseBefore;
-    throw new Refusal(
-      `OVERLOADED a transaction holds at most ${walksPerTransactionMax} KEYS and SCAN, HSCAN included; nothing was done`,
-    );
-  }
   const command = { type: "transaction", watches, conditions: [], atomicity: "each", operations } as const;
   const context = transactionReply(replies);
   const isSelecting = connection.client.database !== databaseBefore;

@@ -1,0 +1,65 @@
+/**
+ * The budget of one request, in steps (decision 0063). Scripts, patterns and all other work that the length of a
+ * request does not limit spend from it. A step takes at most about 100 ns: `npm run bench -- --only steps` checks that.
+ *
+ * Steps decide outcomes. So they may depend only on the request and the state, never on a cache or a table's layout.
+ */
+
+/** The request has no steps left. Scripts cannot catch this. */
+export class OutOfSteps extends Error {
+  override readonly name = "OutOfSteps";
+}
+
+/** One for all, because JavaScript takes long to make an error, and thousands of commands may be refused in a row. */
+const outOfSteps = new OutOfSteps("the request has no steps left");
+
+/**
+ * Steps to go through a whole table, besides those for its entries. The time depends on how many entries the table had
+ * once, which differs between replicas. So a request can do this only 16 times.
+ */
+export const tableWalkSteps = 60_000;
+
+export class Budget {
+  readonly stepsMax: number;
+  /** Tells requests apart: it changes between any two that spend steps. */
+  request = 0;
+  #left: number;
+  /** Steps of earlier requests that {@link Budget.takeSpent} has not reported yet. */
+  #spent = 0;
+
+  constructor(stepsMax: number) {
+    this.stepsMax = stepsMax;
+    this.#left = stepsMax;
+  }
+
+  /** Begins a request with all steps. */
+  begin(): void {
+    if (this.#left === this.stepsMax) return;
+    this.#spent += this.stepsMax - this.#left;
+    this.#left = this.stepsMax;
+    this.request++;
+  }
+
+  /** False: the request does not have so many steps, and has none from now on. */
+  take(steps: number): boolean {
+    if (steps > this.#left) {
+      this.#left = 0;
+      return false;
+    }
+    this.#left -= steps;
+    return true;
+  }
+
+  /** As {@link Budget.take}, but throws OutOfSteps. */
+  spend(steps: number): void {
+    if (!this.take(steps)) throw outOfSteps;
+  }
+
+  /** Steps of all requests since the last call. Call it only between requests. */
+  takeSpent(): number {
+    this.begin();
+    const spent = this.#spent;
+    this.#spent = 0;
+    return spent;
+  }
+}

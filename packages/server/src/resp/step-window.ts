@@ -1,0 +1,46 @@
+/**
+ * Limits the costly requests of one connection that wait for the log (decision 0063). Other clients wait behind them,
+ * and nobody knows before how long a script takes. So the window works like that of TCP: it begins small, doubles while
+ * the replies come soon, and shrinks when they come late. A request beyond it waits in the socket; none is refused.
+ */
+import { type Command, defaultLimits, operationsOf, stepsMaxOf } from "@quipu/counters";
+
+/** In requests that may take all their steps. Enough for tens of thousands of short scripts in a second. A client that turns to long ones gets so many in, once. */
+const sizeMax = 64;
+/** How much longer than a single request a full window may take. */
+const delayMsMax = 40;
+
+/** From 0, for a command that spends no steps, to 1. */
+export function costOf(command: Command): number {
+  let steps = 0;
+  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
+  return Math.min(1, steps / defaultLimits.requestStepsMax);
+}
+
+export class StepWindow {
+  /** The cost of the requests since the connection last had all its replies. */
+  used = 0;
+  #size = 1;
+  #lastAddedMs = 0;
+  /** How long the log takes for a single request, with the disk, the network and the load of others. */
+  #baseMs = Infinity;
+
+  get isFull(): boolean {
+    return this.used >= this.#size;
+  }
+
+  add(cost: number, nowMs: number): void {
+    this.used += cost;
+    this.#lastAddedMs = nowMs;
+  }
+
+  /** All requests have their replies. */
+  drained(nowMs: number): void {
+    const elapsedMs = nowMs - this.#lastAddedMs;
+    const isSingle = this.used < 2;
+    this.#baseMs = isSingle ? elapsedMs : Math.min(this.#baseMs, elapsedMs);
+    const fitting = (this.used * delayMsMax) / Math.max(1, elapsedMs - this.#baseMs);
+    if (this.isFull) this.#size = Math.max(1, Math.min(Math.floor(fitting), 2 * this.#size, sizeMax));
+    this.used = 0;
+  }
+}
