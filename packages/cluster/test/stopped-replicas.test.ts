@@ -95,6 +95,8 @@ describe.each([
   test("keeps the decision in a replay by a version without the bug, and for readers of its log", async () => {
     const cell = await stopped();
     expect(cell.host(1).up.isServing).toBe(false);
+    // Otherwise no lost node could be taken out.
+    expect(cell.host(1).up.chainVersionsReached).toBe(cell.host(1).up.chainVersions);
     await voidFailed(cell);
     await cell.until(() => areServing(cell));
     await crashAndStart(cell, { settings: { machine: {} } });

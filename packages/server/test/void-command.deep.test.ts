@@ -56,7 +56,7 @@ test("a cell serves its other shard, and voids the command only when every node 
   onTestFinished(() => cell.killNow());
   const [first, second, third] = cell.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
   await expect.poll(() => ask(first, "SET", "b", "5"), patience).toContain("OK");
-  expect(await ask(first, "INCR", "{b}poison")).toContain("INDOUBT");
+  await expect.poll(() => ask(first, "INCR", "{b}poison"), patience).toContain("INDOUBT");
   const words = [...(await advisedWords(second)), "--accept-loss"];
   expect(await ask(second, "INCR", "a")).toBe("1");
   await third.stop("SIGKILL");
@@ -68,4 +68,18 @@ test("a cell serves its other shard, and voids the command only when every node 
     expect(await ask(server, "KEYS", "*poison")).toBe("[]");
   }
   await expect.poll(async () => (await quipu(third, "status")).stdout, patience).toContain("The cell is healthy");
+});
+
+test("a node that is lost for good can be taken out while shard 0 is stopped, and then the command is voided", async () => {
+  const cell = await LocalCell.start({ directory: path.join(root, "lost"), nodes: 3, ...withBug });
+  onTestFinished(() => cell.killNow());
+  const [first, , third] = cell.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
+  // This request succeeds when the cell has listed its nodes.
+  await expect.poll(async () => (await quipu(first, "cell", "promote", "n3")).code, patience).toBe(0);
+  await ask(first, "INCR", "{b}poison");
+  const words = [...(await advisedWords(first)), "--accept-loss"];
+  await third.stop("SIGKILL");
+  await expect.poll(() => quipu(first, "cell", "replace", "n3"), patience).toMatchObject({ code: 0 });
+  await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
+  await expect.poll(() => ask(first, "DBSIZE"), patience).toBe("0");
 });

@@ -18,7 +18,9 @@ export function versionsReached(logs: Logs, shards: Pick<NodeShards, "find"> | u
   let sum = 0;
   for (const [shard, { log }] of logs) {
     const { version, segments } = log.chain();
-    const applied = shards?.find(shard)?.applied?.position ?? -1;
+    const replica = shards?.find(shard);
+    // A replica that has stopped on a record counts too: an operator must be able to remove a lost node before voiding the command.
+    const applied = replica?.applied?.position ?? (replica?.failure?.position ?? 0) - 1;
     if (applied >= (segments.at(-1)?.base ?? 1) - 1) sum += version;
   }
   return sum;

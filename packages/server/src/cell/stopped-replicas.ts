@@ -95,7 +95,7 @@ async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
     else silent.push(name);
   }
   if (silent.length === 0) return answers;
-  const todo = "Start each of them, or take it out of the cell (quipu cell remove); nothing was changed";
+  const todo = "Start it, or, if it is lost for good, take it out (quipu cell replace); nothing was changed";
   throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
 }
 
