@@ -382,7 +382,9 @@ export class Replica implements ReplicaDoor {
     const { split } = machine.division as NonNullable<CounterMachine["division"]>;
     const takenBack = [...this.#intake.takeBack(split.epoch), ...this.#reads.takeBack()];
     const child = divideState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
-      (error: unknown) => void this.#failed(machine.failed("the split of the shard", error)),
+      (error: unknown): undefined => {
+        this.#failed(machine.failed("the split of the shard", error));
+      },
     );
     if (this.#onSplit !== undefined) this.#onSplit({ split, takenBack, child });
     else refuseAll(takenBack);

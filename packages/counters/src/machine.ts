@@ -228,19 +228,12 @@ export class CounterMachine extends MachineView {
   applyNext(): 0 | 1 | 2 {
     invariant(this.#remaining > 0, "no command left in the record");
     this.#remaining--;
-    if (this.#looked === 0) {
-      this.#looked = this.state.counters.look(
-        this.#lookahead,
-        this.#reader.source,
-        this.#reader.position,
-        this.#reader.end,
-      );
-    }
-    this.#looked--;
-    const hash = this.#lookahead.takeHash();
     if (!this.#broken) {
       const { source, position, end } = this.#reader;
       try {
+        if (this.#looked === 0) this.#looked = this.state.counters.look(this.#lookahead, source, position, end);
+        this.#looked--;
+        const hash = this.#lookahead.takeHash();
         if (this.#header.voided.length === 0 && this.#failpoint === undefined) return this.#applyEncoded(hash);
         return this.#applyUnlessVoided({ lsn: this.#appliedLsn, command: this.#commandIndex }, hash);
       } catch (error) {
@@ -249,6 +242,7 @@ export class CounterMachine extends MachineView {
           throw this.#commandFailed(place, source.subarray(position, end), error);
         }
         this.#broken = true;
+        this.#lookahead.forget();
       }
     }
     this.state.index++;

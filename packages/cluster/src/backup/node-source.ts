@@ -3,7 +3,7 @@ import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";
 import { toStoredMap } from "../cell/stored-map.ts";
-import { notYet } from "../log-errors.ts";
+import { notYet, replicaStopped } from "../log-errors.ts";
 import type { Replica } from "../replica.ts";
 import type { FollowedCell, OpenedState } from "./backup.ts";
 import { LogArchiver, type LogArchiverOptions } from "./archiver.ts";
@@ -121,9 +121,11 @@ export class NodeBackupSource implements FollowedCell {
 
   #replica(shard: number): Replica {
     const { shards } = this.#options;
-    const { replica } = (shards.hasReplica(shard) ? shards.find(shard)?.parts : undefined) ?? {};
-    if (replica === undefined) throw notYet();
-    return replica;
+    const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
+    const replica = found?.parts.replica;
+    if (replica !== undefined) return replica;
+    // Backups and replica cells wait, or turn to another node, on this code.
+    throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
   }
 
   /** The last record of everything that was acknowledged before the call, applied here. */

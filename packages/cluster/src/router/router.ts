@@ -509,11 +509,15 @@ export class Router implements CounterDoor, LaneOwner {
     again?: () => void,
   ): void {
     const finish = (answers: readonly ShardAnswer[]): void => {
-      // One of the shards was split.
-      if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
-      const joined = join(answers);
-      if (joined instanceof QuipuError) lane.fail(place, joined);
-      else lane.deliver(place, joined);
+      try {
+        // One of the shards was split.
+        if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
+        const joined = join(answers);
+        if (joined instanceof QuipuError) lane.fail(place, joined);
+        else lane.deliver(place, joined);
+      } catch (error) {
+        lane.abort(error);
+      }
     };
     new Gathering(requests, finish, () => lane.flush(), this.#askAgain(lane, place)).ask(lane.user, submit);
   }

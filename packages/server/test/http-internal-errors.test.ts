@@ -1,0 +1,20 @@
+/** An exception in an HTTP request ends it with status 500 and the right outcome. */
+import type { CounterDoor } from "@quipu/cluster";
+import { InternalError } from "@quipu/core";
+import { expect, test } from "vitest";
+import { testApplication } from "./http-application.ts";
+
+const bug = new Error("a bug");
+
+test.each<[string, CounterDoor["submit"], object]>([
+  ["before the log", (caller, tag) => caller.fail(tag, new InternalError(bug, "definite")), { code: "INTERNAL" }],
+  ["in the router", (caller, tag) => caller.fail(tag, new InternalError(bug, "unknown")), { outcome: "unknown" }],
+])("a bug %s is answered", async (_, submit, problem) => {
+  const http = await testApplication({ submit } as CounterDoor);
+  try {
+    const reply = await http.send("POST", "/v1/counters/a:add", { delta: "1" });
+    expect(reply).toMatchObject({ status: 500, body: problem });
+  } finally {
+    await http.application.close();
+  }
+});
