@@ -1,43 +1,58 @@
 /**
- * Tests run on the TypeScript sources of every package (export condition `@quipu/source`), in five projects. `npm test`
- * runs `quick` and `fake-time`. The others are `*.deep.test.ts`: `processes` starts real servers and services, `simulations` runs many seeds
- * and mutations on simulated time, and only `npm run test:all` runs `long`.
+ * Defines five projects of tests, among which scripts/test.ts chooses. `npm test` runs `quick` and `isolated`. `slow` has the
+ * files `*.slow.test.ts`. The others are `*.deep.test.ts`: `processes` starts real servers and services, and
+ * `simulations` runs on simulated time.
  */
-import { defineConfig } from "vitest/config";
+import path from "node:path";
+import { defineConfig, type Plugin, type ViteUserConfig } from "vitest/config";
 import { runSeed } from "./packages/processes/src/testing/seeds.ts";
 
 // Workers inherit it, so git is asked once.
 if (!process.env["TEST_SEED"]) console.log(`TEST_SEED=${(process.env["TEST_SEED"] = runSeed())}`);
-const aTenth = { TEST_EFFORT: process.env["TEST_EFFORT"] ?? "0.1" };
 
+const slow = "packages/*/test/**/*.slow.test.ts";
 const deep = "packages/*/test/**/*.deep.test.ts";
-const simulations = "packages/{cluster,log,simulator}/test/**/*.deep.test.ts";
+const simulations = "packages/{client,cluster,consensus,counters,log,simulator}/test/**/*.deep.test.ts";
 
-/**
- * They replace the global timers, so each gets a process of its own. In a shared one, a client that an earlier file has left goes on with the fake
- * time, and the test may never end.
- */
-const fakeTime = ["packages/page/test/gather.test.ts", "packages/server/test/{open-stream,ports}.test.ts"];
+/** Each of these gets a process of its own. Three replace the global timers; tracing slows every later promise down. */
+const isolated = ["packages/page/test/gather.test.ts", "packages/server/test/{open-stream,ports,traces}.test.ts"];
 
-/** With them, CI would take more than 45 minutes on two slow cores. Each takes minutes, and shorter tests cover the same code. */
-const long = [
-  "packages/log-postgresql/test/conformance.deep.test.ts",
-  "packages/server/test/{cell-damaged-files,cell-links,directory-lost,fronts-switch}.deep.test.ts",
-  "packages/simulator/test/{alone-fresh,cell-fresh-1,moving-shards}.deep.test.ts",
-];
-
+const aTenth = { TEST_EFFORT: process.env["TEST_EFFORT"] ?? "0.1" };
+const shared = { ...aTenth, TEST_SHARES_PROCESS: "1" };
 const patient = { testTimeout: 240_000, hookTimeout: 240_000 };
 /** A simulation ends by its own clock. It gets only the processor time that other tests leave (scripts/test.ts). All seeds take hours. */
 const unhurried = { testTimeout: process.env["TEST_ALL"] === "1" ? 0 : 30 * 60_000, hookTimeout: 240_000 };
 
+/** Resolves a test's import of `../src/name.ts` to `../dist/name.js`. The page is built for browsers only. */
+const importsFromDist: Plugin = {
+  name: "imports from dist",
+  enforce: "pre",
+  resolveId(specifier, importer) {
+    if (importer === undefined || !specifier.startsWith(".")) return undefined;
+    const file = path.resolve(path.dirname(importer), specifier);
+    const built = file.replace(/(\/packages\/(?!page\/)[^/]+)\/src\/(.+)\.ts$/, "$1/dist/$2.js");
+    return built === file ? undefined : built;
+  },
+};
+
+/**
+ * scripts/test.ts has just built the product, and Node.js loads that many times faster than vitest translates the sources.
+ * Vitest alone (in an editor, in watch mode) runs on the sources, and needs no build.
+ */
+const product: ViteUserConfig =
+  process.env["TEST_BUILT"] === "1"
+    ? { plugins: [importsFromDist] }
+    : { resolve: { conditions: ["@quipu/source"] }, ssr: { resolve: { conditions: ["@quipu/source"] } } };
+
 export default defineConfig({
-  resolve: { conditions: ["@quipu/source"] },
-  ssr: { resolve: { conditions: ["@quipu/source"] } },
+  ...product,
   test: {
     // Many times what each needs: tests wait for what happens, and a machine may be busy with other work.
     testTimeout: 120_000,
     hookTimeout: 120_000,
-    setupFiles: ["scripts/test-setup.ts"],
+    globalSetup: ["scripts/test/global-setup.ts"],
+    setupFiles: ["scripts/test/setup.ts"],
+    server: { deps: { external: [/\/packages\/[^/]+\/dist\//] } },
     pool: "forks",
     execArgv: [
       // As in the quipu command: simulations make much garbage, and are a tenth faster with a large young generation.
@@ -51,12 +66,21 @@ export default defineConfig({
     projects: [
       {
         extends: true,
-        test: { name: "quick", include: ["packages/*/test/**/*.test.ts"], exclude: [deep, ...fakeTime], env: aTenth },
+        test: {
+          name: "quick",
+          include: ["packages/*/test/**/*.test.ts", "scripts/test/*.test.ts"],
+          exclude: [slow, deep, ...isolated],
+          env: shared,
+        },
       },
-      { extends: true, test: { name: "fake-time", include: fakeTime, isolate: true } },
-      { extends: true, test: { name: "processes", include: [deep], exclude: [simulations, ...long], ...patient } },
-      { extends: true, test: { name: "simulations", include: [simulations], exclude: long, ...unhurried } },
-      { extends: true, test: { name: "long", include: long, ...unhurried } },
+      { extends: true, test: { name: "isolated", include: isolated, isolate: true, env: aTenth } },
+      { extends: true, test: { name: "slow", include: [slow], env: shared } },
+      // Loading the product takes little beside these tests, and no client of one file can disturb the next.
+      {
+        extends: true,
+        test: { name: "processes", include: [deep], exclude: [simulations], isolate: true, ...patient },
+      },
+      { extends: true, test: { name: "simulations", include: [simulations], ...unhurried } },
     ],
   },
 });

@@ -1,75 +1,80 @@
 /**
  * Builds, runs tests, and prints `N passed, N failed` at the end (with `, N skipped` if any were), counting single tests.
  *
- * - `npm test` runs the fast tests.
- * - `npm run test:deep` runs cells of real processes, real services, deliberate bugs, and some new seeds.
- * - `npm run test:all` runs both, with all new seeds, and the long tests of vitest.config.ts.
+ * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
+ * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests and one turn of the others at
+ *   full effort (test/plan.ts).
+ * - `npm run test:all` runs every test at full effort, with all new seeds.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`.
- * The build comes first, because end-to-end tests start the real server from dist.
+ * The build comes first, because the tests run on it.
  */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
+import { freshSeed, runSeed } from "../packages/processes/src/testing/seeds.ts";
+import { deepFiles, filesOfTurn, turnCount } from "./test/plan.ts";
+import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
 /** The part of vitest's JSON report that we count. */
 interface Report {
   readonly testResults: readonly {
     readonly status: "passed" | "failed";
-    readonly assertionResults: readonly { readonly status: string }[];
+    readonly assertionResults: readonly { readonly status: string; readonly fullName: string }[];
   }[];
 }
 
 interface Totals {
   readonly passed: number;
   readonly failed: number;
-  readonly skipped: number;
+  /** The names of the tests that did not run. */
+  readonly skipped: readonly string[];
 }
 
 interface Run {
   /** For vitest. */
   readonly args: readonly string[];
   /** It runs at a lower priority, beside another one. */
-  readonly isInBackground: boolean;
+  readonly isInBackground?: boolean;
+  /** It replaces `TEST_EFFORT`. */
+  readonly effort?: string;
 }
 
-const nothing: Totals = { passed: 0, failed: 0, skipped: 0 };
+const nothing: Totals = { passed: 0, failed: 0, skipped: [] };
 const root = path.resolve(import.meta.dirname, "..");
 const tool = (name: string): string => path.join(root, "node_modules", ".bin", name);
 
 /** Counts tests. A file that failed without a failed test (because it did not load, or a hook threw) counts as one failure. */
 function count(report: Report): Totals {
-  const statuses = report.testResults.flatMap((file) => file.assertionResults.map((test) => test.status));
+  const tests = report.testResults.flatMap((file) => file.assertionResults);
   const brokenFiles = report.testResults.filter(
     (file) => file.status === "failed" && !file.assertionResults.some((test) => test.status === "failed"),
   ).length;
-  const passed = statuses.filter((status) => status === "passed").length;
-  const failed = statuses.filter((status) => status === "failed").length;
-  return { passed, failed: failed + brokenFiles, skipped: statuses.length - passed - failed };
+  const passed = tests.filter(({ status }) => status === "passed").length;
+  const failed = tests.filter(({ status }) => status === "failed").length;
+  const skipped = tests.filter(({ status }) => status !== "passed" && status !== "failed");
+  return { passed, failed: failed + brokenFiles, skipped: skipped.map(({ fullName }) => fullName) };
 }
 
 /** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
-async function runTests({ args, isInBackground }: Run): Promise<Totals> {
-  const directory = mkdtempSync(path.join(tmpdir(), "quipu-test-"));
-  const reportFile = path.join(directory, "report.json");
-  try {
-    const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
-    // On a terminal, two runs would draw their progress over each other.
-    const stdout = isInBackground ? "pipe" : "inherit";
-    const run = spawn(tool("vitest"), ["run", "--maxWorkers=100%", ...reporters, ...args], {
-      cwd: root,
-      stdio: ["inherit", stdout, "inherit"],
-    });
-    run.stdout?.pipe(process.stdout, { end: false });
-    if (isInBackground && run.pid !== undefined) setPriority(run.pid, constants.priority.PRIORITY_BELOW_NORMAL);
-    const [exitCode] = (await once(run, "close")) as [number | null];
-    const totals = readTotals(reportFile) ?? nothing;
-    return exitCode !== 0 && totals.failed === 0 ? { ...totals, failed: 1 } : totals;
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
+async function runTests({ args, isInBackground, effort }: Run, reportFile: string): Promise<Totals> {
+  const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
+  // The default leaves one core to others: on two cores everything would run one after another.
+  const workers = args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : ["--maxWorkers=100%"];
+  // On a terminal, two runs would draw their progress over each other.
+  const stdout = isInBackground ? "pipe" : "inherit";
+  const run = spawn(tool("vitest"), ["run", ...workers, ...reporters, ...args], {
+    cwd: root,
+    env: { ...process.env, ...(effort === undefined ? {} : { TEST_EFFORT: effort }) },
+    stdio: ["inherit", stdout, "inherit"],
+  });
+  run.stdout?.pipe(process.stdout, { end: false });
+  if (isInBackground && run.pid !== undefined) setPriority(run.pid, constants.priority.PRIORITY_BELOW_NORMAL);
+  const [exitCode] = (await once(run, "close")) as [number | null];
+  const totals = readTotals(reportFile) ?? nothing;
+  return exitCode !== 0 && totals.failed === 0 ? { ...totals, failed: 1 } : totals;
 }
 
 function readTotals(reportFile: string): Totals | undefined {
@@ -80,28 +85,68 @@ function readTotals(reportFile: string): Totals | undefined {
   }
 }
 
+function readTimes(file: string): FileTime[] {
+  const lines = existsSync(file) ? readFileSync(file, "utf8").trimEnd().split("\n") : [];
+  return lines.map((line) => JSON.parse(line) as FileTime);
+}
+
+/** Returns `TEST_TURN`, or the turn of this commit. */
+function chooseTurn(): number {
+  const turn = Number(process.env["TEST_TURN"] || (freshSeed("turn") % turnCount) + 1);
+  if (Number.isInteger(turn) && turn >= 1 && turn <= turnCount) return turn;
+  throw new Error(`TEST_TURN is "${process.env["TEST_TURN"]}". Set it to a number from 1 to ${turnCount}.`);
+}
+
 /**
- * The runs of vitest, which go side by side. Tests of real processes wait half of their time, for elections and timeouts. Simulations
- * use that time, at a lower priority, so they do not slow those processes.
+ * Returns the runs of vitest, in steps whose runs go side by side. Tests of real processes wait half of their time, for elections and
+ * timeouts. The other tests use that time, at a lower priority, so they do not slow those processes.
  */
-function chosen([depth, ...args]: readonly string[]): readonly Run[] {
-  const deep = ["--project=processes", "--project=simulations"];
-  if (args.length > 0 || depth === "--all") {
-    return [{ args: depth === "--deep" ? [...deep, ...args] : args, isInBackground: false }];
-  }
-  if (depth === "--quick") return [{ args: ["--project=quick", "--project=fake-time"], isInBackground: false }];
-  return deep.map((project, at) => ({ args: [project], isInBackground: at > 0 }));
+function chooseRuns(depth: string, args: readonly string[]): readonly (readonly Run[])[] {
+  const quick = ["--project=quick", "--project=isolated"];
+  if (args.length > 0 || depth === "--all") return [[{ args }]];
+  if (depth === "--quick") return [[{ args: quick }]];
+  const files = filesOfTurn(deepFiles(root), chooseTurn());
+  return [
+    [{ args: ["--project=slow"], effort: "0.1" }],
+    [
+      { args: ["--project=processes", ...files] },
+      { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true },
+    ],
+  ];
 }
 
-async function main(): Promise<number> {
-  if (process.argv[2] === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read it.
+async function main(depth: string, args: readonly string[], directory: string): Promise<Totals> {
+  const timesFile = path.join(directory, "times");
+  Object.assign(process.env, { TEST_SEED: runSeed(), TEST_BUILT: "1", TEST_TIMES: timesFile });
+  const isBudgeted = depth === "--quick" && args.length === 0 && process.env["TEST_EFFORT"] === undefined;
+  if (depth !== "--quick") process.env["TEST_EFFORT"] ??= "1";
+  if (depth === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read it.
+  const turn = depth === "--deep" && args.length === 0 ? ` TEST_TURN=${chooseTurn()} (of ${turnCount})` : "";
+  const repeat = `To repeat this run, set TEST_SEED=${runSeed()}${turn}`;
+  console.log(repeat);
+
   const build = spawnSync("npm", ["run", "--silent", "build"], { cwd: root, stdio: "inherit" });
-  const runs =
-    build.status === 0 ? await Promise.all(chosen(process.argv.slice(2)).map(runTests)) : [{ ...nothing, failed: 1 }];
-  const sum = (name: keyof Totals): number => runs.reduce((total, run) => total + run[name], 0);
-  const skipped = sum("skipped") === 0 ? "" : `, ${sum("skipped")} skipped`;
-  console.log(`\n${sum("passed")} passed, ${sum("failed")} failed${skipped}`);
-  return sum("failed") === 0 ? 0 : 1;
+  if (build.status !== 0) return { ...nothing, failed: 1 };
+  const runs: Totals[] = [];
+  for (const step of chooseRuns(depth, args)) {
+    const reportFile = (at: number): string => path.join(directory, `report-${runs.length + at}.json`);
+    runs.push(...(await Promise.all(step.map((run, at) => runTests(run, reportFile(at))))));
+  }
+  const times = readTimes(timesFile);
+  const problems = isBudgeted ? overBudget(times) : [];
+  const skipped = runs.flatMap((run) => run.skipped);
+  // With arguments, these would be the tests that the arguments leave out.
+  if (args.length === 0) for (const name of skipped) console.log(`skipped: ${name}`);
+  console.log([timeTable(times, isBudgeted ? 10 : times.length), ...problems, repeat].join("\n"));
+  const sum = (name: "passed" | "failed"): number => runs.reduce((total, run) => total + run[name], 0);
+  return { passed: sum("passed"), failed: sum("failed") + problems.length, skipped };
 }
 
-process.exitCode = await main();
+const directory = mkdtempSync(path.join(tmpdir(), "quipu-test-"));
+try {
+  const { passed, failed, skipped } = await main(process.argv[2] ?? "--quick", process.argv.slice(3), directory);
+  console.log(`\n${passed} passed, ${failed} failed${skipped.length === 0 ? "" : `, ${skipped.length} skipped`}`);
+  process.exitCode = failed === 0 ? 0 : 1;
+} finally {
+  rmSync(directory, { recursive: true, force: true });
+}

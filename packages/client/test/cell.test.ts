@@ -1,5 +1,6 @@
 /** Several endpoints: exact counts, order and honest outcomes through whatever happens to the doors of a cell. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
 import { type Client, type ClientOptions, connect, operationsPerBatchMax, QuipuError } from "quipudb-client";
 import { addMany, checkExact } from "quipudb-client/testing";
 import { policyNames } from "@quipu/routing";
@@ -78,7 +79,7 @@ function trouble(
 }
 
 describe("exact", () => {
-  test.each(policyNames.flatMap((balancer) => [1, 2].map((seed) => [balancer, seed] as const)))(
+  test.each(sample(policyNames.flatMap((balancer) => [1, 2].map((seed) => [balancer, seed] as const))))(
     "%s, seed %i: doors crash, hang, refuse, lose requests and replies",
     async (balancer, seed) => {
       setUp(seed);
@@ -113,37 +114,40 @@ describe("exact", () => {
 });
 
 describe("order", () => {
-  test.each([1, 2, 3, 4, 5, 7, 8, 9])("seed %i: one session keeps all calls in order, over all keys", async (seed) => {
-    setUp(seed);
-    const client = await open({}, seed);
-    const values = (key: string): bigint => cell.store.values.get(key) ?? 0n;
-    let outOfOrder = 0;
-    cell.store.onApplied = () => {
-      if (values("a") !== values("b") && values("a") !== values("b") + 1n) outOfOrder++;
-    };
-    const troubles = trouble(new SeededRandom(seed), ordered, 25);
-    const calls: Promise<unknown>[] = [];
-    const replies: bigint[] = [];
-    for (let call = 1n; call <= 1000n; call++) {
-      calls.push(client.counter("a").set(call), client.counter("b").set(call));
-      calls.push(
-        client
-          .counter("sum")
-          .add()
-          .then((value) => replies.push(value)),
-      );
-      // Not awaited: several batches are in flight, and more wait.
-      if (call % 2n === 0n) await clock.pass(3);
-    }
-    await clock.until(Promise.all(calls));
-    troubles.stop();
-    expect(outOfOrder).toBe(0);
-    expect(replies).toEqual(replies.map((_, index) => BigInt(index + 1)));
-    expect(cell.store.replayed + cell.store.late).toBeGreaterThan(0);
-    await close(client);
-  });
+  test.each(sample([1, 2, 3, 4, 5, 7, 8, 9]))(
+    "seed %i: one session keeps all calls in order, over all keys",
+    async (seed) => {
+      setUp(seed);
+      const client = await open({}, seed);
+      const values = (key: string): bigint => cell.store.values.get(key) ?? 0n;
+      let outOfOrder = 0;
+      cell.store.onApplied = () => {
+        if (values("a") !== values("b") && values("a") !== values("b") + 1n) outOfOrder++;
+      };
+      const troubles = trouble(new SeededRandom(seed), ordered, 25);
+      const calls: Promise<unknown>[] = [];
+      const replies: bigint[] = [];
+      for (let call = 1n; call <= 1000n; call++) {
+        calls.push(client.counter("a").set(call), client.counter("b").set(call));
+        calls.push(
+          client
+            .counter("sum")
+            .add()
+            .then((value) => replies.push(value)),
+        );
+        // Not awaited: several batches are in flight, and more wait.
+        if (call % 2n === 0n) await clock.pass(3);
+      }
+      await clock.until(Promise.all(calls));
+      troubles.stop();
+      expect(outOfOrder).toBe(0);
+      expect(replies).toEqual(replies.map((_, index) => BigInt(index + 1)));
+      expect(cell.store.replayed + cell.store.late).toBeGreaterThan(0);
+      await close(client);
+    },
+  );
 
-  test.each([1, 2, 3])("seed %i: several sessions keep it per key and per hash tag", async (seed) => {
+  test.each(sample([1, 2, 3]))("seed %i: several sessions keep it per key and per hash tag", async (seed) => {
     setUp(seed);
     const client = await open({ sessions: 4 }, seed);
     const values = (key: string): bigint => cell.store.values.get(key) ?? 0n;
@@ -187,7 +191,7 @@ test("a link given up for nonsense: what was behind it goes first elsewhere, the
 });
 
 describe("outcomes", () => {
-  test.each([1, 2, 5, 6, 8, 9, 10, 11])(
+  test.each(sample([1, 2, 5, 6, 8, 9, 10, 11]))(
     "seed %i: definite means not made, resolved means made, whatever was attempted",
     async (seed) => {
       setUp(seed);

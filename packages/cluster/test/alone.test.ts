@@ -4,6 +4,7 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
+import { stride } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import { storeFront } from "../src/front/directory.ts";
 import { CellNode, prepareAlone } from "../src/mod.ts";
@@ -71,7 +72,7 @@ describe("a single node", () => {
 
   test("keeps all acknowledged changes if the power fails at any operation of its first start and its first writes", async () => {
     let isOver = false;
-    for (let survives = 0; !isOver; survives++) {
+    for (let survives = 0; !isOver; survives += stride()) {
       const world = new FoundingWorld({ seed: 10 + survives, names: ["n1"] });
       const host = world.host("n1");
       let left = survives;

@@ -1,5 +1,6 @@
 /** Readers of events, while nodes crash, and shards are split and move. */
 import { SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { requestSplit } from "../src/cell/shard-splits.ts";
@@ -97,7 +98,7 @@ test("a reader gets each change of its keys once and in order, and only of those
 });
 
 describe("a reader that goes on at another node", () => {
-  test.each([1, 2, 3, 4])("misses no key and repeats nothing, whenever nodes crash: seed %i", async (seed) => {
+  test.each(sample([1, 2, 3, 4]))("misses no key and repeats nothing, whenever nodes crash: seed %i", async (seed) => {
     const random = new SeededRandom(seed);
     const cell = new PlacedCell(3);
     await cell.startAll();

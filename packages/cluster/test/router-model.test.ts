@@ -3,6 +3,7 @@
  * after another.
  */
 import { SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { keySlot, SlotSet } from "@quipu/routing";
 import type { Command, Operation, ReadOperation } from "@quipu/counters";
 import { expect, test } from "vitest";
@@ -19,7 +20,7 @@ type Step =
   | { readonly type: "read"; readonly operation: ReadOperation }
   | { readonly type: "ride" };
 
-const seeds = 12;
+const seeds = effort(12);
 const shardCount = 5;
 const callers = 3;
 const stepsOfCaller = 120;

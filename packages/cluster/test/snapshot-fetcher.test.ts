@@ -1,5 +1,6 @@
 /** Transfer of state snapshots between nodes, over links that lose, repeat, reorder and delay messages. */
 import { QuipuError, SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import type { PeerMessage, SnapshotRequest } from "@quipu/protocol";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -138,7 +139,7 @@ describe("transfer of a snapshot", () => {
           expect(wire.makes).toBe(1);
         },
       ),
-      { seed: 11, numRuns: 60 },
+      { seed: 11, numRuns: effort(60) },
     );
   });
 

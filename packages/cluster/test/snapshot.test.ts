@@ -1,6 +1,7 @@
 /** The bytes of state snapshots: their content, and that equal states give equal bytes. */
 import { lsn, SeededRandom } from "@quipu/core";
 import { CounterMachine } from "@quipu/counters";
+import { effort } from "@quipu/processes/testing";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -183,7 +184,7 @@ describe("bytes of a snapshot", () => {
         // This byte only affects a number in the statistics; the checksum of the whole snapshot covers it.
         expect(machine.stateHash()).toBe(place.machine.stateHash());
       }),
-      { seed: 4, numRuns: 400 },
+      { seed: 4, numRuns: effort(400) },
     );
   });
 });

@@ -12,10 +12,11 @@ import {
   int64Parse,
   InvariantViolation,
 } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
-const runs = { seed: 64, numRuns: 3_000 } as const;
+const runs = { seed: 64, numRuns: effort(3_000) } as const;
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 const parse = (text: string): Int64 | undefined => int64Parse(encode(text));
 

@@ -1,4 +1,5 @@
 /** The map of numbers beside a `Map`: whatever is done, both hold the same. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { NumberMap } from "../src/number-map.ts";
@@ -30,7 +31,7 @@ test("a map of numbers holds what a Map would", () => {
     expect([...map.values()].sort()).toEqual([...plain.values()].sort());
     for (const [key, value] of plain) expect(map.get(key)).toBe(value);
   });
-  fc.assert(property, { numRuns: 500 });
+  fc.assert(property, { numRuns: effort(500) });
 });
 
 test("it grows for many and shrinks behind them", () => {

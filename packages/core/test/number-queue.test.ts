@@ -1,4 +1,5 @@
 /** The ring of numbers beside a plain array: whatever is done, both hold the same. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { NumberQueue } from "../src/number-queue.ts";
@@ -37,7 +38,7 @@ test("a queue of numbers holds what an array would", () => {
     expect(queue.at(-1)).toBeUndefined();
     expect(queue.at(queue.length)).toBeUndefined();
   });
-  fc.assert(property, { numRuns: 200 });
+  fc.assert(property, { numRuns: effort(200) });
 });
 
 test("a place that is not there is not set", () => {

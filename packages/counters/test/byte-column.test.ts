@@ -1,4 +1,5 @@
 /** Byte strings in slabs beside plain ones: whatever is done, both hold the same, and have the same hash. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { ByteColumn } from "../src/byte-column.ts";
@@ -35,5 +36,5 @@ test("a column of byte strings holds what plain ones would", () => {
       expect(hashOf((hash) => column.hash(id, hash))).toEqual(hashOf((hash) => hash.bytes(value)));
     }
   });
-  fc.assert(property, { numRuns: 300 });
+  fc.assert(property, { numRuns: effort(300) });
 });

@@ -1,4 +1,5 @@
 /** The key table against a Map: insertions, removals, keys of every way of storage, growth past many splits. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { ByteTable } from "../src/byte-table.ts";
@@ -47,7 +48,7 @@ describe("ByteTable", () => {
           expect(table.space(id)).toBe(space);
         }
       }),
-      { numRuns: 100 },
+      { numRuns: effort(100) },
     );
   });
 

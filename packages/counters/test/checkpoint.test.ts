@@ -1,5 +1,6 @@
 /** Frozen changes and snapshots: what is written is the state at the freeze, whatever is applied meanwhile. */
 import { QuipuError } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine.ts";
@@ -94,7 +95,7 @@ describe("frozen changes", () => {
           }
         },
       ),
-      { numRuns: 60 },
+      { numRuns: effort(60) },
     );
   });
 

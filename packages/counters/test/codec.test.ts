@@ -1,5 +1,6 @@
 /** The codec: every command and outcome survives the way through bytes; nothing hostile gets past, or breaks it. */
 import { ByteReader, ByteWriter, DecodeError, type Int64, int64Max, int64Min } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { errorCodesByNumber, errorNumbers, outcomeTags, readOutcome, writeOutcome } from "../src/codec-outcome.ts";
@@ -150,7 +151,7 @@ describe("commands", () => {
           ),
         ).toEqual(plain(command));
       }),
-      { numRuns: 1000 },
+      { numRuns: effort(1000) },
     );
   });
 
@@ -170,7 +171,7 @@ describe("commands", () => {
         if (command === undefined) return;
         expect(written((w) => writeCommand(w, command.value))).toEqual(damaged.slice(0, command.end));
       }),
-      { numRuns: 1500 },
+      { numRuns: effort(1500) },
     );
   });
 
@@ -180,7 +181,7 @@ describe("commands", () => {
         const bytes = written((w) => writeCommand(w, command));
         for (let end = 0; end < bytes.length; end++) expect(attempt(bytes.slice(0, end), readCommand)).toBeUndefined();
       }),
-      { numRuns: 100 },
+      { numRuns: effort(100) },
     );
   });
 
@@ -192,7 +193,7 @@ describe("commands", () => {
         attempt(rest, readCommand);
         attempt(rest, readOutcome);
       }),
-      { numRuns: 3000 },
+      { numRuns: effort(3000) },
     );
   });
 
@@ -249,7 +250,7 @@ describe("outcomes", () => {
         bytes.fill(0xee);
         expect(plain(read)).toEqual(plain(outcome));
       }),
-      { numRuns: 500 },
+      { numRuns: effort(500) },
     );
   });
 

@@ -1,4 +1,5 @@
 /** Decimal arithmetic: as Redis answers where Redis is exact, exact elsewhere, and never expensive. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -156,7 +157,7 @@ test("sums: commute, round once to the nearest 17 digits, format canonically", (
       const error = at(parsed(answer)) - at(parsed(left)) - at(parsed(right));
       expect((error < 0n ? -error : error) * 2n <= 10n ** BigInt(scale - 17)).toBe(true);
     }),
-    { numRuns: 500 },
+    { numRuns: effort(500) },
   );
 });
 
@@ -181,6 +182,6 @@ test("noise is refused or read, never thrown at", () => {
       expect(Number(text)).not.toBeNaN();
       expect(textOf(formatDecimal(value))).toBe(sum(text, "0"));
     }),
-    { numRuns: 2000 },
+    { numRuns: effort(2000) },
   );
 });

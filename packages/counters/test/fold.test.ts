@@ -1,5 +1,6 @@
 /** Runs in closed form against adds one by one, in BigInt, near every edge there is. */
 import { assertInt64, type Int64, int64FromBigInt } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { admittedOf, afterSteps, refusalOf } from "../src/fold.ts";
@@ -49,7 +50,7 @@ test("a run admits what one by one would, ends at the same value, refuses for th
       expect(BigInt(after)).toBe(expected.value);
       if (expected.refusal !== undefined) expect(refusalOf(step, minimum, maximum)).toBe(expected.refusal);
     }),
-    { numRuns: 20_000 },
+    { numRuns: effort(20_000) },
   );
 });
 

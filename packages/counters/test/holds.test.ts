@@ -1,4 +1,4 @@
-/** Holds where several shards, replicas or many ends at once are concerned. The rest is in holds.property.test.ts. */
+/** Holds where several shards, replicas or many ends at once are concerned. The rest is in holds.property.slow.test.ts. */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine.ts";

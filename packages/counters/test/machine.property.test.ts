@@ -1,7 +1,7 @@
 /**
  * What commands do and answer: the machine against the naive model, batched and folded, and refused.
  *
- * QUIPU_PROPERTY_RUNS=5000 looks longer. fast-check prints the seed and the smallest counterexample.
+ * TEST_EFFORT=50 looks longer. fast-check prints the seed and the smallest counterexample.
  */
 import { lsn } from "@quipu/core";
 import fc from "fast-check";

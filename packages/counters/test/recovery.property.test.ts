@@ -1,7 +1,7 @@
 /**
  * What survives: snapshots, checkpoints, crashes, and a log with duplicates, gaps and hostile bytes.
  *
- * QUIPU_PROPERTY_RUNS=5000 looks longer. fast-check prints the seed and the smallest counterexample.
+ * TEST_EFFORT=50 looks longer. fast-check prints the seed and the smallest counterexample.
  */
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import fc from "fast-check";

@@ -1,5 +1,6 @@
 /** SCAN stops within a slot, and goes on from there on any replica, whatever came and went meanwhile. */
 import { SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import type { Command } from "../src/command.ts";
@@ -90,7 +91,7 @@ describe("a slot with many keys", () => {
     }
   });
 
-  test.each([1, 2, 3])("finds what is there all the time, while others come and go (seed %i)", (seed) => {
+  test.each(sample([1, 2, 3]))("finds what is there all the time, while others come and go (seed %i)", (seed) => {
     const random = new SeededRandom(seed);
     const feed = new Feed();
     const staying = names(0, 3_000);

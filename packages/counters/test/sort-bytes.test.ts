@@ -1,4 +1,5 @@
 /** The order of KEYS and SCAN is stored with some commands, so it has to be that of the bytes, whatever the keys have in common. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { sortBytes } from "../src/sort-bytes.ts";
@@ -17,7 +18,7 @@ test("strings are sorted as by comparing their bytes", () => {
     fc.property(fc.array(string, { minLength: 0, maxLength: 200, size: "max" }), (strings) => {
       expect(sortBytes([...strings])).toEqual(strings.toSorted(compareBytes));
     }),
-    { seed: 1, numRuns: 200 },
+    { seed: 1, numRuns: effort(200) },
   );
 });
 

@@ -1,4 +1,5 @@
 /** The limit of all bytes stored (promise P9): what would add to them is refused whole, what frees them never is. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { CounterMachine } from "../src/machine.ts";
@@ -130,6 +131,6 @@ test("the count is what is there, whatever was done, and replicas agree on it", 
       bench.run({ type: "flush", database: null });
       expect(stored(bench)).toBe(0);
     }),
-    { numRuns: 100 },
+    { numRuns: effort(100) },
   );
 });

@@ -1,6 +1,7 @@
 /** Warnings of rules: one for each crossing, the next only after the value was back by a tenth. */
 import type { Int64 } from "@quipu/core";
 import { Model } from "@quipu/counters/testing";
+import { isFullEffort } from "@quipu/processes/testing";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -303,5 +304,5 @@ test("exactly the warnings of the model, also after checkpoints and on a second 
     }),
     runs(120),
   );
-  expect(seen).toBeGreaterThan(200);
+  expect(seen).toBeGreaterThan(isFullEffort() ? 200 : 0);
 });

@@ -1,6 +1,7 @@
 /** Logs on a model of a coordination service, in real turns of the event loop: time stands still while nothing waits. */
 import { type Clock, SeededRandom } from "@quipu/core";
 import { ModelCluster, type ModelServiceOptions } from "@quipu/simulator";
+import { onTestFinished } from "vitest";
 import { externalEngine, type ExternalEngineOptions, type Loglet, type LogletEngine } from "../src/mod.ts";
 
 /** Timers fire in order, one for each turn of the event loop, and time is when the last one was due. */
@@ -8,6 +9,12 @@ export class TurnClock implements Clock {
   #nowMs = 0;
   readonly #timers: { readonly dueMs: number; readonly callback: () => void }[] = [];
   #isTurning = false;
+  #isStopped = false;
+
+  constructor() {
+    // A log that stays open polls for ever, and would keep the event loop of all later tests busy.
+    onTestFinished(() => void (this.#isStopped = true));
+  }
 
   monotonicMs(): number {
     return this.#nowMs;
@@ -33,7 +40,7 @@ export class TurnClock implements Clock {
   }
 
   #turn(): void {
-    if (this.#isTurning) return;
+    if (this.#isTurning || this.#isStopped) return;
     this.#isTurning = true;
     setImmediate(() => {
       this.#isTurning = false;

@@ -1,6 +1,7 @@
 /** Appends and tails of a consensus group on any member: forwarding, changes of the leader, isolation. */
 import type { LogIndex, Term } from "@quipu/consensus";
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
 import type { GroupEngine } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";
 import { Appends } from "../src/engines/group/appends.ts";
@@ -54,7 +55,7 @@ async function appendMany(
 
 describe.each(bothEngines)("%s:", (engine) => {
   describe("forwarding", () => {
-    test.each([1, 2, 4, 5])(
+    test.each(sample([1, 2, 4, 5]))(
       "loss, repetition and reordering change neither order nor number (seed %i)",
       async (seed) => {
         const cell = await openAt({ engine, seed, lossPercent: 10, repeatPercent: 20, delayMsMax: 40 });
@@ -107,7 +108,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   describe("changes of the leader with appends under way", () => {
-    test.each([11, 12, 13, 14, 15, 16])("isolation and crashes (seed %i)", async (seed) => {
+    test.each(sample([11, 12, 13, 14, 15, 16]))("isolation and crashes (seed %i)", async (seed) => {
       const cell = await openAt({ engine, seed, lossPercent: 3, repeatPercent: 10, delayMsMax: 15 });
       const { member } = cell.node(cell.follower());
       const outcomes = await appendMany(cell, member, 120, async (i) => {
@@ -179,7 +180,7 @@ describe.each(bothEngines)("%s:", (engine) => {
       }
     });
 
-    test.each([22, 23, 24])(
+    test.each(sample([22, 23, 24]))(
       "covers every acknowledged append of any member, also with message loss (seed %i)",
       async (seed) => {
         const cell = await openAt({ engine, seed, lossPercent: 5, repeatPercent: 10, delayMsMax: 20 });

@@ -4,6 +4,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Lsn, lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import type { Loglet, Subscription } from "../src/mod.ts";
 import { bothEngines, bytesOf, TestCell } from "./group-harness.ts";
@@ -273,8 +274,7 @@ function numberOf(text: string): number {
   return Number(text);
 }
 
-const [firstSeed = 1, lastSeed = 8] = process.env["CHAOS_SEEDS"]?.split("-").map(Number) ?? [];
-const seeds = Array.from({ length: lastSeed - firstSeed + 1 }, (_, i) => firstSeed + i);
+const seeds = Array.from({ length: effort(8) }, (_, i) => i + 1);
 
 describe.each(bothEngines)("%s", (engine) => {
   test.each(seeds)("seed %i", async (seed) => {

@@ -13,6 +13,7 @@ import {
   term,
 } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { decodeGroupState, decodeJournalRecord, encodeGroupState } from "@quipu/protocol";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -346,7 +347,7 @@ describe("a journal", () => {
       if (last !== undefined) expectPicture(member.disk.picture, last);
       expect(member.full).toBe(false);
     });
-    fc.assert(property, { seed: 1, numRuns: 100 });
+    fc.assert(property, { seed: 1, numRuns: effort(100) });
   });
 
   test("that is written in pieces never lacks what was told, nor has anything above what was promised", () => {
@@ -369,7 +370,7 @@ describe("a journal", () => {
       const last = [...member.source.pictures.values()].at(-1);
       if (last !== undefined) expectPicture(member.disk.picture, last);
     });
-    fc.assert(property, { seed: 1, numRuns: 100 });
+    fc.assert(property, { seed: 1, numRuns: effort(100) });
   });
 
   test("begins behind records that say nothing any more", () => {

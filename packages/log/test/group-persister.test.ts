@@ -10,6 +10,7 @@ import {
   term,
 } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { decodeEntry, decodeGroupState, encodeGroupState } from "@quipu/protocol";
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -282,5 +283,5 @@ test("merged, refused and tried again: the disk is always as after some of the p
     expect(disk.model.picture).toEqual([...source.pictures.values()].at(-1) ?? empty);
     expect(persister.full).toBe(false);
   });
-  fc.assert(property, { seed: 1, numRuns: 200 });
+  fc.assert(property, { seed: 1, numRuns: effort(200) });
 });

@@ -1,6 +1,7 @@
 /** Switching a virtual log live: appends, readers and crashes across segments. */
 import { foundingConfiguration, memberId } from "@quipu/consensus";
 import { lsn, type Lsn } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -126,7 +127,7 @@ describe("reconfigure", () => {
           for (const reader of readers) expect(reader).toEqual(expected);
         },
       ),
-      { numRuns: 60, seed: 4 },
+      { numRuns: effort(60), seed: 4 },
     );
   });
 

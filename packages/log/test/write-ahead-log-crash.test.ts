@@ -3,6 +3,7 @@
  * Nothing acknowledged is lost, no frame is half there, damage is named with file and offset.
  */
 import { SeededRandom } from "@quipu/core";
+import { effort, stride, sweep } from "@quipu/processes/testing";
 import type { DiskFault, DiskOperation, SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
 import type { WriteAheadLogLimits } from "../src/mod.ts";
@@ -94,7 +95,7 @@ describe("the last frame", () => {
 
   test("zero from every byte on: torn where a sector is still zero, else damage at the frame's offset", async () => {
     const { disk, from, to } = await logWithLastBatch(tinyLimits);
-    for (let cut = from; cut < to; cut++) {
+    for (const cut of sweep(from, to, [from + 48, to - 512])) {
       const torn = disk.clone();
       torn.overwrite(first, cut, new Uint8Array(to - cut));
       const { records, refused } = await reopen(torn, tinyLimits);
@@ -111,7 +112,7 @@ describe("the last frame", () => {
 
   test("the file cut at every byte of it: damage, because a segment is full-sized before it is used", async () => {
     const { disk, from, to } = await logWithLastBatch(tinyLimits);
-    for (let size = from; size < to; size += 7) {
+    for (let size = from; size < to; size += 7 * stride()) {
       const cut = disk.clone();
       cut.cut(first, size);
       const { refused } = await reopen(cut, tinyLimits);
@@ -145,8 +146,8 @@ test("every bit of a small log flipped: refused with file and offset, or nothing
   const to = usedBytes(disk, first);
   expect(to).toBe(4 * 512);
   let refusals = 0;
-  const bits = (to + 512) * 8;
-  for (let bit = 0; bit < bits; bit++) {
+  const bits = sweep(0, (to + 512) * 8, [to * 8]);
+  for (const bit of bits) {
     disk.flipBit(first, bit);
     const opened = await openLog(disk.clone(), tinyLimits).catch((error: { code: string; message: string }) => error);
     if ("wal" in opened) {
@@ -160,7 +161,7 @@ test("every bit of a small log flipped: refused with file and offset, or nothing
     }
     disk.flipBit(first, bit);
   }
-  expect(refusals).toBeGreaterThanOrEqual(to * 8);
+  expect(refusals).toBeGreaterThanOrEqual(bits.filter((bit) => bit < to * 8).length);
 });
 
 test("a missing segment is damage, and named", async () => {
@@ -314,7 +315,7 @@ describe("errors", () => {
 
 test("a crash at any I/O, any sectors and names lost, again and again: acknowledged records are there, in order", async () => {
   let tears = 0;
-  for (let seed = 1; seed <= 100; seed++) {
+  for (let seed = 1; seed <= effort(100); seed++) {
     const random = new SeededRandom(seed);
     let disk = makeDisk(seed);
     let acknowledged = 0;

@@ -3,6 +3,7 @@
  * builds on a refused write happens, and what an owner learns is what the log, and a later start, holds.
  */
 import { SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import type { WriteAheadLog } from "../src/mod.ts";
@@ -159,17 +160,17 @@ async function fillAndFree(seed: number): Promise<number> {
 
 test("random writes, full and free by turns", async () => {
   let refusals = 0;
-  for (let seed = 1; seed <= 25; seed++) {
+  for (let seed = 1; seed <= effort(25); seed++) {
     refusals += await fillAndFree(seed).catch((error: unknown) => {
       throw new Error(`seed ${seed}`, { cause: error });
     });
   }
-  expect(refusals).toBeGreaterThan(500);
+  expect(refusals).toBeGreaterThan(effort(500));
 });
 
 test("a crash at any I/O while the disk is full: what was refused did not happen, what was acknowledged did", async () => {
   let refusals = 0;
-  for (let seed = 1; seed <= 60; seed++) {
+  for (let seed = 1; seed <= effort(60); seed++) {
     const random = new SeededRandom(seed);
     const disk = makeDisk(seed);
     disk.capacityBytes = 3 * tinyLimits.segmentBytes;
@@ -200,7 +201,7 @@ test("a crash at any I/O while the disk is full: what was refused did not happen
     }
     await again.wal.close();
   }
-  expect(refusals).toBeGreaterThan(100);
+  expect(refusals).toBeGreaterThan(effort(100));
 });
 
 test("a write queued behind a refused one before its owner was told is refused, in order; what was kept comes first", async () => {

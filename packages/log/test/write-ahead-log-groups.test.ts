@@ -1,5 +1,6 @@
 /** Several groups in one write-ahead log: pipelined, with hard states, trims, removals, and crashes at any I/O. */
 import { lsn, SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import { localEngine, memoryMetadataStore, openVirtualLog, type WriteAheadLog } from "../src/mod.ts";
@@ -86,7 +87,7 @@ async function live(disk: SimulatedDisk, random: SeededRandom, models: Map<numbe
 
 test("three groups, pipelined, through crashes at any I/O", async () => {
   let unlinked = 0;
-  for (let seed = 1; seed <= 80; seed++) {
+  for (let seed = 1; seed <= effort(80); seed++) {
     const random = new SeededRandom(seed);
     const models = new Map<number, GroupModel>();
     for (const group of groups) {

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
-import { effort, freshSeed, isFullEffort, runSeed, sweep } from "../src/testing/mod.ts";
+import { effort, freshSeed, isFullEffort, runSeed, sample, sweep } from "../src/testing/mod.ts";
 
 afterEach(() => {
   vi.unstubAllEnvs();
@@ -13,6 +13,7 @@ describe("effort", () => {
   it("gives a tenth of the work at 0.1, but never none", () => {
     vi.stubEnv("TEST_EFFORT", "0.1");
     expect([effort(300), effort(3), isFullEffort()]).toEqual([30, 1, false]);
+    expect(sample(["a", "b", "c"])).toEqual(["a"]);
     expect(sweep(5, 40, [20, 100])).toEqual([5, 16, 19, 20, 21, 27, 38, 39]);
   });
 

@@ -2,6 +2,7 @@
 import { crc32 } from "node:zlib";
 import { type Entry, type LogIndex, type MemberId, type Term, membersMax } from "@quipu/consensus";
 import { InvariantViolation } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import {
   decodePeerFrame,
   encodePeerFrame,
@@ -55,7 +56,7 @@ describe("round trips", () => {
       fc.property(peerFrames, (frame) => {
         expect(decodePeerFrame(encodePeerFrame(frame))).toEqual(frame);
       }),
-      { seed: 7381, numRuns: 1000 },
+      { seed: 7381, numRuns: effort(1000) },
     );
   });
 
@@ -144,7 +145,7 @@ describe("damage", () => {
       fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
         expect(decodePeerFrame(bytes)).toBeUndefined();
       }),
-      { seed: 7381, numRuns: 1000 },
+      { seed: 7381, numRuns: effort(1000) },
     );
   });
 
@@ -161,7 +162,7 @@ describe("damage", () => {
       fc.property(type, fc.array(byte, { maxLength: 60 }), (number, body) => {
         if (takenAsItIs(forged(number, Uint8Array.from(body)))) taken++;
       }),
-      { seed: 7381, numRuns: 3000 },
+      { seed: 7381, numRuns: effort(3000) },
     );
     expect(taken).toBeGreaterThan(0);
   });
@@ -177,7 +178,7 @@ describe("damage", () => {
         for (const [place, value] of changed) bytes[12 + (place % (bytes.length - 12))] = value;
         takenAsItIs(sealed(bytes));
       }),
-      { seed: 7381, numRuns: 3000 },
+      { seed: 7381, numRuns: effort(3000) },
     );
   });
 });

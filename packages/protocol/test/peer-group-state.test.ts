@@ -11,6 +11,7 @@ import {
   votersMax,
 } from "@quipu/consensus";
 import { InvariantViolation } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import {
   decodeEntry,
   decodeGroupState,
@@ -57,7 +58,7 @@ describe.each([
           const expected = isEntry(value) ? { ...value, index: one } : value;
           expect(decode(encode(value))).toEqual(expected);
         }),
-        { seed: 7381, numRuns: 500 },
+        { seed: 7381, numRuns: effort(500) },
       );
     });
 
@@ -72,7 +73,7 @@ describe.each([
           const taken = decode(changed);
           if (taken !== undefined) expect(encode(taken)).toEqual(changed);
         }),
-        { seed: 7381, numRuns: 500 },
+        { seed: 7381, numRuns: effort(500) },
       );
     });
 
@@ -82,7 +83,7 @@ describe.each([
           const taken = decode(Uint8Array.from(bytes));
           if (taken !== undefined) expect(encode(taken)).toEqual(Uint8Array.from(bytes));
         }),
-        { seed: 7381, numRuns: 1000 },
+        { seed: 7381, numRuns: effort(1000) },
       );
     });
   },

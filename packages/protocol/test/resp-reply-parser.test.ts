@@ -1,5 +1,6 @@
 /** Replies: every type, any cut, what the writer writes is read back, hostile servers do no harm. */
 import { int64FromBigInt, int64Max, int64Min } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import {
   ReplyError,
   type ReplyLimits,
@@ -169,7 +170,7 @@ describe("round trip", () => {
         const read = parseReplies(cut(writer.take(), places));
         expect(read).toEqual({ events: values.map((value) => ["reply", value]), error: undefined });
       }),
-      { numRuns: 300 },
+      { numRuns: effort(300) },
     );
   });
 });
@@ -245,7 +246,7 @@ describe("hostile servers", () => {
         expect(pieces.events).toEqual(whole.events);
         expect(pieces.error).toEqual(whole.error);
       }),
-      { numRuns: 3000 },
+      { numRuns: effort(3000) },
     );
   });
 });

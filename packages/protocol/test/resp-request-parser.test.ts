@@ -1,4 +1,5 @@
 /** Redis requests: however a stream is cut, the same commands; Redis' errors; hostile bytes do no harm. */
+import { effort } from "@quipu/processes/testing";
 import { appendCommand, encodeCommand, requestLimits, RespRequestParser, RespWriter } from "@quipu/protocol";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -76,7 +77,7 @@ describe("commands", () => {
           });
         },
       ),
-      { numRuns: 150 },
+      { numRuns: effort(150) },
     );
   });
 
@@ -221,7 +222,7 @@ describe("hostile bytes", () => {
         expect(parseRequests(cut(bytes, places))).toEqual(parseRequests([bytes]));
         expect(bytes).toEqual(before);
       }),
-      { numRuns: 3000 },
+      { numRuns: effort(3000) },
     );
   });
 });

@@ -1,5 +1,6 @@
 /** Balancing: fairness, ejection and slow start by property; convergence on a model of slow and failing servers. */
 import { SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import {
   type Balancer,
   consecutiveFailuresMax,
@@ -73,7 +74,7 @@ describe("fairness", () => {
         const counts = converge(make(name, plain(count), seed), servers, 12, 3000);
         for (const got of counts) expect(Math.abs(got - 3000 / count)).toBeLessThan((3000 / count) * 0.25);
       }),
-      { numRuns: 20 },
+      { numRuns: effort(20) },
     );
   });
 
@@ -278,7 +279,7 @@ describe("invariants", () => {
           if (healthyLeft) expect(balancer.isEjected(pick, nowMs)).toBe(false);
         });
       }),
-      { numRuns: 50 },
+      { numRuns: effort(50) },
     );
   });
 
@@ -292,7 +293,7 @@ describe("invariants", () => {
         };
         expect(picks()).toEqual(picks());
       }),
-      { numRuns: 20 },
+      { numRuns: effort(20) },
     );
   });
 });

@@ -1,3 +1,4 @@
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, it, test } from "vitest";
 import { ShardMap, shardsMax, slotCount, type Slots, SlotSet } from "@quipu/routing";
@@ -31,7 +32,7 @@ describe("SlotSet", () => {
         expect(less.with(right).equals(more)).toBe(true);
         expect(left.size).toBe(every.filter((slot) => left.has(slot)).length);
       }),
-      { numRuns: 40 },
+      { numRuns: effort(40) },
     );
   });
 
@@ -69,7 +70,7 @@ describe("a split", () => {
           map = after;
         }
       }),
-      { numRuns: 30 },
+      { numRuns: effort(30) },
     );
   });
 

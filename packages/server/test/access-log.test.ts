@@ -1,6 +1,4 @@
 /** The parser for access logs, the generator, and the independent count. */
-import { existsSync, readFileSync } from "node:fs";
-import path from "node:path";
 import { SeededRandom } from "@quipu/core";
 import { expect, test } from "vitest";
 import { formatAccessLogLine, generateHits } from "../src/access-log/generator.ts";
@@ -69,21 +67,30 @@ test("generated hits are the same for the same seed, Zipf-distributed, and parse
   expect(total).toBe(60_000n);
 });
 
-const shared = process.env["QUIPU_SHARED"] ?? path.resolve(import.meta.dirname, "../../../../shared");
-const realLog = path.join(shared, "data", "access.log");
-
-test.skipIf(!existsSync(realLog))("every line of a real log parses, and counts as awk counts", () => {
-  const lines = readFileSync(realLog, "utf8").trimEnd().split("\n");
+test("every line of a log with the variety of a real one parses, and counts as awk counts", () => {
+  const random = new SeededRandom(1);
+  const oneOf = (...texts: readonly string[]): string => texts[random.below(texts.length)] as string;
   const tally = new Tally("");
-  for (const line of lines) {
+  let icons = 0n;
+  for (let number = 0; number < 2_000; number++) {
+    const client = oneOf(`192.0.2.${random.below(256)}`, "2001:db8::7", "crawler-1.example.net");
+    const path = oneOf(
+      "/favicon.ico",
+      `/${number}`,
+      `/find?q=%22a+b%22&page[]=${number}`,
+      `/caf\\xc3\\xa9/${number}#top`,
+    );
+    const request = `${oneOf("GET", "HEAD", "POST", "OPTIONS")} ${path} HTTP/1.${random.below(2)}`;
+    const referer = oneOf("-", "https://example.com/?q=a%20b", "http://\\xe4\\xe5.example/");
+    // The last one lacks its closing quote, as in a line that the server has cut.
+    const agent = oneOf('"-"', '"Reader/2.1 (X11; [en]) \\"beta\\" 200 5"', '"Crawler/1.0 (+https://example.net/bot');
+    const result = oneOf("200 3638", "206 65536", "304 -", "404 0");
+    const line = `${client} - - ${time} "${request}" ${result} "${referer}" ${agent}`;
     const hit = parseAccessLogLine(line);
-    expect(hit, line).toBeDefined();
-    if (hit === undefined) continue;
-    // The expected counts come from awk '{print $7}', as the note beside the data says; the first field is the client.
-    expect([hit.client, hit.path]).toEqual([line.split(" ")[0], line.split(" ")[6]]);
-    tally.add(hit);
+    const fields = line.split(" ");
+    expect(hit, line).toEqual({ client: fields[0], path: fields[6], status: fields[8] });
+    if (hit !== undefined) tally.add(hit);
+    if (path === "/favicon.ico") icons++;
   }
-  expect(tally.top("path", 1)).toEqual([["/favicon.ico", 807n]]);
+  expect(tally.top("path", 1)).toEqual([["/favicon.ico", icons]]);
 });
-
-if (!existsSync(realLog)) console.log(`skipped: no real access log at ${path.relative(process.cwd(), realLog)}`);

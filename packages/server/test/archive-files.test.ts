@@ -4,6 +4,7 @@ import path from "node:path";
 import { type ArchiveReach, type BackupDescription, ChunkBuilder, recordsOf, type StoredBackup } from "@quipu/cluster";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { isFullEffort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
@@ -97,6 +98,7 @@ test("small pieces are asked for together, in order, large ones a few at a time"
   };
   expect(await read(0, 100, Buffer.alloc(0))).toEqual(Array.from({ length: 100 }, (_, at) => at));
   expect(most).toBe(48);
+  if (!isFullEffort()) return;
   most = 0;
   // Random bytes cannot be compressed: 32 MiB hold seven of these.
   expect(await read(1, 10, randomBytes(4.5 * 1024 * 1024))).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);

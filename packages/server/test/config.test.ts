@@ -90,7 +90,7 @@ test("names reserved for later releases are refused with a reason", () => {
 });
 
 test("variables of clients and tests are ignored", () => {
-  const environment = { QUIPU_ENDPOINT: "x", QUIPU_TOKEN: "x", QUIPU_SHARED: "x" };
+  const environment = { QUIPU_ENDPOINT: "x", QUIPU_TOKEN: "x" };
   expect(loadConfiguration({ flags: { data: "d" }, environment }).adminSecrets).toEqual([]);
 });
 

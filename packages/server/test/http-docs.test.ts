@@ -38,7 +38,7 @@ describe("/docs", () => {
     )) {
       let [url, payload] = [shownUrl, shownPayload];
       if (!url.startsWith("/v1/counters") && method === "GET") continue;
-      // They need an admin's token: users.test.ts.
+      // They need an admin's token: users.slow.test.ts.
       if (url.startsWith("/v1/users")) continue;
       // It needs an archive: history.deep.test.ts.
       if (url.includes("/history")) continue;

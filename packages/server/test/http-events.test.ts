@@ -1,5 +1,5 @@
 /** `GET /v1/events` on a real node. */
-import { beforeAll, expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { EventStream } from "./event-stream.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
 import { until } from "./until.ts";
@@ -7,7 +7,7 @@ import { until } from "./until.ts";
 let server: SecuredServer;
 /** Where a reader was in the log of the first server. */
 let elsewhere = "";
-beforeAll(async () => {
+beforeEach(async () => {
   server = await openSecured();
 });
 
@@ -83,8 +83,6 @@ test("a counter and a prefix are watched, with the rights of the user, until the
 });
 
 test("warnings of rules are events, too, and can be all that a client gets", async () => {
-  // The last test has stopped its server.
-  server = await openSecured();
   const rules = [{ prefix: "seats:", min: "0", warnBelow: "10" }];
   expect((await server.ask(adminSecret, "PUT", "/v1/rules", { rules }))[0]).toBe(200);
   const all = await watch("prefix=seats:");

@@ -394,7 +394,7 @@ describe("the node", () => {
     expect((await application.inject("/metrics")).body).toMatch(/^quipu_records_applied_total\{shard="0"\} 7$/m);
   });
 
-  test("/openapi.json describes a route with its parameters (openapi.test.ts calls all of them)", async () => {
+  test("/openapi.json describes a route with its parameters (openapi.slow.test.ts calls all of them)", async () => {
     const document = (await send("GET", "/openapi.json")).body as {
       readonly openapi: string;
       readonly paths: Record<string, Record<string, { readonly parameters?: readonly { readonly name: string }[] }>>;

@@ -1,6 +1,6 @@
 /** Peer transports on the loopback interface for tests, which record everything that they report. */
 import { SeededRandom } from "@quipu/core";
-import { afterEach } from "vitest";
+import { onTestFinished } from "vitest";
 import type { Log } from "../src/log.ts";
 import { type PeerAddress, PeerTransport, type PeerTransportOptions } from "../src/peers/peer-transport.ts";
 import { CryptoRandom } from "../src/ports/crypto-random.ts";
@@ -18,12 +18,6 @@ export interface TestNode {
   readonly frames: { readonly from: number; readonly bytes: Uint8Array }[];
   status(name: string): ReturnType<PeerTransport["peers"]>[number] | undefined;
 }
-
-const open: PeerTransport[] = [];
-
-afterEach(async () => {
-  await Promise.all(open.splice(0).map((transport) => transport.close()));
-});
 
 type Changes = Partial<PeerTransportOptions> & { readonly member?: number };
 
@@ -57,7 +51,7 @@ export async function startNode(name: string, changes: Changes = {}): Promise<Te
     admit: () => undefined,
     ...options,
   });
-  open.push(transport);
+  onTestFinished(() => transport.close());
   if (member !== undefined) transport.network.listen(member, (from, bytes) => void node.frames.push({ from, bytes }));
   return Object.assign(node, {
     transport,

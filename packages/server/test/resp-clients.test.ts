@@ -1,6 +1,7 @@
 /** Unmodified clients: ioredis, node-redis, redis-cli and redis-benchmark, with their real handshakes. */
 import { execFile, execFileSync } from "node:child_process";
 import { promisify } from "node:util";
+import { effort } from "@quipu/processes/testing";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { describe, expect, test } from "vitest";
@@ -134,7 +135,7 @@ describe.skipIf(!isInstalled("redis-cli"))("redis-cli (skipped where it is not i
 describe.skipIf(!isInstalled("redis-benchmark"))("redis-benchmark (skipped where it is not installed)", () => {
   test.each(["1", "16"])("runs with -P %s, and every increment counts", async (pipeline) => {
     const { port, client } = await openTestDoor();
-    const requests = 4_000;
+    const requests = 16 * 20 * effort(12);
     const { stdout } = await run("redis-benchmark", [
       ...["-p", String(port), "-t", "ping,set,get,incr,mset", "-c", "20", "-P", pipeline, "-n", String(requests), "-q"],
     ]);

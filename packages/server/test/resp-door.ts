@@ -2,7 +2,7 @@
 import { type CounterDoor, KeyEvents, type ReplicaDoor } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { ShardMap } from "@quipu/routing";
-import { afterEach } from "vitest";
+import { onTestFinished } from "vitest";
 import { Users } from "../src/users/users.ts";
 import { silentLog } from "../src/log.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
@@ -18,16 +18,10 @@ export interface TestDoor extends HeldReplica {
   client(): Promise<RawClient>;
 }
 
-const cleanups: (() => unknown)[] = [];
-
-/** Functions to run after the test, last one first. */
+/** Runs `cleanup` after the current test; of several, the last one first. */
 export function afterTest(cleanup: () => unknown): void {
-  cleanups.push(cleanup);
+  onTestFinished(async () => void (await cleanup()));
 }
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 /** The admin, and those in the state of `replica`. */
 export function knownUsers(replica: CounterDoor, adminSecret: string | undefined): Users {

@@ -1,4 +1,5 @@
 /** A pipeline, split anywhere and with random delays of the log and the tails, gets the same replies as single commands. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { openTestDoor } from "./resp-door.ts";
@@ -77,7 +78,7 @@ test("replies do not depend on timing", async () => {
         expect(withoutIds(together)).toBe(withoutIds(await stepwise.takeThrough(stopReply)));
       },
     ),
-    { numRuns: 60, seed: 7 },
+    { numRuns: effort(60), seed: 7 },
   );
 });
 
@@ -98,6 +99,6 @@ test("random bytes never affect other connections", async () => {
       hostile.destroy();
       expect(await sound.ask("PING")).toBe("+PONG\r\n");
     }),
-    { numRuns: 150, seed: 7 },
+    { numRuns: effort(150), seed: 7 },
   );
 });

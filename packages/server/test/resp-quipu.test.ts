@@ -1,4 +1,5 @@
 /** Quipu's own commands over RESP: Q.ONCE, Q.BOUND, Q.SESSION, Q.BATCH; INCREX; AUTH; CLIENT. */
+import { effort } from "@quipu/processes/testing";
 import { encodeCommand } from "@quipu/protocol";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -343,7 +344,7 @@ describe("helper functions", () => {
         const text = changed.join("");
         return known(text) === hot.includes(text.toLowerCase());
       }),
-      { numRuns: 2_000, seed: 1 },
+      { numRuns: effort(2_000), seed: 1 },
     );
   });
 
@@ -369,7 +370,7 @@ describe("helper functions", () => {
           return step === "shift" ? fifo.shift() === model.shift() : fifo.pop() === model.pop();
         });
       }),
-      { numRuns: 50, seed: 1 },
+      { numRuns: effort(50), seed: 1 },
     );
   });
 });

@@ -1,5 +1,6 @@
 /** The black box checks for counters agree with brute force, and with the search on histories too long for that. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { checkAddAndGet } from "../src/linearizability/add-and-get.ts";
 import { checkBlindAdds } from "../src/linearizability/blind-adds.ts";
@@ -54,7 +55,7 @@ const cases: readonly Case[] = [
 test.each(cases)("agrees with brute force on 30,000 small histories: $name", ({ drawing: kind, check, gaveUpMax }) => {
   const random = new SeededRandom(1);
   const verdicts = { linearizable: 0, "not-linearizable": 0, "gave-up": 0 };
-  for (let round = 0; round < 30_000; round++) {
+  for (let round = 0; round < effort(30_000); round++) {
     const history = draw(random, kind);
     const verdict = check(history);
     verdicts[verdict.type] += 1;
@@ -62,15 +63,15 @@ test.each(cases)("agrees with brute force on 30,000 small histories: $name", ({ 
     const expected = hasLinearization(history, kind.judge) ? "linearizable" : "not-linearizable";
     if (verdict.type !== expected) expect({ round, history, verdict }).toBe(expected);
   }
-  expect(verdicts.linearizable).toBeGreaterThan(7_500);
-  expect(verdicts["not-linearizable"]).toBeGreaterThan(4_000);
+  expect(verdicts.linearizable).toBeGreaterThan(effort(7_500));
+  expect(verdicts["not-linearizable"]).toBeGreaterThan(effort(4_000));
   expect(verdicts["gave-up"]).toBeLessThanOrEqual(gaveUpMax);
 });
 
 test.each(cases)("agrees with the search on long histories: $name", ({ drawing: kind, check }) => {
   const random = new SeededRandom(2);
   const verdicts = { linearizable: 0, "not-linearizable": 0, "gave-up": 0 };
-  for (let round = 0; round < 1_000; round++) {
+  for (let round = 0; round < effort(1_000); round++) {
     const history = draw(random, { ...kind, operationsMax: 60, unknownPercent: 3, reachMax: 9 });
     const verdict = check(history);
     if (verdict.type === "gave-up") continue;
@@ -79,8 +80,8 @@ test.each(cases)("agrees with the search on long histories: $name", ({ drawing: 
     if (opinion.type === "gave-up") continue;
     if (verdict.type !== opinion.type) expect({ round, history, verdict }).toBe(opinion);
   }
-  expect(verdicts.linearizable).toBeGreaterThan(150);
-  expect(verdicts["not-linearizable"]).toBeGreaterThan(150);
+  expect(verdicts.linearizable).toBeGreaterThan(effort(150));
+  expect(verdicts["not-linearizable"]).toBeGreaterThan(effort(150));
   expect(verdicts["gave-up"]).toBeLessThan(50);
 });
 

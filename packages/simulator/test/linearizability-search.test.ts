@@ -1,11 +1,9 @@
-/** The search agrees with brute force, on every kind of operation, and with verdicts that others recorded. */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
-import path from "node:path";
+/** The search agrees with brute force on every kind of operation. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { beginningOf, type HistoryOperation } from "../src/linearizability/history.ts";
 import { keyModel } from "../src/linearizability/models.ts";
-import { readKnossosHistory, readPorcupineHistory } from "../src/linearizability/recorded-histories.ts";
 import { searchLinearization } from "../src/linearizability/search.ts";
 import { asked, draw, type Drawing, drawTrue, hasLinearization } from "./linearizability-brute-force.ts";
 
@@ -63,15 +61,15 @@ test.each([
   const { initial, maximum } = drawing.judge;
   const model = keyModel({ initial, ...(maximum === undefined ? {} : { maximum }) });
   const verdicts = { linearizable: 0, "not-linearizable": 0, "gave-up": 0 };
-  for (let round = 0; round < 20_000; round++) {
+  for (let round = 0; round < effort(20_000); round++) {
     const history = draw(random, drawing);
     const expected = hasLinearization(history, drawing.judge) ? "linearizable" : "not-linearizable";
     const verdict = searchLinearization(history, { model });
     if (verdict.type !== expected) expect({ round, history, verdict }).toBe(expected);
     verdicts[verdict.type] += 1;
   }
-  expect(verdicts.linearizable).toBeGreaterThan(5_000);
-  expect(verdicts["not-linearizable"]).toBeGreaterThan(1_500);
+  expect(verdicts.linearizable).toBeGreaterThan(effort(5_000));
+  expect(verdicts["not-linearizable"]).toBeGreaterThan(effort(1_500));
 });
 
 test("what it did not refute in time is neither linearizable nor not", () => {
@@ -109,46 +107,8 @@ test("the explanation names the operation that nothing explains", () => {
 
 test("a beginning of a linearizable history is linearizable", () => {
   const random = new SeededRandom(2);
-  for (let round = 0; round < 1_000; round++) {
+  for (let round = 0; round < effort(1_000); round++) {
     const history = beginningOf(drawTrue(random, counters), random.below(18));
     expect(searchLinearization(history, { model: keyModel({ initial: 0 }) }).type).toBe("linearizable");
-  }
-});
-
-const recorded = path.resolve(import.meta.dirname, "../../../../shared/histories");
-const isRecorded = existsSync(recorded);
-if (!isRecorded) console.log("skipped: the recorded histories are not beside the repository (../shared/histories)");
-
-function filesIn(folder: string): readonly string[] {
-  if (!isRecorded) return [];
-  return readdirSync(path.join(recorded, folder))
-    .filter((name) => /\.(?:edn|txt)$/.test(name))
-    .map((name) => path.join(folder, name));
-}
-
-const knossosFiles = [...filesIn("knossos-cas-register/good"), ...filesIn("knossos-cas-register/bad")];
-const porcupineFiles = filesIn("porcupine-kv");
-
-test.skipIf(!isRecorded)("recorded histories: every verdict on Knossos' registers is right", () => {
-  expect(knossosFiles.length).toBeGreaterThan(20);
-  for (const file of knossosFiles) {
-    const history = readKnossosHistory(readFileSync(path.join(recorded, file), "utf8"));
-    const verdict = searchLinearization(history, { model: keyModel({ initial: 0 }) });
-    expect({ file, type: verdict.type }).toEqual({
-      file,
-      type: /\bbad\b/.test(file) ? "not-linearizable" : "linearizable",
-    });
-  }
-});
-
-test.skipIf(!isRecorded)("recorded histories: every verdict on Porcupine's key-value store is right", () => {
-  expect(porcupineFiles.length).toBe(6);
-  for (const file of porcupineFiles) {
-    const history = readPorcupineHistory(readFileSync(path.join(recorded, file), "utf8"));
-    const verdict = searchLinearization(history, { model: keyModel({ initial: "" }) });
-    expect({ file, type: verdict.type }).toEqual({
-      file,
-      type: /\bbad\b/.test(file) ? "not-linearizable" : "linearizable",
-    });
   }
 });

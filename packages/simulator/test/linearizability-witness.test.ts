@@ -1,5 +1,6 @@
 /** The check by position agrees with brute force over the orders that the positions leave open. */
 import { type Random, SeededRandom } from "@quipu/core";
+import { effort, isFullEffort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import type { HistoryOperation } from "../src/linearizability/history.ts";
 import { keyModel } from "../src/linearizability/models.ts";
@@ -54,7 +55,7 @@ test.each([
   const random = new SeededRandom(1);
   const model = keyModel({ initial: drawing.judge.initial });
   const verdicts = { linearizable: 0, "not-linearizable": 0, "gave-up": 0 };
-  for (let round = 0; round < 20_000; round++) {
+  for (let round = 0; round < effort(20_000); round++) {
     const history = draw(random, drawing);
     if (hasTwoAtOnePlace(history)) continue;
     const verdict = checkWitness(history, { model });
@@ -63,8 +64,8 @@ test.each([
     const expected = hasLinearization(history, drawing.judge) ? "linearizable" : "not-linearizable";
     if (verdict.type !== expected) expect({ round, history, verdict }).toBe(expected);
   }
-  expect(verdicts.linearizable).toBeGreaterThan(5_000);
-  expect(verdicts["not-linearizable"]).toBeGreaterThan(3_000);
+  expect(verdicts.linearizable).toBeGreaterThan(effort(5_000));
+  expect(verdicts["not-linearizable"]).toBeGreaterThan(effort(3_000));
   expect(verdicts["gave-up"]).toBeLessThanOrEqual(gaveUpMax);
 });
 
@@ -72,7 +73,7 @@ test("on long histories, what passes by position passes the search, and what was
   const random = new SeededRandom(3);
   const model = keyModel({ initial: 0 });
   const verdicts = { linearizable: 0, "not-linearizable": 0, "gave-up": 0 };
-  for (let round = 0; round < 500; round++) {
+  for (let round = 0; round < effort(500); round++) {
     const drawing = { ...unitAdds, operationsMax: 80, unknownPercent: 3, reachMax: 9 };
     const isTrue = random.chance(1, 4);
     const history = isTrue ? drawTrue(random, drawing) : draw(random, drawing);
@@ -81,8 +82,8 @@ test("on long histories, what passes by position passes the search, and what was
     if (isTrue) expect(verdict.type).toBe("linearizable");
     if (verdict.type === "linearizable") expect(searchLinearization(history, { model }).type).toBe("linearizable");
   }
-  expect(verdicts.linearizable).toBeGreaterThan(150);
-  expect(verdicts["not-linearizable"]).toBeGreaterThan(150);
+  expect(verdicts.linearizable).toBeGreaterThan(isFullEffort() ? effort(150) : 5);
+  expect(verdicts["not-linearizable"]).toBeGreaterThan(isFullEffort() ? effort(150) : 5);
 });
 
 function add(process: number, times: readonly [number, number], result: number, lsn: number): HistoryOperation {

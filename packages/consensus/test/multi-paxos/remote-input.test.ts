@@ -1,4 +1,5 @@
 /** Remote input never throws: any message from any sender in any order is either processed or ignored. */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type Entry, foundingConfiguration, logIndex, memberId, type PaxosMessage, term } from "@quipu/consensus";
@@ -140,7 +141,7 @@ describe("remote input", () => {
   test.each(states)("property: no message makes %s throw or breaks its order", (_, make) => {
     fc.assert(
       fc.property(someTraffic, (messages) => survives(make(), messages)),
-      { numRuns: 400 },
+      { numRuns: effort(400) },
     );
   });
 

@@ -2,6 +2,7 @@
  * Remote input never throws: whatever arrives, from whomever, in whatever order, is taken or dropped. One exception is
  * the rule itself: a leader who contradicts what is committed proves that the cell is broken, and ends the member.
  */
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type Entry, foundingConfiguration, logIndex, memberId, type RaftMessage, term } from "@quipu/consensus";
@@ -125,7 +126,7 @@ describe("remote input", () => {
   test.each(states)("property: nothing that arrives makes %s throw, or breaks its order", (_, make) => {
     fc.assert(
       fc.property(someTraffic, (messages) => survives(make(), messages)),
-      { numRuns: 400 },
+      { numRuns: effort(400) },
     );
   });
 

@@ -6,9 +6,6 @@ import { type Int64, int64FromBigInt, int64Max, int64Min, lsn } from "@quipu/cor
 import fc from "fast-check";
 import type { Position } from "../../src/keys.ts";
 
-// The same examples every time, so that a failure is never somebody else's: new ones are for QUIPU_PROPERTY_RUNS.
-if (process.env["QUIPU_PROPERTY_RUNS"] === undefined) fc.configureGlobal({ seed: 20_261_123 });
-
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const textOf = (bytes: Uint8Array): string => new TextDecoder("latin1").decode(bytes);
 

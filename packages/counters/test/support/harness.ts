@@ -1,5 +1,6 @@
 /** Drives a machine through records as a replica would, and reads everything back. */
 import { type Lsn, lsn } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import type { Command } from "../../src/command.ts";
 import { featureLevelMax } from "../../src/feature-level.ts";
@@ -19,10 +20,9 @@ export interface Step {
   readonly commands: readonly Command[];
 }
 
-/** How often a property is tried: `usual`, or QUIPU_PROPERTY_RUNS where that is set (then with a new seed each time). */
-export function runs(usual: number): { readonly numRuns: number } {
-  const wanted = Number(process.env["QUIPU_PROPERTY_RUNS"] ?? usual);
-  return { numRuns: Number.isSafeInteger(wanted) && wanted > 0 ? wanted : usual };
+/** Sets how often a property is tried: `full` times in the deep run, and a tenth of that in `npm test`. */
+export function runs(full: number): { readonly numRuns: number } {
+  return { numRuns: effort(full) };
 }
 
 const afterMs = fc.oneof(

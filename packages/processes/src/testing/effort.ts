@@ -1,6 +1,6 @@
 /**
  * Scales the work of a test by `TEST_EFFORT`: 0.1 in `npm test`, 1 in the deep run and where it is not set. A quick file
- * that calls `effort` or `sweep` runs in both (vitest.config.ts).
+ * that uses these functions runs in both (scripts/test/plan.ts).
  */
 
 /** @throws Error if `TEST_EFFORT` is not a positive number. */
@@ -23,14 +23,24 @@ export function isFullEffort(): boolean {
   return factor() >= 1;
 }
 
+/** Takes the first tenth of `cases` in `npm test`, at least one, and all of them in the deep run. */
+export function sample<Case>(cases: readonly Case[]): Case[] {
+  return cases.slice(0, effort(cases.length));
+}
+
+/** Returns the step of a loop over offsets or crash points: 11 in `npm test`, 1 in the deep run. */
+export function stride(): number {
+  // An odd step meets every position within the words and sectors of a file.
+  return Math.ceil(1 / factor()) | 1;
+}
+
 /**
  * Lists the integers from `from` up to but not including `to`, in order. The deep run gets all of them. `npm test` gets
  * every eleventh, the first and the last, and each of `boundaries` with its two neighbours.
  */
 export function sweep(from: number, to: number, boundaries: readonly number[] = []): number[] {
-  // An odd stride meets every position within the words and sectors of a file.
-  const stride = Math.ceil(1 / factor()) | 1;
+  const step = stride();
   const kept = new Set([to - 1, ...boundaries.flatMap((at) => [at - 1, at, at + 1])]);
   const all = Array.from({ length: Math.max(0, to - from) }, (_, index) => from + index);
-  return all.filter((at) => (at - from) % stride === 0 || kept.has(at));
+  return all.filter((at) => (at - from) % step === 0 || kept.has(at));
 }

@@ -346,7 +346,6 @@ export const otherVariables: ReadonlySet<string> = new Set([
   "QUIPU_LOCK_NAME",
   "QUIPU_LOCK_TOKEN",
   "QUIPU_TOKEN",
-  "QUIPU_SHARED",
 ]);
 
 export interface ArchiveSettings {

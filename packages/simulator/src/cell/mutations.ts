@@ -265,7 +265,7 @@ const fullSegments: Favours = {
   setBacks: 0,
 };
 
-/** A lost end of the log shows in the log's own tests (packages/log/test/write-ahead-log-lost-end.test.ts, write-ahead-log-power-cut.test.ts). */
+/** A lost end of the log shows in the log's own tests (packages/log/test/write-ahead-log-lost-end.test.ts, write-ahead-log-power-cut.slow.test.ts). */
 const log: Readonly<Record<Exclude<LogMutation, "synced-end-ignored" | "found-end-only-synced">, Favours>> = {
   // Seen only by a start after the replacement: many of them.
   "restart-keeps-old-records": { ...overtaken, kills: 800, chaosEveryUs: 8_000 },

@@ -1,4 +1,5 @@
 /** Holds against the naive model, with so few ids and counters that they always meet, and over hours. */
+import { isFullEffort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { Operation } from "../src/operations.ts";
@@ -55,7 +56,7 @@ function compareWithModel(
 
 test("replies, reads and restored snapshots are the model's", () => {
   const seen = compareWithModel(holdOperation, 150);
-  for (const kind of kinds) expect(seen, kind).toContain(kind);
+  expectKinds(seen, ...kinds);
 });
 
 test("also under rules that change, and if everything is deleted meanwhile", () => {
@@ -64,17 +65,22 @@ test("also under rules that change, and if everything is deleted meanwhile", () 
     { weight: 3, arbitrary: tameRules },
     { weight: 1, arbitrary: tameFlush },
   );
-  expect(compareWithModel(drawn, 100)).toContain("settle b:GONE");
+  expectKinds(compareWithModel(drawn, 100), "settle b:GONE");
 });
 
 test("also if the amounts held of a counter have more than 64 bits together", () => {
-  expect(compareWithModel(hugeHoldOperation, 150)).toContain("info done");
+  expectKinds(compareWithModel(hugeHoldOperation, 150), "info done");
 });
 
 test("also if clocks are ahead of log time, and are set back", () => {
   const aheadMs = fc.array(fc.constantFrom(0, 20, hourMs, hourMs), { minLength: 30, maxLength: 30 });
-  expect(compareWithModel(holdOperation, 150, aheadMs)).toContain("settle b:LATE");
+  expectKinds(compareWithModel(holdOperation, 150, aheadMs), "settle b:LATE");
 });
+
+/** Rare replies occur only in the full number of runs. */
+function expectKinds(seen: ReadonlySet<string>, ...wanted: readonly string[]): void {
+  for (const kind of isFullEffort() ? wanted : ["hold done"]) expect(seen, kind).toContain(kind);
+}
 
 /** A new machine from the snapshot: sums and marks must come back. */
 function restart(feed: Feed): void {

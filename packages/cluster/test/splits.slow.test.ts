@@ -1,6 +1,7 @@
 /** Shards of a cell are split while clients write. */
 import { lsn, SeededRandom } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
+import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import type { NodeShards } from "../src/cell/node-shards.ts";
@@ -124,34 +125,37 @@ describe("a server that is alone", () => {
     cell.allFine();
   });
 
-  test.each([0, 40, 80, 300, 600, 640, 680, 720, 800])("has everything if its power fails %i ms later", async (ms) => {
-    const cell = await alone();
-    const client = new Counting(cell, 1, "");
-    for (let turn = 0; turn < 20; turn++) {
-      client.go();
-      await cell.run(5);
-    }
-    await cell.until(() => client.isWhole);
-    let isStored = false;
-    void cell
-      .host(1)
-      .up.checkpoint()
-      .then(() => (isStored = true));
-    await cell.until(() => isStored);
-    void requestSplit(cell.host(1).up, 0, half).catch(() => undefined);
-    await cell.run(ms);
-    const { rounds } = client;
-    cell.crash(1);
-    await cell.startAll();
-    const again = new Counting(cell, 1, "");
-    await cell.until(() => {
-      again.go();
-      return ms === 0 || cell.host(1).up.shards.map.shards.length === 2;
-    });
-    await cell.until(() => again.isAnswered);
-    expect(again.caller.replies[0]).toBe(`0:${rounds + 1}`);
-    cell.allFine();
-  });
+  test.each(sample([640, 0, 40, 80, 300, 600, 680, 720, 800]))(
+    "has everything if its power fails %i ms later",
+    async (ms) => {
+      const cell = await alone();
+      const client = new Counting(cell, 1, "");
+      for (let turn = 0; turn < 20; turn++) {
+        client.go();
+        await cell.run(5);
+      }
+      await cell.until(() => client.isWhole);
+      let isStored = false;
+      void cell
+        .host(1)
+        .up.checkpoint()
+        .then(() => (isStored = true));
+      await cell.until(() => isStored);
+      void requestSplit(cell.host(1).up, 0, half).catch(() => undefined);
+      await cell.run(ms);
+      const { rounds } = client;
+      cell.crash(1);
+      await cell.startAll();
+      const again = new Counting(cell, 1, "");
+      await cell.until(() => {
+        again.go();
+        return ms === 0 || cell.host(1).up.shards.map.shards.length === 2;
+      });
+      await cell.until(() => again.isAnswered);
+      expect(again.caller.replies[0]).toBe(`0:${rounds + 1}`);
+      cell.allFine();
+    },
+  );
 
   /** The replica of the new shard is opened so late. */
   async function splitWithLateReplica(lateMs: number): Promise<Counting> {

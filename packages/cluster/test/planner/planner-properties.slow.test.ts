@@ -1,5 +1,6 @@
 /** What holds for every cell: the planner comes to an end, evenly, and moves little for it. */
 import { SeededRandom } from "@quipu/core";
+import { effort } from "@quipu/processes/testing";
 import { slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { replicaWork } from "../../src/planner/work.ts";
@@ -33,7 +34,7 @@ function randomCell(seed: number): ToyCell {
 
 describe("any cell", () => {
   test("settles in a bounded number of steps, and is then left as it is", () => {
-    for (let seed = 0; seed < 60; seed++) {
+    for (let seed = 0; seed < effort(60); seed++) {
       const cell = randomCell(seed);
       const replicas = cell.nodes.length * 24;
       cell.settle(400);
@@ -42,7 +43,7 @@ describe("any cell", () => {
   });
 
   test("settles again after nodes were lost, emptied, or joined, and has its replicas where they are to be", () => {
-    for (let seed = 0; seed < 60; seed++) {
+    for (let seed = 0; seed < effort(60); seed++) {
       const cell = randomCell(seed);
       const random = new SeededRandom(seed + 1_000_000);
       cell.settle(400);
@@ -67,7 +68,7 @@ describe("any cell", () => {
 });
 
 test("nodes are even within 20 % after growth, whatever the load and size, if no single slot is too much", () => {
-  for (let seed = 0; seed < 25; seed++) {
+  for (let seed = 0; seed < effort(25); seed++) {
     const random = new SeededRandom(seed);
     const cell = new ToyCell(1 + random.below(3), 1 + random.below(3));
     cell.fill(random.below(8_000) * 1024 ** 2, 10_000 + random.below(400_000));

@@ -4,6 +4,7 @@
  * consensus, log and counters.
  */
 import type { QuipuError } from "@quipu/core";
+import { stride } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import type { CellNodeOptions } from "../src/mod.ts";
 import { addMany, allFine, Power, settings, startAgain, storedPosition } from "./power-failures.ts";
@@ -86,7 +87,7 @@ describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or 
       const cell = new TestCell(3, { settings });
       await cell.startAll();
       let adds = 0;
-      for (let operations = 0, isOver = false; !isOver; operations++) {
+      for (let operations = 0, isOver = false; !isOver; operations += stride()) {
         const power = new Power(cell, 3, keeps, operations);
         cell.crash(3);
         void cell.start(3, false, { store: power.store });

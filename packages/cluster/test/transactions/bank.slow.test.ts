@@ -1,5 +1,6 @@
 /** Transactions are atomic, are executed once and leave nothing behind, whatever happens to steps and coordinators. */
 import { SeededRandom } from "@quipu/core";
+import { effort, sample, stride } from "@quipu/processes/testing";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { Bank, initialBalance, type Transfer, witnessesOf } from "./bank.ts";
@@ -49,7 +50,7 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect(bank.sums.length).toBeGreaterThan(10);
   }, 60_000);
 
-  const seeds = (process.env["BANK_SEEDS"] ?? "1,2,3").split(",").map(Number);
+  const seeds = Array.from({ length: effort(3) }, (_, at) => at + 1);
   test.each(seeds)(
     "a bank with faults, seed %i",
     async (seed) => {
@@ -64,7 +65,7 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
     60_000,
   );
 
-  test.each([2, 3])(
+  test.each(sample([2, 3]))(
     "a bank with faults whose shards are split again and again, seed %i",
     async (seed) => {
       const shards = testShards(1 + (seed % 3));
@@ -94,7 +95,7 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
   );
 
   test("if a coordinator dies after any of its steps, all reservations end within 2 s after the deadline", async () => {
-    for (let run = 0; run < 36; run++) {
+    for (let run = 0; run < 36; run += stride()) {
       const steps = run % 9;
       const shards = testShards(4);
       const bank = new Bank(shards, shards.clock, { ...calm, seed: run, protocol, clients: 0 });

@@ -1,9 +1,9 @@
 /** Any interleaving of transactions, plain commands, repetitions and restarts keeps the rules; and each deliberate bug breaks one. */
+import { effort, sample } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { MachineOptions } from "../../src/machine.ts";
 import type { TransactionMutation } from "../../src/mutation.ts";
-import { runs } from "../support/harness.ts";
 import { BrokenRule } from "./rule.ts";
 import type { Planned } from "./shard-picture.ts";
 import { type Action, type Plan, World } from "./world.ts";
@@ -63,11 +63,11 @@ const check = (options: MachineOptions, numRuns: number): fc.RunDetails<[Plan[],
       const broken = follow(all, actions, options);
       if (broken !== undefined) throw new Error(broken);
     }),
-    { ...runs(numRuns), endOnFailure: options.mutation !== undefined },
+    { numRuns, endOnFailure: options.mutation !== undefined },
   );
 
 test("transactions keep their rules", () => {
-  const result = check({}, 600);
+  const result = check({}, effort(600));
   expect(result.failed, `${String(result.errorInstance)} ${fc.defaultReportMessage(result) ?? ""}`).toBe(false);
 });
 
@@ -81,6 +81,6 @@ const mutations: Readonly<Record<TransactionMutation, true>> = {
   "reserved-key-expires": true,
 };
 
-test.each(Object.keys(mutations) as TransactionMutation[])("%s is caught", (mutation) => {
+test.each(sample(Object.keys(mutations) as TransactionMutation[]))("%s is caught", (mutation) => {
   expect(check({ mutation }, 3_000).failed).toBe(true);
 });

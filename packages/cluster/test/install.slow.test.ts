@@ -1,6 +1,7 @@
 /** Installing a snapshot: if the power fails at any moment, the store contains the old or the new state, never a mixture. */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { CounterMachine } from "@quipu/counters";
+import { isFullEffort, stride } from "@quipu/processes/testing";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import {
@@ -176,7 +177,7 @@ test("a crash at any step leaves the old or the new state, and the log never sta
   };
   const seen = new Set<string>();
   for (const keeps of ["all", "none"] as const) {
-    for (let steps = 0, isOver = false; !isOver; steps++) {
+    for (let steps = 0, isOver = false; !isOver; steps += stride()) {
       const found = await crashAfter(steps, keeps);
       isOver = found.isOver;
       expect(found.hash).toBe(hashes[found.position]);
@@ -188,6 +189,7 @@ test("a crash at any step leaves the old or the new state, and the log never sta
       if (isOver) expect(isNew).toBe(true);
     }
   }
+  if (!isFullEffort()) return;
   // All three kinds of crashes occurred: before the state was durable, between state and log, and after both.
   expect(seen).toContain("old, told 0, at start 0");
   expect(seen).toContain("new, told 0, at start 1");

@@ -2,6 +2,7 @@
  * One atomic write against its disk: every subset of its sectors, every byte, every bit, a crash at every operation.
  * It is there whole, with its hard state, its cut and its records, or nothing of it is.
  */
+import { stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
 import { beforeLastSync, makeDisk, openLog } from "./wal-harness.ts";
@@ -98,12 +99,12 @@ describe.each(script.map((_, i) => i + 1))("the last frame is write %i", (count)
 
   test("zero from any byte on (every third), any bit flipped (every thirteenth): never another state", async () => {
     const { disk, from, to } = await lastFrame();
-    for (let cut = from; cut < to; cut += 3) {
+    for (let cut = from; cut < to; cut += 3 * stride()) {
       const torn = disk.clone();
       torn.overwrite(first, cut, new Uint8Array(to - cut));
       expect(cut <= to - 512 ? [count - 1, "corrupt"] : ["corrupt"]).toContain(await found(torn));
     }
-    for (let bit = from * 8; bit < to * 8; bit += 13) {
+    for (let bit = from * 8; bit < to * 8; bit += 13 * stride()) {
       const damaged = disk.clone();
       damaged.flipBit(first, bit);
       expect(await found(damaged)).toBe("corrupt");

@@ -32,6 +32,7 @@ test("the page needs no token and nothing from elsewhere, is small, and is sent 
     expect(again.status, path).toBe(304);
     const plain = await fetch(url + path, { headers: { "accept-encoding": "identity" } });
     expect(plain.headers.get("content-encoding")).toBeNull();
+    await plain.arrayBuffer();
   }
   expect(bytes).toBeGreaterThan(1_000);
   expect(bytes).toBeLessThan(wireBytesMax);

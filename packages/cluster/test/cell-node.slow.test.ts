@@ -1,6 +1,7 @@
 /** Complete nodes: founding, restarts, snapshots, lost and damaged disks. */
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
+import { stride } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import { RecordingCaller } from "./recording-caller.ts";
 import { TestCell } from "./test-cell.ts";
@@ -281,7 +282,7 @@ describe("a disk that is lost or damaged", () => {
   });
 
   test("the power may fail at any disk operation while a node becomes a new member", async () => {
-    for (let survives = 1, isOver = false; !isOver; survives += 2) {
+    for (let survives = 1, isOver = false; !isOver; survives += 2 * stride()) {
       const cell = new TestCell(3, { settings });
       await cell.startAll();
       await addMany(cell, 1, 2);
@@ -338,7 +339,7 @@ describe("the power fails while a node becomes a member", () => {
   for (const joins of [false, true]) {
     test(`${joins ? "joining" : "founding"}: at whatever operation of the disk, the next start goes on or begins anew`, async () => {
       const generations = new Set<number>();
-      for (let survives = 1, isOver = false; !isOver; survives++) {
+      for (let survives = 1, isOver = false; !isOver; survives += stride()) {
         const cell = new TestCell(3, { settings });
         for (const number of [1, 3]) void cell.start(number);
         await cell.until(() => cell.host(1).up.isServing && cell.host(3).up.isServing);

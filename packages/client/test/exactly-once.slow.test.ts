@@ -1,5 +1,6 @@
 /** The promise of the SDK: whatever the connection does, every acknowledged change was made exactly once. */
 import { SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, describe, expect, test } from "vitest";
 import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
@@ -30,7 +31,7 @@ describe("exact through faults", () => {
     "applied:INDOUBT gave up",
   ];
 
-  test.each([1, 2, 3])("seed %i: batches lost before, after and while being answered", async (seed) => {
+  test.each(sample([1, 2, 3]))("seed %i: batches lost before, after and while being answered", async (seed) => {
     server = new FakeServer();
     await server.start();
     const random = new SeededRandom(seed);
@@ -44,25 +45,28 @@ describe("exact through faults", () => {
     expect(server.store.replayed).toBeGreaterThan(50);
   });
 
-  test.each([1, 2])("seed %i: connections lost with requests and replies unsent, torn or lost", async (seed) => {
-    server = new FakeServer();
-    await server.start();
-    const proxy = new FaultyProxy(server.port, new SeededRandom(seed));
-    await proxy.start();
-    try {
-      client = await connect(proxy.url, impatient);
-      proxy.faults = { chance: 1, of: 6 };
-      const expected = await addMany(client, seed, 12, 60);
-      proxy.faults = { chance: 0, of: 1 };
-      await checkExact(client, expected);
-      expect(server.store.breaches).toEqual([]);
-      expect(proxy.requestsLost).toBeGreaterThan(20);
-      expect(proxy.repliesLost).toBeGreaterThan(20);
-      expect(server.store.replayed).toBeGreaterThan(20);
-    } finally {
-      await proxy.stop();
-    }
-  });
+  test.each(sample([1, 2]))(
+    "seed %i: connections lost with requests and replies unsent, torn or lost",
+    async (seed) => {
+      server = new FakeServer();
+      await server.start();
+      const proxy = new FaultyProxy(server.port, new SeededRandom(seed));
+      await proxy.start();
+      try {
+        client = await connect(proxy.url, impatient);
+        proxy.faults = { chance: 1, of: 6 };
+        const expected = await addMany(client, seed, 12, 60);
+        proxy.faults = { chance: 0, of: 1 };
+        await checkExact(client, expected);
+        expect(server.store.breaches).toEqual([]);
+        expect(proxy.requestsLost).toBeGreaterThan(20);
+        expect(proxy.repliesLost).toBeGreaterThan(20);
+        expect(server.store.replayed).toBeGreaterThan(20);
+      } finally {
+        await proxy.stop();
+      }
+    },
+  );
 
   test("the connection drops a thousand times after applying and before replying", async () => {
     server = new FakeServer();

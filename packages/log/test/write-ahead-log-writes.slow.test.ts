@@ -3,6 +3,7 @@
  * some prefix of the queued writes that holds every acknowledged one. On a full disk each write happens or does not.
  */
 import { SeededRandom } from "@quipu/core";
+import { effort, isFullEffort } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import type { LogMutation, WriteAheadLog } from "../src/mod.ts";
@@ -112,13 +113,13 @@ async function lives(seed: number, mutation?: LogMutation): Promise<boolean> {
 
 test("crashes at any I/O: a prefix of the queued writes of all groups, with every acknowledged one", async () => {
   let unlinked = 0;
-  for (let seed = 1; seed <= 150; seed++) {
+  for (let seed = 1; seed <= effort(150); seed++) {
     const wasUnlinked = await lives(seed).catch((error: unknown) => {
       throw new Error(`seed ${seed}`, { cause: error });
     });
     if (wasUnlinked) unlinked++;
   }
-  expect(unlinked, "some log grew and lost its oldest segment").toBeGreaterThan(20);
+  expect(unlinked, "some log grew and lost its oldest segment").toBeGreaterThan(isFullEffort() ? 20 : 0);
 });
 
 test.each<LogMutation>([
@@ -128,7 +129,7 @@ test.each<LogMutation>([
   "restart-keeps-old-records",
 ])("a log with the bug %s is caught", async (mutation) => {
   let caught = 0;
-  for (let seed = 1; seed <= 40; seed++) {
+  for (let seed = 1; seed <= 40 && caught <= 2; seed++) {
     await lives(seed, mutation).catch(() => caught++);
   }
   expect(caught).toBeGreaterThan(2);

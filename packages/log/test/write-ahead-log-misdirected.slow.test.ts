@@ -2,6 +2,7 @@
  * Frames that a disk wrote to the wrong place (Bairavasundaram et al., FAST 2008), and acknowledged: never a silent
  * loss while the frame's bytes stand anywhere else in the log's files, or a later frame does.
  */
+import { sweep } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
 import { append, makeDisk, openLog, readAll, record } from "./wal-harness.ts";
@@ -62,6 +63,12 @@ function misdirect(disk: SimulatedDisk, frame: Frame, path: string, position: nu
   return damaged;
 }
 
+/** The positions of a segment's sectors; in `npm test` only some, and those next to the frame's own. */
+function sectorsAround(frame: Frame): number[] {
+  const sectors = sweep(0, tinyLimits.segmentBytes / sectorBytes, [frame.position / sectorBytes]);
+  return sectors.map((sector) => sector * sectorBytes);
+}
+
 describe("an acknowledged frame at another sector of any of the log's files", () => {
   test.each([1, 2, 3])("in segment %i: refused, whichever frame and wherever", async (target) => {
     const { disk, frames } = await writtenFrames();
@@ -70,7 +77,7 @@ describe("an acknowledged frame at another sector of any of the log's files", ()
     const victims = [-1, -2, -3, 5, 6, 1].map((at) => frames.at(at)).concat(frames.filter((one) => one.position === 0));
     for (const frame of victims) {
       if (frame === undefined) throw new Error("no such frame");
-      for (let position = 0; position < tinyLimits.segmentBytes; position += sectorBytes) {
+      for (const position of sectorsAround(frame)) {
         if (path === frame.path && position === frame.position) continue;
         expect(await recordsFound(misdirect(disk, frame, path, position)), `${frame.position} to ${position}`).toBe(
           "corrupt",
@@ -84,7 +91,7 @@ describe("an acknowledged frame at another sector of any of the log's files", ()
     const frame = frames.at(-1);
     if (frame === undefined) throw new Error("no frame");
     for (const path of [segment(1), segment(2), segment(3)]) {
-      for (let position = 0; position < tinyLimits.segmentBytes; position += sectorBytes) {
+      for (const position of sectorsAround(frame)) {
         const damaged = disk.clone();
         const fitting = Math.min(frame.bytes.length, tinyLimits.segmentBytes - position);
         damaged.overwrite(path, position, frame.bytes.subarray(0, fitting));

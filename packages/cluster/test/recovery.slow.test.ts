@@ -5,6 +5,7 @@
 import { memberOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { fileMetadataStore, memoryEngine } from "@quipu/log";
+import { isFullEffort, stride } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
@@ -158,7 +159,7 @@ describe("recovery", () => {
   test("if the power fails at any operation, a repetition completes the recovery", async () => {
     const { number, left: base } = await lostQuorum();
     const seen = { before: 0, pending: 0, after: 0 };
-    for (let survives = 0, isOver = false; !isOver; survives++) {
+    for (let survives = 0, isOver = false; !isOver; survives += stride()) {
       const world = new TestCell(3);
       let { disk, store } = copyOf(base);
       const first = { disk, store };
@@ -189,7 +190,7 @@ describe("recovery", () => {
       if (isOver || survives % 9 === 0) await goesOn(number, left, again?.toCell as number);
       else expect(again?.machine.read({ type: "get", database: 0, key: bytes("key 1") })).toMatchObject({ value: 4 });
     }
-    for (const count of Object.values(seen)) expect(count).toBeGreaterThan(0);
+    if (isFullEffort()) for (const count of Object.values(seen)) expect(count).toBeGreaterThan(0);
   });
 
   test("if the service with the log is lost for good, a node's state is recovered", async () => {
@@ -326,7 +327,7 @@ describe("recovery of several shards", () => {
     ]);
     for (const { storedPosition, position } of would?.shards ?? []) expect(position).toBeGreaterThan(storedPosition);
     const positions = would?.shards.map(({ position }) => position);
-    for (let survives = 0, isOver = false; !isOver; survives += 3) {
+    for (let survives = 0, isOver = false; !isOver; survives += 3 * stride()) {
       let left = copyOf(base);
       const first = left;
       let remaining = survives;

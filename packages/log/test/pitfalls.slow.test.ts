@@ -4,6 +4,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Lsn, lsn } from "@quipu/core";
+import { stride, sweep } from "@quipu/processes/testing";
 import type { DiskOperation, SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
 import { fileMetadataStore, type LogMutation, type WriteAheadLog } from "../src/mod.ts";
@@ -96,7 +97,7 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
       // All of it has happened: the oldest files are gone, the quiet group stands in a newer one.
       expect(upkeep.rewrites).toBeGreaterThan(0);
       expect(whole.paths()).not.toContain(first);
-      for (let crashAt = 1; crashAt < whole.operations; crashAt++) {
+      for (const crashAt of sweep(1, whole.operations)) {
         const { settled, underWay, disk } = await interrupted(crashAt, keeps);
         const { wal } = await openLog(disk, tinyLimits);
         for (const group of [1, 2, 3]) {
@@ -120,7 +121,7 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
       const acknowledged: string[] = [];
       const victim = cell.founders[2] as MemberId;
       let rounds = 0;
-      for (let operations = 0, isOver = false; !isOver; operations++) {
+      for (let operations = 0, isOver = false; !isOver; operations += stride()) {
         await cell.untilLeader();
         const text = `round ${operations}`;
         const { last } = await cell.until(cell.node(cell.founders[0] as MemberId).log.append([bytesOf(text)]));
@@ -157,8 +158,8 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
         const kept = reading.all;
         expect(acknowledged.slice(-kept.length)).toEqual(kept);
       }
-      expect(rounds).toBeGreaterThan(50);
-      expect(cell.group(victim).inspect().start.index).toBeGreaterThan(50);
+      expect(rounds).toBeGreaterThan(50 / stride());
+      expect(cell.group(victim).inspect().start.index).toBeGreaterThan(50 / stride());
       expect(cell.node(victim).disk.paths()).not.toContain(first);
       for (const { fatal } of cell.nodes.values()) expect(fatal).toEqual([]);
     },
@@ -412,7 +413,7 @@ describe("P14 ALICE (OSDI'14), etcd 6378: names that are not durable, writes tha
   test("whatever unsynced sectors and names survive, in whatever mixture, a start finds what was acknowledged", async () => {
     const whole = makeDisk();
     await segments(whole);
-    for (let crashAt = 1; crashAt < whole.operations; crashAt += 3) {
+    for (let crashAt = 1; crashAt < whole.operations; crashAt += 3 * stride()) {
       const disk = makeDisk(crashAt);
       const acknowledged: number[] = [];
       const found = await crashBefore(crashAt, disk, "random", () => segments(disk, undefined, acknowledged));

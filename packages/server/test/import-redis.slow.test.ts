@@ -1,6 +1,7 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
 import path from "node:path";
 import { freePort, type LocalService, startRedis } from "@quipu/processes";
+import { stride } from "@quipu/processes/testing";
 import { type Client, connect } from "quipudb-client";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Comparison, comparePage } from "../src/transfer/compare.ts";
@@ -274,7 +275,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       for (const key of keys) await add(key, "10");
       let expected = 10;
       // The first round is the first copy.
-      for (let stopAfter = 0; stopAfter <= keys.length; stopAfter++) {
+      for (let stopAfter = 0; stopAfter <= keys.length; stopAfter += Math.min(3, stride())) {
         let requests = 0;
         // The change was made, and this process never hears of it.
         const mayStop = <Reply>(reply: Reply): Reply => {

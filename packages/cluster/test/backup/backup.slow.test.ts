@@ -1,6 +1,7 @@
 /** Backups of a cell while clients write, and restores into new ones. */
 import { type Clock, DiskError, SeededRandom } from "@quipu/core";
 import type { Command, Operation } from "@quipu/counters";
+import { sample } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import { CellDoor, type CellNode } from "../../src/mod.ts";
 import { RecordingCaller } from "../recording-caller.ts";
@@ -152,7 +153,7 @@ function withOffset(clock: Clock, offsetMs: number): Clock {
 describe("a backup of four shards", () => {
   const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
 
-  test.each([1, 2, 3, 4, 5, 6])("never has half of a transaction (seed %i)", async (seed) => {
+  test.each(sample([1, 2, 3, 4, 5, 6]))("never has half of a transaction (seed %i)", async (seed) => {
     const cell = new TestCell(3, { shards: 4, settings });
     for (const { number } of cell.hosts) void cell.start(number, false, { clock: withOffset(cell.clock, 40 * number) });
     await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));

@@ -63,7 +63,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   getDay: [{}, { query: { after: "-1" }, status: 400 }],
   getCounterCurve: [key, { ...key, query: { after: "1" } }, { path: { key: "absent" }, status: 404 }],
   getCounterAmounts: [key, { path: { key: "absent" }, status: 404 }],
-  // Its answers have no end: see http-page.test.ts.
+  // Its answers have no end: see http-page.slow.test.ts.
   watchOverview: [{ query: { only: "all" }, status: 400 }],
   // Its answers have no end: see http-events.test.ts.
   watchCounters: [{ query: { key: "a", prefix: "b" }, status: 400 }],

@@ -2,6 +2,7 @@
  * The power fails at any operation, also soon after a process was killed and started again. The note of the synced end
  * survives or not, whatever the log beside it loses: a power cut is never taken for damage, and loses nothing acknowledged.
  */
+import { effort, stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import type { LogMutation } from "../src/mod.ts";
@@ -73,7 +74,7 @@ async function check(cut: SimulatedDisk, told: Told, where: string): Promise<voi
 const cuts = [keepOnlyNote, (disk: SimulatedDisk) => disk.crash("none"), (disk: SimulatedDisk) => disk.crash("random")];
 
 test("the power fails at every operation", async () => {
-  for (let at = 0; ; at++) {
+  for (let at = 0; ; at += stride()) {
     const told = { next: 1 };
     const disk = makeDisk(at + 1);
     const left = await interrupt(disk, at, () => work(disk, told, 24));
@@ -83,7 +84,7 @@ test("the power fails at every operation", async () => {
 });
 
 test("the process is killed at every operation, started again, and the power fails soon after", async () => {
-  for (let at = 0; ; at++) {
+  for (let at = 0; ; at += stride()) {
     const told = { next: 1 };
     const disk = makeDisk(at + 1);
     const killed = await interrupt(disk, at, () => work(disk, told, 12));
@@ -108,7 +109,8 @@ async function failSync(disk: SimulatedDisk, at: number, run: () => Promise<unkn
 
 /** Whether acknowledged records survive a power cut soon after starts behind a failed sync. */
 async function survivesFailedSyncs(mutation?: LogMutation): Promise<void> {
-  for (let at = 0; ; at++) {
+  // The bug shows only at a few operations, and ends the loop there.
+  for (let at = 0; ; at += mutation === undefined ? stride() : 1) {
     const told = { next: 1 };
     const disk = makeDisk(at + 1);
     if (!(await failSync(disk, at, () => work(disk, told, 12)))) break;
@@ -136,7 +138,7 @@ test("syncs fail while a start wipes a torn frame: what the disk keeps of it is 
   await append(wal, 1, [record(1, 100)]);
   const written = await beforeLastSync(whole, file, () => append(wal, 1, [record(2, 4_000)]));
   let failures = 0;
-  for (let cut = 0; cut < 200; cut++) {
+  for (let cut = 0; cut < effort(200); cut++) {
     const disk = written.clone().crash("random");
     let syncs = 0;
     disk.fault = ({ type, path }) => {
@@ -152,7 +154,7 @@ test("syncs fail while a start wipes a torn frame: what the disk keeps of it is 
     const later = await beforeLastSync(disk, file, () => append(opened.wal, 1, [record(4, 2_000)]));
     await check(later.crash("random"), told, `power cut ${cut}`);
   }
-  expect(failures).toBeGreaterThan(100);
+  expect(failures).toBeGreaterThan(effort(100));
 });
 
 test("a segment was made ready, the process was killed before its name was synced: what is written to it later stays", async () => {

@@ -1,0 +1,24 @@
+/** Gives a run of vitest a temporary directory of its own, and removes it at the end with whatever tests left there. */
+import { chmodSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import type { TestProject } from "vitest/node";
+import { killUsersOf } from "./leftovers.ts";
+
+export function setup(project: TestProject): (() => Promise<void>) | undefined {
+  // The other projects inherit this file.
+  if (!project.isRootProject()) return undefined;
+  // The name is short, because the path of a Unix socket has at most 107 bytes.
+  const directory = mkdtempSync(path.join(tmpdir(), "quipu-"));
+  // PostgreSQL runs as another user if the tests run as root.
+  chmodSync(directory, 0o1777);
+  process.env["TMPDIR"] = directory;
+  return async () => {
+    const killed = await killUsersOf(directory);
+    process.env["TMPDIR"] = path.dirname(directory);
+    rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
+    if (killed.length === 0) return;
+    console.error(`The tests left ${killed.join(", ")}. Stop what a test starts, with onTestFinished or afterAll.`);
+    process.exitCode = 1;
+  };
+}

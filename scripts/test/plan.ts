@@ -1,0 +1,57 @@
+/** Chooses the files of a deep run: a core set that always runs, and one turn of all others (decision 0060). */
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { importsOf } from "../tidy-layers.ts";
+
+/** Each file outside the core runs in one of this many turns. Raise it if `.ci/run` takes more than 20 minutes. */
+export const turnCount = 6;
+
+/** These deep files run in every turn: one for each promise on real processes, and the cheap ones on simulated time. */
+export const core: readonly string[] = [
+  "packages/server/test/backup.deep.test.ts",
+  "packages/server/test/cell-chaos.deep.test.ts",
+  "packages/server/test/cell-shards.deep.test.ts",
+  "packages/server/test/cli.deep.test.ts",
+  "packages/server/test/exactly-once.deep.test.ts",
+  "packages/server/test/redis-scripts.deep.test.ts",
+];
+
+/**
+ * Lists the files that the deep tier has to run, as sorted paths from `root`: every `*.deep.test.ts`, and every other
+ * file that scales its effort.
+ */
+export function deepFiles(root: string): string[] {
+  return readdirSync(path.join(root, "packages"))
+    .map((name) => path.join("packages", name, "test"))
+    .filter((folder) => existsSync(path.join(root, folder)))
+    .flatMap((folder) =>
+      readdirSync(path.join(root, folder), { recursive: true, encoding: "utf8" }).map((file) =>
+        path.join(folder, file),
+      ),
+    )
+    .filter((file) => isDeep(file) || (file.endsWith(".test.ts") && usesEffort(path.join(root, file), new Set())))
+    .sort();
+}
+
+/** Returns the core and the files of `turn`, which counts from 1 to `turnCount`. */
+export function filesOfTurn(files: readonly string[], turn: number): string[] {
+  const others = files.filter((file) => !core.includes(file));
+  // Files of one kind and with similar names cost about the same, so dealing them out like cards gives similar turns.
+  const dealt = [...others.filter(isDeep), ...others.filter((file) => !isDeep(file))];
+  return [...core, ...dealt.filter((_, at) => at % turnCount === turn - 1)];
+}
+
+function isDeep(file: string): boolean {
+  return file.endsWith(".deep.test.ts");
+}
+
+/** Follows relative imports through the helpers of the tests. */
+function usesEffort(file: string, seen: Set<string>): boolean {
+  if (seen.has(file) || !file.endsWith(".ts")) return false;
+  seen.add(file);
+  return importsOf(readFileSync(file, "utf8")).some(({ specifier }) =>
+    specifier.startsWith(".")
+      ? !specifier.includes("/src/") && usesEffort(path.resolve(path.dirname(file), specifier), seen)
+      : specifier === "@quipu/processes/testing",
+  );
+}
