@@ -119,14 +119,13 @@ export class CommandProvider implements NodeProvider {
   /** Ends the command if it takes too long. */
   #limit(child: Child): { readonly isOver: boolean; readonly cancel: () => void } {
     const { msMax, graceMs } = this.#limits;
-    const signal = (name: NodeJS.Signals): void => {
-      if (this.#running?.child === child) signalGroup(child, name);
-    };
     const limit = { isOver: false, cancel: () => cancelTimer() };
-    let cancelTimer = this.#clock.setTimer(msMax, () => {
+    const cancelTimer = this.#clock.setTimer(msMax, () => {
       limit.isOver = this.#running?.child === child;
-      signal("SIGTERM");
-      cancelTimer = this.#clock.setTimer(graceMs, () => signal("SIGKILL"));
+      if (!limit.isOver) return;
+      signalGroup(child, "SIGTERM");
+      // The shell around the command ends at once, also if the command ignores the signal. So this timer is never cancelled.
+      this.#clock.setTimer(graceMs, () => signalGroup(child, "SIGKILL"));
     });
     return limit;
   }
