@@ -6,14 +6,12 @@ import { importsOf } from "../tidy-layers.ts";
 /** Each file outside the core runs in one of this many turns. Raise it if `.ci/run` takes more than 20 minutes. */
 export const turnCount = 6;
 
-/** These deep files run in every turn: one for each promise on real processes, and the cheap ones on simulated time. */
-export const core: readonly string[] = [
-  "packages/server/test/backup.deep.test.ts",
-  "packages/server/test/cell-chaos.deep.test.ts",
-  "packages/server/test/cell-shards.deep.test.ts",
-  "packages/server/test/cli.deep.test.ts",
-  "packages/server/test/exactly-once.deep.test.ts",
-  "packages/server/test/redis-scripts.deep.test.ts",
+/** The deep files that run in every turn. */
+export const core: readonly RegExp[] = [
+  // The main promises, on real processes.
+  /server\/test\/(?:backup|cell-chaos|cell-shards|cli|exactly-once|redis-scripts)\.deep/,
+  // Fresh seeds with every feature, and the deliberate bugs that prove that the simulator sees.
+  /simulator\/test\/(?:features|cell-mutations-\d+)\.deep/,
 ];
 
 /**
@@ -35,10 +33,14 @@ export function deepFiles(root: string): string[] {
 
 /** Returns the core and the files of `turn`, which counts from 1 to `turnCount`. */
 export function filesOfTurn(files: readonly string[], turn: number): string[] {
-  const others = files.filter((file) => !core.includes(file));
+  const others = files.filter((file) => !isCore(file));
   // Files of one kind and with similar names cost about the same, so dealing them out like cards gives similar turns.
   const dealt = [...others.filter(isDeep), ...others.filter((file) => !isDeep(file))];
-  return [...core, ...dealt.filter((_, at) => at % turnCount === turn - 1)];
+  return [...files.filter(isCore), ...dealt.filter((_, at) => at % turnCount === turn - 1)];
+}
+
+export function isCore(file: string): boolean {
+  return core.some((pattern) => pattern.test(file));
 }
 
 function isDeep(file: string): boolean {

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { endLeftovers, killUsersOf, openHandles } from "./leftovers.ts";
-import { core, deepFiles, filesOfTurn, turnCount } from "./plan.ts";
+import { core, deepFiles, filesOfTurn, isCore, turnCount } from "./plan.ts";
 import { budget, type FileTime, overBudget, processorSeconds } from "./times.ts";
 
 describe("turns", () => {
@@ -15,9 +15,9 @@ describe("turns", () => {
 
   test("the core runs in every turn, and each other file in exactly one", () => {
     const turns = Array.from({ length: turnCount }, (_, at) => filesOfTurn(files, at + 1));
-    expect(files).toEqual(expect.arrayContaining([...core]));
+    for (const pattern of core) expect(files).toContainEqual(expect.stringMatching(pattern));
     for (const file of files) {
-      expect(turns.filter((turn) => turn.includes(file)).length, file).toBe(core.includes(file) ? turnCount : 1);
+      expect(turns.filter((turn) => turn.includes(file)).length, file).toBe(isCore(file) ? turnCount : 1);
     }
   });
 
