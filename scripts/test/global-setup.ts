@@ -3,7 +3,7 @@ import { chmodSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import type { TestProject } from "vitest/node";
-import { killUsersOf } from "./leftovers.ts";
+import { killUsersOf, waitForUsersOf } from "./leftovers.ts";
 
 export function setup(project: TestProject): (() => Promise<void>) | undefined {
   // The other projects inherit this file.
@@ -13,10 +13,14 @@ export function setup(project: TestProject): (() => Promise<void>) | undefined {
   // PostgreSQL runs as another user if the tests run as root.
   chmodSync(directory, 0o1777);
   process.env["TMPDIR"] = directory;
-  return async () => {
-    const killed = await killUsersOf(directory);
-    process.env["TMPDIR"] = path.dirname(directory);
+  // Vitest also exits in order after Ctrl-C, but then skips the teardown.
+  process.once("exit", () => {
+    killUsersOf(directory);
     rmSync(directory, { recursive: true, force: true, maxRetries: 10 });
+  });
+  return async () => {
+    await waitForUsersOf(directory);
+    const killed = killUsersOf(directory);
     if (killed.length === 0) return;
     console.error(`The tests left ${killed.join(", ")}. Stop what a test starts, with onTestFinished or afterAll.`);
     process.exitCode = 1;

@@ -26,13 +26,18 @@ export async function endLeftovers(handlesBefore: number | undefined, waitMs = g
  * Kills the processes whose arguments name a path in `directory`, and returns a description of each. This finds servers
  * that have outlived their parent.
  */
-export async function killUsersOf(directory: string, waitMs = graceMs): Promise<string[]> {
-  const users = (): number[] =>
-    (existsSync("/proc") ? readdirSync("/proc") : [])
-      .map(Number)
-      .filter((pid) => Number.isInteger(pid) && commandOf(pid).includes(`${directory}/`));
-  await waitUntil(() => users().length === 0, waitMs);
-  return users().map(kill);
+export function killUsersOf(directory: string): string[] {
+  return usersOf(directory).map(kill);
+}
+
+/** Gives the processes that use `directory` time to end by themselves. */
+export function waitForUsersOf(directory: string): Promise<void> {
+  return waitUntil(() => usersOf(directory).length === 0, graceMs);
+}
+
+function usersOf(directory: string): number[] {
+  const pids = (existsSync("/proc") ? readdirSync("/proc") : []).map(Number);
+  return pids.filter((pid) => Number.isInteger(pid) && commandOf(pid).includes(`${directory}/`));
 }
 
 async function waitUntil(isDone: () => boolean, waitMs: number): Promise<void> {

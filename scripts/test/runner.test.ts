@@ -59,7 +59,7 @@ describe.runIf(existsSync(`/proc/self/task/${process.pid}/children`))("on Linux"
 
   test.each([
     ["is a child", () => endLeftovers(undefined, 0)],
-    ["uses the temporary directory", () => killUsersOf(path.join(tmpdir(), "left"), 0)],
+    ["uses the temporary directory", () => Promise.resolve(killUsersOf(path.join(tmpdir(), "left")))],
   ])("a process that %s is named and killed", async (_, end) => {
     const script = "console.log(); setInterval(() => {}, 1000)";
     const child = spawn(process.execPath, ["-e", script, path.join(tmpdir(), "left/data")]);
