@@ -9,6 +9,11 @@ import type { ReplicaLimits } from "./limits.ts";
 /** Batches kept for reuse: those in flight, one open, a few that were full. */
 const spareBatchesMax = 8;
 
+/** Requests in a record that may take all their steps: those of as many clients as a busy server has. */
+const recordCostMax = 64;
+/** A record is applied without a pause, so it should take about this many steps. */
+const recordStepsTarget = 500_000;
+
 export class BatchQueue {
   readonly #seed: number;
   readonly #sharing: LogSharing;
@@ -21,6 +26,8 @@ export class BatchQueue {
   readonly #spare: Batch[] = [];
   /** Nothing more may come into the open batch. */
   isOpenFull = false;
+  /** A batch with this cost is full. */
+  #costMax = recordCostMax;
   #queuedBytes = 0;
   #queuedItems = 0;
   #finishedItems = 0;
@@ -72,12 +79,19 @@ export class BatchQueue {
   pushed(): boolean {
     this.#queuedItems += 1;
     const batch = this.#open;
-    if (batch.byteLength < this.#recordBytesTarget && !this.isOpenFull) return false;
+    if (batch.byteLength < this.#recordBytesTarget && batch.cost < this.#costMax && !this.isOpenFull) return false;
     this.isOpenFull = false;
     this.#queuedBytes += batch.byteLength;
     this.#full.push(batch);
     this.#open = this.spare();
     return true;
+  }
+
+  /** A batch of this cost has taken so many steps. Later ones are cut so that they take about as long as they should. */
+  noteSteps(cost: number, steps: number): void {
+    if (cost < 1) return;
+    const fitting = (cost * recordStepsTarget) / Math.max(1, steps);
+    this.#costMax = Math.max(1, Math.min(fitting, 2 * this.#costMax, recordCostMax));
   }
 
   /** What comes next gets a record of its own. */

@@ -4,7 +4,7 @@
  * Kept as parallel arrays, not objects: a batch holds thousands of items and is filled and drained in one turn each.
  */
 import type { QuipuError } from "@quipu/core";
-import { type Command, isStep, type ReadOperation, RecordBuilder } from "@quipu/counters";
+import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from "@quipu/counters";
 import type { Caller, OnceAddRequest, ReadRequest } from "./caller.ts";
 import { tooLarge } from "./log-errors.ts";
 
@@ -51,6 +51,9 @@ export class Batch {
   openedMs = 0;
   /** Its callers were told that nobody knows; the record itself is repeated until it is applied. */
   isGivenUp = false;
+
+  /** The sum of {@link costOf} of its commands and reads. */
+  cost = 0;
 
   #readBytes = 0;
 
@@ -140,6 +143,7 @@ export class Batch {
   pushCommand(caller: Caller, tag: number, command: Command, bytesMax: number): void {
     const place = this.builder.command(command, bytesMax, caller.user);
     if (place < 0) return this.pushFailure(caller, tag, tooLarge(bytesMax));
+    this.cost += costOf(command);
     if (isStep(command)) this.#steps.add(place);
     this.push(caller, tag, place);
   }
@@ -163,6 +167,7 @@ export class Batch {
   pushRead(caller: Caller, tag: number, { type, operation, ifReserved }: ReadRequest): void {
     // A later add must not be folded into a run before this place: the read would see it.
     this.builder.endRuns();
+    this.cost += costOf(operation);
     this.#readBytes += keyBytesOf(operation);
     this.reads.push({ type, operation, ifReserved });
     this.push(caller, tag, placeRead);
@@ -189,6 +194,7 @@ export class Batch {
     this.maybeInLog = false;
     this.tooLarge = undefined;
     this.isGivenUp = false;
+    this.cost = 0;
   }
 
   #forgetItems(): void {

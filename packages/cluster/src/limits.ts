@@ -1,5 +1,8 @@
 /** Every bound of the replica (promise P9), each with its reason. */
 
+/** After so many steps of records or reads, some ten milliseconds, timers and other nodes have their turn. */
+export const stepsPerTurn = 200_000;
+
 export interface ReplicaLimits {
   /** A record larger than this is closed at once. Large enough to fold well, small enough for one 1 MiB engine entry. */
   readonly recordBytesTarget: number;

@@ -3,8 +3,9 @@
  * `session` ones for a position.
  */
 import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
-import type { ReadOperation } from "@quipu/counters";
+import type { CounterMachine, ReadOperation } from "@quipu/counters";
 import type { Caller, ReadRequest } from "./caller.ts";
+import { stepsPerTurn } from "./limits.ts";
 import type { TakenBack } from "./taken-back.ts";
 
 interface WaitingRead {
@@ -42,7 +43,10 @@ const waitingReadsMax = 100_000;
  */
 const positionWaitMsMax = 5_000;
 
+type ReadMachine = Pick<CounterMachine, "appliedLsn" | "spentSteps">;
+
 export class ReadQueue {
+  readonly #machine: ReadMachine;
   readonly #clock: Pick<Clock, "monotonicMs" | "setTimer">;
   #cancelDeadline: (() => void) | undefined;
   /** When the timer of the deadlines fires. */
@@ -63,6 +67,8 @@ export class ReadQueue {
   #closedBecause: QuipuError | undefined;
   /** The state is being divided, so nothing can be read from it. */
   #isHeld = false;
+  /** Reads have taken many steps, so the next ones are made in a later turn. */
+  #isPausing = false;
   /** Reads that name no later position wait for this one. */
   #seenElsewhere: () => number = () => 0;
 
@@ -72,7 +78,7 @@ export class ReadQueue {
    */
   constructor(
     answerer: ReadAnswerer,
-    appliedLsn: Lsn,
+    machine: ReadMachine,
     clock: Pick<Clock, "monotonicMs" | "setTimer">,
     tail: () => Promise<{ readonly tail: Lsn }>,
     deadlineMs: number,
@@ -83,7 +89,8 @@ export class ReadQueue {
     this.#answerer = answerer;
     this.#clock = clock;
     this.#tail = tail;
-    this.#nextPosition = appliedLsn + 1;
+    this.#nextPosition = machine.appliedLsn + 1;
+    this.#machine = machine;
   }
 
   /** Reads since the start. */
@@ -110,7 +117,7 @@ export class ReadQueue {
     const reads = [
       { caller, tag, request: { type: "read", operation, ifReserved: "ignore" }, after: position } as const,
     ];
-    if (position < this.#nextPosition && !this.#isHeld) return this.#answer(reads);
+    if (position < this.#nextPosition && !this.#isHeld && !this.#isPausing) return void this.#answer(reads, Infinity);
     const deadlineMs = this.#clock.monotonicMs() + positionWaitMsMax;
     const lateText = `position ${position} was not reached within ${positionWaitMsMax} ms`;
     this.#groups.push({ readUpTo: position + 1, reads, deadlineMs, lateText });
@@ -121,11 +128,24 @@ export class ReadQueue {
   advance(nextPosition: number): void {
     this.#nextPosition = nextPosition;
     if (this.#milestones.length > 0) this.#passMilestones();
-    if (this.#groups.length === 0 || this.#isHeld) return;
+    if (this.#groups.length === 0 || this.#isHeld || this.#isPausing) return;
     const ready = this.#groups.filter((group) => group.readUpTo <= nextPosition);
     if (ready.length === 0) return;
     this.#groups = this.#groups.filter((group) => group.readUpTo > nextPosition);
-    for (const group of ready) this.#answer(group.reads);
+    const pauseAtSteps = this.#machine.spentSteps + stepsPerTurn;
+    for (const [at, group] of ready.entries()) {
+      const reads = this.#answer(group.reads, pauseAtSteps);
+      if (this.#machine.spentSteps >= pauseAtSteps) return this.#pause([{ ...group, reads }, ...ready.slice(at + 1)]);
+    }
+  }
+
+  #pause(left: readonly ReadGroup[]): void {
+    this.#groups = [...left, ...this.#groups];
+    this.#isPausing = true;
+    this.#clock.setTimer(1, () => {
+      this.#isPausing = false;
+      this.advance(this.#nextPosition);
+    });
   }
 
   /** Reads wait until {@link ReadQueue.resume}, or until their deadlines. */
@@ -246,23 +266,25 @@ export class ReadQueue {
     return error instanceof QuipuError && error.outcome === "definite" ? error : this.#late("the log did not answer");
   }
 
-  #answer(reads: readonly WaitingRead[]): void {
-    this.#count -= reads.length;
-    this.#answered += reads.length;
-    forEach(reads, ({ caller, tag, request }) => this.#answerer.read(caller, tag, request));
+  /** Returns the reads that are left when the machine has spent `pauseAtSteps`. */
+  #answer(reads: readonly WaitingRead[], pauseAtSteps: number): readonly WaitingRead[] {
+    let at = 0;
+    while (at < reads.length && this.#machine.spentSteps < pauseAtSteps) {
+      const { caller, tag, request } = reads[at++] as WaitingRead;
+      this.#count -= 1;
+      this.#answered += 1;
+      this.#answerer.read(caller, tag, request);
+      // A write to a socket costs more than many reads.
+      if (reads[at]?.caller !== caller || this.#machine.spentSteps >= pauseAtSteps) caller.flush();
+    }
+    return reads.slice(at);
   }
 
   #fail(reads: readonly WaitingRead[], error: QuipuError): void {
     this.#count -= reads.length;
-    forEach(reads, ({ caller, tag }) => this.#answerer.fail(caller, tag, error));
-  }
-}
-
-/** With a flush after the last of each series of one caller: a write to its socket costs more than many reads. */
-function forEach(reads: readonly WaitingRead[], answer: (read: WaitingRead) => void): void {
-  for (let at = 0; at < reads.length; at++) {
-    const read = reads[at] as WaitingRead;
-    answer(read);
-    if (reads[at + 1]?.caller !== read.caller) read.caller.flush();
+    for (const [at, { caller, tag }] of reads.entries()) {
+      this.#answerer.fail(caller, tag, error);
+      if (reads[at + 1]?.caller !== caller) caller.flush();
+    }
   }
 }

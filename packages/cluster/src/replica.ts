@@ -18,7 +18,7 @@ import { RememberedRecords } from "./guest/remembered-records.ts";
 import { HeldReads } from "./held-reads.ts";
 import { Intake } from "./intake.ts";
 import { KnownLevel } from "./known-level.ts";
-import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits } from "./limits.ts";
+import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "./limits.ts";
 import { LogClock, type StampClock } from "./log-clock.ts";
 import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood, replicaStopped } from "./log-errors.ts";
 import { ReadQueue } from "./read-queue.ts";
@@ -65,6 +65,8 @@ export class Replica implements ReplicaDoor {
   readonly #onSplit: ReplicaOptions["onSplit"];
   /** While the state is divided after a split, nothing is applied. */
   #isDividing = false;
+  /** Records have taken many steps, so the next ones are applied in a later turn. */
+  #isPausing = false;
   #stoppedBecause: QuipuError | undefined;
   #recordsApplied = 0;
   #recordBytesApplied = 0;
@@ -123,7 +125,7 @@ export class Replica implements ReplicaDoor {
       mutation === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
     const late = (text: string): QuipuError => notInTime(log, text);
     const { appliedLsn } = options.machine;
-    this.#reads = new ReadQueue(this.#answerer, appliedLsn, clock, tail, this.#limits.requestDeadlineMs, late);
+    this.#reads = new ReadQueue(this.#answerer, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
     this.#nextPosition = appliedLsn + (mutation === "snapshot-position-off-by-one" ? 2 : 1);
     this.#ticker = new Ticker({
       clock,
@@ -292,7 +294,7 @@ export class Replica implements ReplicaDoor {
 
   /** Records that come now are read again later, or never. */
   get #isOver(): boolean {
-    return this.#stoppedBecause !== undefined || this.#isDividing;
+    return this.#stoppedBecause !== undefined || this.#isDividing || this.#isPausing;
   }
 
   #delivered(delivery: LogDelivery): void {
@@ -307,11 +309,15 @@ export class Replica implements ReplicaDoor {
         return;
       }
       let position: number = delivery.first;
+      const pauseAtSteps = this.machine.spentSteps + stepsPerTurn;
       for (const record of delivery.records) {
         const at = lsn(position++);
         this.#apply(at, this.#markVoided?.(at, record) ?? record);
         // The callback may have found the state wrong and stopped the replica.
         if (this.#isOver) return;
+        if (this.machine.spentSteps < pauseAtSteps) continue;
+        this.#pause();
+        break;
       }
       if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(this.machine.logTimeMs);
       this.#reads.advance(this.#nextPosition);
@@ -336,6 +342,20 @@ export class Replica implements ReplicaDoor {
     if (startFailed === undefined) this.#onFatal(error);
   }
 
+  #pause(): void {
+    this.#isPausing = true;
+    this.#clock.setTimer(1, () => {
+      this.#isPausing = false;
+      if (!this.#isOver) this.#readAgain();
+    });
+  }
+
+  /** What was delivered meanwhile was passed over. */
+  #readAgain(): void {
+    this.#subscription?.close();
+    this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
+  }
+
   #apply(position: Lsn, record: Uint8Array): void {
     invariant(position >= this.#nextPosition, `the log went back: ${this.#nextPosition} -> ${position}`);
     this.#deliveringLsn = position;
@@ -358,10 +378,13 @@ export class Replica implements ReplicaDoor {
         // How long it was on its way is known.
         if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(id.stampMs, batch.submittedMs);
         if (!this.#batches.isEmpty) submitter.gather();
+        const { cost } = batch;
+        const { spentSteps } = this.machine;
         // Its callers may have been answered long ago.
         this.#intake.finish(batch, () =>
           batch.isGivenUp ? this.#answerer.applyUnanswered() : this.#answerer.applyAndAnswer(batch, position),
         );
+        this.#batches.noteSteps(cost, this.machine.spentSteps - spentSteps);
       }
     } else if (id.isGuest) this.remembered.passed(id, verdict);
     submitter.checkAlone(this.machine);
@@ -395,9 +418,7 @@ export class Replica implements ReplicaDoor {
     if (this.#stoppedBecause !== undefined) return;
     this.#isDividing = false;
     this.#intake.resume();
-    // What was delivered meanwhile was passed over.
-    this.#subscription?.close();
-    this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
+    this.#readAgain();
     this.#reads.resume(this.#nextPosition);
     this.#ticker.schedule();
   }

@@ -24,7 +24,7 @@ export class Budget {
   /** Tells requests apart: it changes between any two that spend steps. */
   request = 0;
   #left: number;
-  /** Steps of earlier requests that {@link Budget.takeSpent} has not reported yet. */
+  /** Steps of earlier requests. */
   #spent = 0;
 
   constructor(stepsMax: number) {
@@ -55,11 +55,13 @@ export class Budget {
     if (!this.take(steps)) throw outOfSteps;
   }
 
-  /** Steps of all requests since the last call. Call it only between requests. */
-  takeSpent(): number {
-    this.begin();
-    const spent = this.#spent;
-    this.#spent = 0;
-    return spent;
+  /** The request had to pay these steps, but a cache has saved the work. */
+  saved(steps: number): void {
+    this.#spent -= steps;
+  }
+
+  /** The work of all requests so far, in steps. It differs between replicas, and must not decide an outcome. */
+  get spent(): number {
+    return this.#spent + this.stepsMax - this.#left;
   }
 }

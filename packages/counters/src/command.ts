@@ -3,7 +3,8 @@
  * shards.
  */
 import { isStep } from "./opcodes.ts";
-import type { Operation } from "./operations.ts";
+import { defaultLimits } from "./limits.ts";
+import { type Operation, stepsMaxOf } from "./operations.ts";
 import type { SplitCommand } from "./split-command.ts";
 import type { Condition, TransactionStep, Watch } from "./transactions/commands.ts";
 import type { CommitProtocol } from "./transactions/transaction-id.ts";
@@ -60,6 +61,13 @@ export interface SessionCommand {
 }
 
 export type Command = Operation | TransactionCommand | OnceCommand | SessionCommand | SplitCommand | TransactionStep;
+
+/** The part of a request's steps that the command may spend, from 0 to 1. */
+export function costOf(command: Command): number {
+  let steps = 0;
+  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
+  return Math.min(1, steps / defaultLimits.requestStepsMax);
+}
 
 /** The operations in a command. */
 export function operationsOf(command: Command): readonly Operation[] {

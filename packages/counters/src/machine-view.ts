@@ -44,6 +44,11 @@ export abstract class MachineView {
     return this.state.logTimeMs;
   }
 
+  /** The work of all commands and reads so far, in steps (budget.ts). Who runs many of them pauses by it. */
+  get spentSteps(): number {
+    return this.state.budget.spent;
+  }
+
   /** Applies from the record on that raised it. */
   get featureLevel(): number {
     return this.state.featureLevel;

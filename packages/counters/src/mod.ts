@@ -8,6 +8,7 @@ export { readOutcome, writeOutcome } from "./codec-outcome.ts";
 export {
   type Command,
   type OnceCommand,
+  costOf,
   operationsOf,
   type SessionCommand,
   type TransactionCommand,
@@ -36,7 +37,6 @@ export {
   eachKey,
   isOnDatabase,
   isRead,
-  stepsMaxOf,
   type Operation,
   type ReadOperation,
   readOperation,

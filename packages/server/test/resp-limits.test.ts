@@ -67,6 +67,16 @@ test("the commands of a transaction share its steps, and those that need none ar
   expect(replies).toMatch(/\*601\r\n(\*0\r\n){400,}(-ERR The request takes more than 1000000 steps.*\r\n)+:1\r\n$/);
 });
 
+test("a command, or a transaction as a whole, has a limited number of words", async () => {
+  const { client } = await openTestDoor();
+  const caller = await client();
+  const exists = (keys: number): string => `*${keys + 1}\r\n$6\r\nEXISTS\r\n${"$1\r\na\r\n".repeat(keys)}`;
+  const refusal = "-ERR a command or a transaction has at most 131072 words; send fewer keys at once\r\n";
+  caller.send(`${exists(131_072)}MULTI\r\n${exists(70_000)}${exists(70_000)}DISCARD\r\n${exists(70_000)}`);
+  const replies = `${refusal}+OK\r\n+QUEUED\r\n${refusal}+OK\r\n:0\r\n`;
+  expect(await caller.take(replies)).toBe(replies);
+});
+
 test("patterns that no budget pays for are short", async () => {
   const { client } = await openTestDoor();
   const caller = await client();

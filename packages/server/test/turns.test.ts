@@ -16,6 +16,22 @@ describe("shares", () => {
     expect(turns.commandsMax).toBe(64);
   });
 
+  test("a round ends after slow commands, and the other connections come first in the next one", () => {
+    const rounds: (() => void)[] = [];
+    const turns = new Turns({ endOfTurn: (callback) => void rounds.push(callback) });
+    const seen: number[] = [];
+    for (const number of [1, 2]) {
+      const takeTurn = (): void => {
+        seen.push(number);
+        turns.spend(60);
+        turns.wait({ takeTurn });
+      };
+      turns.wait({ takeTurn });
+    }
+    for (let round = 0; round < 3; round++) rounds.shift()?.();
+    expect(seen).toEqual([1, 2, 1]);
+  });
+
   test("each connection has one turn per round, and queues behind the others for more", () => {
     const rounds: (() => void)[] = [];
     const turns = new Turns({ endOfTurn: (callback) => void rounds.push(callback) });

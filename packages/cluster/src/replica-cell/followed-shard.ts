@@ -48,7 +48,7 @@ export class FollowedShard implements ReplicaDoor {
     const late = (text: string): QuipuError => new QuipuError("NOT_READY", text);
     const heldReads = new HeldReads(machine, clock, () => undefined);
     this.#answerer = new Answerer(machine, () => clock.monotonicMs(), undefined, undefined, heldReads);
-    this.#reads = new ReadQueue(this.#answerer, machine.appliedLsn, clock, tail, readDeadlineMs, late);
+    this.#reads = new ReadQueue(this.#answerer, machine, clock, tail, readDeadlineMs, late);
   }
 
   /** Applies the records that are new here, up to a split. Throws LOG_CORRUPT, VERSION_TOO_OLD. */

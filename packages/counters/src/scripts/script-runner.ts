@@ -112,7 +112,11 @@ export class StateScriptRunner implements ScriptRunner {
       return textOutcome(errorReply(`ERR the script is longer than ${scriptBytesMax} bytes`));
     }
     if (!budget.take(source.length * sourceByteSteps)) return failure("TOO_MANY_STEPS");
-    if (known !== undefined) return Object.assign(known, { request });
+    if (known !== undefined) {
+      budget.saved(source.length * sourceByteSteps);
+      known.request = request;
+      return known;
+    }
     if (compareBytes(sha1(source), hash) !== 0) return failure("INVALID_ARGUMENT");
     try {
       const { text, isReadOnly } = readShebang(stringOfBytes(source));

@@ -6,7 +6,7 @@
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import type { Caller, CounterDoor } from "@quipu/cluster";
 import { type Int64, InternalError, type QuipuError } from "@quipu/core";
-import { type Command, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
+import { type Command, costOf, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { MemoryHolder } from "../clients/client-memory.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
@@ -25,7 +25,7 @@ import { evictedText, failureText } from "./refusal.ts";
 import { Replies } from "./replies.ts";
 import { commandTag, formatByContext, formatInteger, replyMask, type ReplyFormat, silentFlag } from "./reply-format.ts";
 import { contextOf } from "./planned-reply.ts";
-import { costOf, StepWindow } from "./step-window.ts";
+import { StepWindow } from "./step-window.ts";
 import { heldBytesOf, TransactionState } from "./transaction-state.ts";
 import type { TurnTaker } from "./turns.ts";
 import { guardedDoor } from "../users/guarded-door.ts";

@@ -10,6 +10,7 @@ import { hasArity, hasFlag } from "./command.ts";
 import type { CommandEntry, RespConnection } from "./connection-face.ts";
 import { commandTable, findCommand } from "./command-table.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
+import { requestWordsMax } from "./limits.ts";
 import { replyWhenLocked } from "./lock-reply.ts";
 import { planContextOf } from "./plan.ts";
 import { Refusal, unknownCommandText, unknownSubcommandText, wrongArity } from "./refusal.ts";
@@ -113,6 +114,9 @@ function check(
     );
   }
   if (!hasArity(entry, args.length)) throw new Refusal(wrongArity(entry.name));
+  if (connection.transaction.queuedWords + args.length > requestWordsMax && !runsInsideMulti(entry)) {
+    throw new Refusal(`ERR a command or a transaction has at most ${requestWordsMax} words; send fewer keys at once`);
+  }
   const { user } = connection.client;
   if (user === undefined) {
     if (!hasFlag(entry, "no_auth")) throw new Refusal("NOAUTH Authentication required.");

@@ -56,6 +56,9 @@ export const valueBytesMax: number = mebibyte;
  */
 export const patternBytesMax = 256;
 
+/** Words of one command, and of all commands of a MULTI. Each key takes about a microsecond, in which others wait. */
+export const requestWordsMax = 131_072;
+
 /** Operations of one Q.BATCH. The SDK never sends more. */
 export const batchOperationsMax = 1_024;
 

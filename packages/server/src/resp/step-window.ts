@@ -3,19 +3,11 @@
  * and nobody knows before how long a script takes. So the window works like that of TCP: it begins small, doubles while
  * the replies come soon, and shrinks when they come late. A request beyond it waits in the socket; none is refused.
  */
-import { type Command, defaultLimits, operationsOf, stepsMaxOf } from "@quipu/counters";
 
 /** In requests that may take all their steps. Enough for tens of thousands of short scripts in a second. A client that turns to long ones gets so many in, once. */
 const sizeMax = 64;
 /** How much longer than a single request a full window may take. */
 const delayMsMax = 40;
-
-/** From 0, for a command that spends no steps, to 1. */
-export function costOf(command: Command): number {
-  let steps = 0;
-  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
-  return Math.min(1, steps / defaultLimits.requestStepsMax);
-}
 
 export class StepWindow {
   /** The cost of the requests since the connection last had all its replies. */
@@ -29,6 +21,7 @@ export class StepWindow {
     return this.used >= this.#size;
   }
 
+  /** `cost`: from 0 to 1, for a request that may take all its steps. */
   add(cost: number, nowMs: number): void {
     this.used += cost;
     this.#lastAddedMs = nowMs;

@@ -28,6 +28,7 @@ export class TransactionState<Entry> {
   isBroken = false;
   queued: QueuedCommand<Entry>[] = [];
   queuedBytes = 0;
+  queuedWords = 0;
   #queuedHeldBytes = 0;
   watches: Watch[] = [];
   /** Number of keys whose versions WATCH does not know yet. EXEC waits for them. */
@@ -55,6 +56,7 @@ export class TransactionState<Entry> {
     this.isBroken = false;
     this.queued = [];
     this.queuedBytes = 0;
+    this.queuedWords = 0;
     this.#queuedHeldBytes = 0;
     this.plan = undefined;
   }
@@ -62,6 +64,7 @@ export class TransactionState<Entry> {
   queue(entry: Entry, args: CommandArguments): void {
     this.queued.push({ entry, args });
     this.queuedBytes += bytesOf(args);
+    this.queuedWords += args.length;
     this.#queuedHeldBytes += heldBytesOf(args);
   }
 

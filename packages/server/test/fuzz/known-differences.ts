@@ -141,6 +141,11 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several.",
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "Each shard counts its own fencing tokens. A token is higher than the earlier ones of its lock, but says nothing about other locks.",
     example: commands("Q.LOCK a 1000", "Q.LOCK b 1000"),
     matches: (difference) => {
