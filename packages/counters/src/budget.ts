@@ -40,6 +40,10 @@ export class Budget {
     this.request++;
   }
 
+  get isUsedUp(): boolean {
+    return this.#left === 0;
+  }
+
   /** False: the request does not have so many steps, and has none from now on. */
   take(steps: number): boolean {
     if (steps > this.#left) {

@@ -70,7 +70,7 @@ export function parseDecimal(text: Uint8Array): Decimal | DecimalFailure {
 }
 
 /** The most steps of {@link stepsOfDecimal}. */
-export const decimalStepsMax: number = 2 * textBytesMax;
+export const decimalStepsMax: number = 4 * textBytesMax;
 
 /** Steps to compute with this number. Usual ones take none, so that no transaction is refused for them. */
 export function stepsOfDecimal(text: Uint8Array): number {
@@ -78,7 +78,7 @@ export function stepsOfDecimal(text: Uint8Array): number {
   let at = 0;
   while (at < text.length && ((text[at] as number) | lowerCaseBit) !== codeE) at++;
   const digits = text.length + Math.abs(parseExponent(text, at) ?? 0);
-  return digits <= usualDigitsMax ? 0 : Math.min(2 * digits, decimalStepsMax);
+  return digits <= usualDigitsMax ? 0 : Math.min(4 * digits, decimalStepsMax);
 }
 
 function isDigit(byte: number): boolean {

@@ -7,7 +7,7 @@
 import type { Budget } from "./budget.ts";
 
 /** So many bytes of a pattern are compared in one step. */
-const comparisonsPerStep = 8;
+const comparisonsPerStep = 6;
 
 const codeStar = 42;
 const codeMinus = 45;
@@ -35,9 +35,10 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budg
       starText = textAt;
       continue;
     }
-    const next = patternAt < pattern.length ? matchToken(pattern, patternAt, text[textAt] as number) : -1;
+    const isInside = patternAt < pattern.length;
+    const next = isInside ? matchToken(pattern, patternAt, text[textAt] as number) : -1;
     // The end of a class that does not match is not known.
-    if (pattern[patternAt] === codeOpen) comparisons += (next >= 0 ? next : pattern.length) - patternAt;
+    if (isInside && pattern[patternAt] === codeOpen) comparisons += (next >= 0 ? next : pattern.length) - patternAt;
     if (next >= 0) {
       patternAt = next;
       textAt++;

@@ -79,8 +79,12 @@ export interface Page {
   readonly end: number;
 }
 
-/** The first keys from `start` on, in the order of positions, as many as there is room for. */
-export function pageOf({ counters }: State, lists: SlotLists, slot: number, start: number, room: Room): Page {
+/** Steps to find the end of a page in a large slot. */
+export const pageEndSteps = 15_000;
+
+/** The first keys from `start` on, in the order of positions, as many as there is room for. Throws OutOfSteps. */
+export function pageOf({ counters, budget }: State, lists: SlotLists, slot: number, start: number, room: Room): Page {
+  if (lists.sizeOf(slot) > slotPageKeys) budget.spend(pageEndSteps);
   const ids: number[] = [];
   let keyBytes = 0;
   let end = start;

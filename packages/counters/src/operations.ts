@@ -342,6 +342,8 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (state.hasOverdue) removeOverdueOf(state, operation);
   state.index++;
   const kind = kinds[operation.type];
+  // Without an exception, which takes long if thousands of them follow.
+  if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   if (kind.mode !== "read") {
     const isRefused =

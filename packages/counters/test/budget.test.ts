@@ -84,7 +84,9 @@ describe("steps follow the work", () => {
     { type: "addDecimal", ...on("d"), increment: bytesOf("1e4000") },
     { type: "append", ...on("long"), value: bytesOf("") },
     { type: "flush", database: 1 },
-  ])("$type is done alone, but not 200 times in one request", (operation) => {
+    { type: "measure", ...on("k") },
+    { type: "randomKey", database: 0, choice: 0 },
+  ])("$type is done alone, but not 500 times in one request", (operation) => {
     const feed = feedOf(100_000);
     feed.apply(
       [
@@ -95,7 +97,7 @@ describe("steps follow the work", () => {
       ],
       1,
     );
-    const outcomes = itemsOf(feed.apply([transaction(times(200, operation))], 2)[0]);
+    const outcomes = itemsOf(feed.apply([transaction(times(500, operation))], 2)[0]);
     expect(outcomes[0]?.type).not.toBe("error");
     expect(outcomes.at(-1)).toEqual(refused);
   });

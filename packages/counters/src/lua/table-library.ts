@@ -55,7 +55,7 @@ const sort: LibraryFunction = (args, read) => {
   const order = args[1] === undefined ? undefined : read.function(args, 2);
   const { runtime } = read;
   const isLess: IsLess = (left, right) => {
-    runtime.spend(1);
+    runtime.spend(2);
     return order === undefined ? runtime.isLess(left, right, 0) : isTrue(runtime.callBack(order, [left, right])[0]);
   };
   runtime.descend(sortDepth);

@@ -23,7 +23,7 @@ export const append: WriteKind<Append> = {
   opcode: 30,
   level: 1,
   mode: "write",
-  stepsMax: 4_096,
+  stepsMax: 8_192,
   keys: oneKey,
   write(writer, operation) {
     writeName(writer, operation);
@@ -38,7 +38,7 @@ export const append: WriteKind<Append> = {
     const found = counters.find(database, key);
     const present = found < 0 ? new Uint8Array(0) : counters.value(found);
     const before = typeof present === "object" ? present : formatDecimal({ digits: BigInt(present), scale: 0 });
-    if (before.length > shortBytesMax) state.budget.spend(before.length >> 8);
+    if (before.length > shortBytesMax) state.budget.spend(before.length >> 7);
     const text = new Uint8Array(before.length + value.length);
     text.set(before);
     text.set(value, before.length);

@@ -88,7 +88,7 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
       holds.openedAtMs(left) - holds.openedAtMs(right) || compareBytes(holds.name(left), holds.name(right)),
   );
   for (let id = 0; id < holds.idLimit; id++) {
-    if (!holds.isOpen(id) || !mayBeWanted(id) || holds.database(id) !== database) continue;
+    if (!holds.isOpen(id) || !mayBeWanted(id) || first.isLate(id) || holds.database(id) !== database) continue;
     if (holds.endsAtMs(id) > state.logTimeMs && nowMs - holds.openedAtMs(id) >= olderMs) first.add(id);
   }
   return first.sorted();

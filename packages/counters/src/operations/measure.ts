@@ -4,7 +4,7 @@
  */
 import type { CounterStore } from "../counter-store.ts";
 import { fieldOf } from "../hashes/field-name.ts";
-import { pageOf, slotPageKeys } from "../key-search.ts";
+import { listSteps, pageEndSteps, pageOf, slotPageKeys } from "../key-search.ts";
 import type { KeyName } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, integer, nil } from "../outcomes.ts";
@@ -22,6 +22,7 @@ export const measure: ReadKind<Measure> = {
   level: 1,
   mode: "read",
   on: "anything",
+  stepsMax: pageEndSteps + slotPageKeys * listSteps,
   keys: oneKey,
   write: writeName,
   read(reader) {
@@ -39,6 +40,7 @@ export const measure: ReadKind<Measure> = {
     const { fields } = counters;
     const room = { keys: slotPageKeys, bytes: pageBytesMax, isEmpty: true };
     const { ids } = pageOf(state, fields.lists, fields.listOf(id), 0, room);
+    state.budget.spend(ids.length * listSteps);
     let [bytes, longest] = [0, 0];
     for (const each of ids) {
       const [name, value] = [fieldOf(counters.key(each)).length, valueBytes(counters, each)];

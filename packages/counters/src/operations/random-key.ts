@@ -25,7 +25,7 @@ export const randomKey: ReadKind<RandomKey> = {
   opcode: 72,
   level: 1,
   mode: "read",
-  stepsMax: 10_000,
+  stepsMax: Infinity,
   keys: null,
   write(writer, { database, choice }) {
     writeDatabase(writer, database);
@@ -44,7 +44,7 @@ function anyKey(state: State, { database, choice }: RandomKey): OutcomeValue {
   for (let tries = 0; tries < randomKeyTriesMax; tries++) {
     let passed = 0;
     for (; lists.sizeOf(slot) === 0; passed++) slot = (slot + 1) % slotCount;
-    state.budget.spend((passed >> 4) + Math.min(lists.sizeOf(slot), slotPageKeys) * listSteps);
+    state.budget.spend((passed >> 3) + Math.min(lists.sizeOf(slot), slotPageKeys) * listSteps);
     const isLarge = lists.sizeOf(slot) > slotPageKeys;
     const ids = isLarge ? firstFrom(state, lists, slot, rest * slotCount) : lists.idsOf(slot);
     const present = state.hasOverdue ? ids.filter((id) => !isOverdue(state, id)) : ids;
