@@ -75,9 +75,8 @@ export const decimalStepsMax: number = 4 * textBytesMax;
 /** Steps to compute with this number. Usual ones take none, so that no transaction is refused for them. */
 export function stepsOfDecimal(text: Uint8Array): number {
   if (text.length > textBytesMax) return 0;
-  let at = 0;
-  while (at < text.length && ((text[at] as number) | lowerCaseBit) !== codeE) at++;
-  const digits = text.length + Math.abs(parseExponent(text, at) ?? 0);
+  const at = Math.max(text.indexOf(codeE), text.indexOf(codeE - lowerCaseBit));
+  const digits = text.length + (at < 0 ? 0 : Math.abs(parseExponent(text, at) ?? 0));
   return digits <= usualDigitsMax ? 0 : Math.min(4 * digits, decimalStepsMax);
 }
 

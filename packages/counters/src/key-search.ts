@@ -16,8 +16,8 @@ import type { State } from "./state.ts";
 export const slotPageKeys: number = listKeysMax;
 
 /** Steps to look at a key or a field, and to sort it into a reply, besides those for its length and a pattern. */
-export const lookSteps = 2;
-export const listSteps = 7;
+export const lookSteps = 3;
+export const listSteps = 6;
 
 /** The keys that one SCAN or KEYS has found. */
 export class Search {
