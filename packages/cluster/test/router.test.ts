@@ -322,7 +322,7 @@ describe("whole databases", () => {
     expect(flushing.replies).toEqual(["9:ok", "10:0"]);
   });
 
-  test("ports that report some shards report every key exactly once together; SCAN covers all keys, and any port changes all", async () => {
+  test("ports that report some shards report every key exactly once together, and any port changes all", async () => {
     const { shards, router, add } = await world(5);
     const caller = new RecordingCaller();
     for (let number = 0; number < 200; number++) add(caller, 0, `key:${number}`);
@@ -349,7 +349,7 @@ describe("whole databases", () => {
       const keys = (await ask(door, { type: "keys", database: 0, pattern: text("*") })).match(/key:\d+/g) ?? [];
       expect(keys.length).toBeGreaterThan(0);
       expect(await ask(door, { type: "databaseSize", database: 0 })).toBe(`0:${keys.length}`);
-      expect(new Set(await walk(door)).size).toBe(200);
+      expect((await walk(door)).toSorted()).toEqual(keys.toSorted());
       told.push(...keys);
     }
     expect([told.length, new Set(told).size]).toEqual([200, 200]);

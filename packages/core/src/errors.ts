@@ -48,6 +48,7 @@ export type ErrorCode =
   | "PRECONDITION_FAILED"
   | "CONFLICT"
   | "CROSS_SLOT"
+  | "NO_SCRIPT"
   | "NOT_FOUND"
   | "KEY_TOO_LARGE"
   | "VALUE_TOO_LARGE"
@@ -123,6 +124,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "Other transactions reserved the same counters for too long, or the state of the cell does not allow it; nothing changed.",
   ),
   CROSS_SLOT: definite(400, "CROSSSLOT", "The keys of a script are on different shards; give them the same hash tag."),
+  NO_SCRIPT: definite(400, "NOSCRIPT", "No matching script. Please use EVAL."),
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),
   KEY_TOO_LARGE: definite(400, "ERR", "The key is longer than the limit."),
   VALUE_TOO_LARGE: definite(413, "ERR", "The value is longer than the limit."),

@@ -1,5 +1,5 @@
 /** Commands under an idempotency key (Q.ONCE, Idempotency-Key): a repetition gets the first outcome. */
-import { type ByteReader, DecodeError } from "@quipu/core";
+import { type ByteReader, DecodeError, type ErrorCode } from "@quipu/core";
 import { keySlot, slotCount } from "@quipu/routing";
 import { applyEncodedRun } from "./apply-run.ts";
 import { applyTransaction } from "./apply-transaction.ts";
@@ -14,11 +14,13 @@ import { array, failure, integer, nil, one, zero } from "./outcomes.ts";
 import { removeOverdueOfRun } from "./overdue.ts";
 import { opcodeRun, readRun } from "./run-layout.ts";
 import type { State } from "./state.ts";
-import { fingerprintOf, isFenced } from "./transactions/fingerprint.ts";
+import { fingerprintOf, hasIgnoredParts } from "./transactions/fingerprint.ts";
 import type { TransactionOnce } from "./transactions/transaction-id.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x66; // f
+
+const unstoredCodes: readonly ErrorCode[] = ["OVERLOADED", "FENCED", "NO_SCRIPT"];
 
 const fingerprint = new ContentHash();
 const innerRun = new RunOutcome();
@@ -85,19 +87,24 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   const scope = scopeOf(command);
   const slot = scope === undefined ? 0 : keySlot(scope.key);
   if (scope !== undefined) followRule(state, scope.database, scope.key, 0, scope.key.length);
-  if (isFenced(command)) setFingerprint(fingerprintOf(command));
+  if (hasIgnoredParts(command)) setFingerprint(fingerprintOf(command));
   else takeFingerprint(reader.source, commandStart, reader.position);
   const answer = answerWithoutApplying(state, reader.source, slot);
   if (answer !== null) {
     state.index += operationsOf(command).length;
-    if (!takesDescription(answer)) return answer;
-    // The first request came over the Redis protocol, which stores no description. So this is how the counter is now.
-    return array([answer, state.idempotency.description(head.found) ?? describe(state, firstKeyOf(command)), one]);
+    return repeated(state, answer, firstKeyOf(command));
   }
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
   const description = takesDescription(outcome) ? describe(state, firstKeyOf(command)) : undefined;
   storeOutcome(state, reader.source, slot, outcome, isRefusal(command, outcome), description);
   return description === undefined ? outcome : array([outcome, description, zero]);
+}
+
+/** The answer to a repetition, with a description if the request asks for one. */
+function repeated(state: State, answer: OutcomeValue, name: KeyName | undefined): OutcomeValue {
+  if (!takesDescription(answer)) return answer;
+  // If the first request has stored no description, as over the Redis protocol, this is how the counter is now.
+  return array([answer, state.idempotency.description(head.found) ?? describe(state, name), one]);
 }
 
 /** Refusals have no description. All other outcomes have an entry in the table, whose id is `head.found`. */
@@ -125,7 +132,8 @@ export function scopeOf(command: OnceCommand["command"]): KeyName | undefined {
   return scope;
 }
 
-function firstKeyOf(command: OnceCommand["command"]): KeyName | undefined {
+/** The counter that a once command describes. */
+export function firstKeyOf(command: OnceCommand["command"]): KeyName | undefined {
   let first: KeyName | undefined;
   for (const operation of operationsOf(command)) {
     eachKey(operation, (database, key) => {
@@ -190,8 +198,8 @@ function storeOutcome(
   description?: OutcomeValue,
 ): void {
   if (state.mutation === "once-entry-not-stored") return;
-  // If one of these were stored, every retry would get it, also that of the next holder of the lock.
-  if (outcome.type === "error" && (outcome.code === "OVERLOADED" || outcome.code === "FENCED")) return;
+  // If one of these were stored, every retry would get it, also that of the next holder of the lock, or one that brings its script.
+  if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
   const { idStart, idEnd, found, retentionMs, bornAtMs } = head;
   const isForgotten =
     (isRefused || state.mutation === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
@@ -207,7 +215,8 @@ function storeOutcome(
 /** The same for a transaction over shards. */
 export function answerOnce(state: State, slot: number, once: TransactionOnce): OutcomeValue | null {
   takeHead(state, once);
-  return answerWithoutApplying(state, once.id, slot);
+  const answer = answerWithoutApplying(state, once.id, slot);
+  return answer === null ? null : repeated(state, answer, once.first);
 }
 
 /** Stores the reply, unless there is one. */

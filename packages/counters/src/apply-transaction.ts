@@ -28,12 +28,10 @@ function attempt(state: State, command: TransactionCommand): OutcomeValue {
   if (!watches.every((watch) => isUnchanged(state, watch))) return nil;
   const unmet = conditions.find((condition) => !isMet(state, condition));
   if (unmet !== undefined) return refusalOfCondition(unmet);
+  if (state.scripts.lacksScriptOf(operations)) return failure("NO_SCRIPT");
   if (command.atomicity === "all" && !operations.every(canBeUndone)) return failure("INVALID_ARGUMENT");
-  const knownScripts = state.scripts.size;
   const { outcomes, failedAt } = runOrUndo(state, operations, command.atomicity);
-  if (failedAt < 0) return array(outcomes);
-  state.scripts.forgetFrom(knownScripts);
-  return outcomes[failedAt] as OutcomeValue;
+  return failedAt < 0 ? array(outcomes) : (outcomes[failedAt] as OutcomeValue);
 }
 
 /** As {@link runOperations}; if that stops at an error, takes back what the operations before it have changed. */

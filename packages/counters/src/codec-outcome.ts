@@ -71,6 +71,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   READ_ONLY: 46,
   FENCED: 47,
   CROSS_SLOT: 48,
+  NO_SCRIPT: 54,
   WRONG_TYPE: 49,
   BACKUP_PLACE_UNUSABLE: 50,
   TOO_MANY_STEPS: 55,

@@ -119,6 +119,12 @@ export abstract class MachineView {
     return hasPreparedChange(this.state, operation, preparedCount);
   }
 
+  /** True if this replica lacks the script, and has room for one more that came with EVAL. */
+  wouldKeepScript(hash: Uint8Array): boolean {
+    const { scripts } = this.state;
+    return scripts.hasRoomForEval && scripts.get(hash) === undefined;
+  }
+
   /** True if this replica knows that all counters of the hold are on its shard. */
   isHoldWhole(database: number, id: Uint8Array): boolean {
     return this.state.holds.isWhole(database, id);

@@ -249,17 +249,6 @@ export class CounterMachine extends MachineView {
     return this.#tell(failure("INVALID_ARGUMENT"));
   }
 
-  /** Before `pass`: a later script may be called by the hash of one in this command. */
-  learnScripts(command: Command): void {
-    const { scripts, budget } = this.state;
-    budget.begin();
-    for (const operation of operationsOf(command)) {
-      if (operation.type !== "runScript" || operation.source === null) continue;
-      if (scripts.runner?.check(operation.hash, operation.source) === undefined)
-        scripts.keepCalled(operation.hash, operation.source);
-    }
-  }
-
   /**
    * Instead of applyNext, on a machine that follows only some slots: leaves out the next commands, which end at `end` and have
    * `indexes` operations. All of their keys are in other slots. Of a batch, the session remembers that it was there.

@@ -1,5 +1,5 @@
 /** The replicated state machine: exact counters, bounds, expiry, exactly-once. Pure. */
-export { scopeOf } from "./apply-once.ts";
+export { firstKeyOf, scopeOf } from "./apply-once.ts";
 export type { ChangeSink } from "./change-tracker.ts";
 export type { FrozenChanges, StoreEntry } from "./checkpoint.ts";
 export { readCommand, writeCommand } from "./codec.ts";
@@ -81,7 +81,7 @@ export { holdFingerprint } from "./holds/open-hold.ts";
 export type { LinePlace, Resumed } from "./resumed.ts";
 export { commandOf, commandsOf } from "./sent-commands.ts";
 export type { SplitCommand } from "./split-command.ts";
-export { scriptBytesMax } from "./scripts/script-store.ts";
+export { scriptBytesMax, scriptName } from "./scripts/script-store.ts";
 export { scanCursor, scanCursorEnd, slotOfCursor } from "./scan-cursor.ts";
 export type { PlacedOutcome, StepAnswer } from "./transactions/answers.ts";
 export { decodeStepAnswer } from "./transactions/codec-answer.ts";

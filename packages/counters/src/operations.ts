@@ -351,7 +351,11 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
     return isRefused ? failure("ONLY_UP") : kind.apply(state, operation);
   }
   const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.logTimeMs);
-  if (outcome.type === "error" && (outcome.detail !== undefined || outcome.code === "TOO_MANY_STEPS")) return outcome;
+  if (
+    outcome.type === "error" &&
+    (outcome.detail !== undefined || outcome.code === "TOO_MANY_STEPS" || outcome.code === "NO_SCRIPT")
+  )
+    return outcome;
   if (outcome.type !== "error" && state.takesOutcome(outcome)) return outcome;
   return failure("VALUE_TOO_LARGE");
 }

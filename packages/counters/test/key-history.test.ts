@@ -79,16 +79,14 @@ test.each([
   if (isFullEffort()) expect(parts / all).toBeGreaterThan(leastPart);
 });
 
-test("a script that came with a command on another slot is known", () => {
-  const [script] = modelScripts;
-  const call = (key: string, source: Uint8Array | null): Command => {
-    const hash = script?.hash as Uint8Array;
-    return { type: "runScript", database: 0, keys: [bytesOf(key)], args: [], hash, source };
-  };
+test("a script that was loaded before is known", () => {
+  const script = modelScripts[0] as (typeof modelScripts)[number];
+  const load: Command = { type: "loadScript", database: null, script };
+  const call: Command = { type: "runScript", database: 0, keys: [bytesOf("b")], args: [], ...script, source: null };
   const feed = new Feed();
   const history = historyOf("b", false);
   history.finishLoad();
-  for (const command of [call("a", script?.source as Uint8Array), call("b", null)]) {
+  for (const command of [load, call]) {
     const { position, record } = logged(feed, [command], 1_000_000);
     history.apply(position, record);
   }

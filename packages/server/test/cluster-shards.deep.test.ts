@@ -55,11 +55,14 @@ test("several masters together report each key once", { timeout: 4 * patienceMs 
   const told = async (): Promise<readonly string[]> =>
     (await Promise.all(masters.map((master) => master.keys("*")))).flat().toSorted();
   await expect.poll(told, { timeout: patienceMs, interval: 200 }).toEqual(keys.toSorted());
-  for (const master of masters) {
-    const found = new Set<string>();
-    for await (const page of master.scanStream({ count: 50 })) for (const key of page as string[]) found.add(key);
-    expect(found.size).toBe(keys.length);
-  }
+  const scanned = async (): Promise<readonly string[]> => {
+    const found: string[] = [];
+    for (const master of masters) {
+      for await (const page of master.scanStream({ count: 50 })) found.push(...(page as string[]));
+    }
+    return found.toSorted();
+  };
+  await expect.poll(scanned, { timeout: patienceMs, interval: 200 }).toEqual(keys.toSorted());
   const other = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${cell.node("n1").server.clusterPort}` }] });
   other.on("error", () => {});
   await other.connect();

@@ -1,4 +1,5 @@
 /** EVAL and its relatives, where we promise more than Redis, or something else. */
+import { createHash } from "node:crypto";
 import { describe, expect, test } from "vitest";
 import { redisReplies } from "./redis-replies.ts";
 import type { RawClient } from "./resp-client.ts";
@@ -107,12 +108,15 @@ describe("a script", () => {
     expect(await client.ask("EXISTS long hash")).toBe(":1\r\n");
   });
 
-  test("that came by EVAL leaves room for SCRIPT LOAD", async () => {
+  test("that came by EVAL leaves room for SCRIPT LOAD, and its connection remembers the last ones", async () => {
     const client = await open();
-    const filler = "x".repeat(65_000);
-    for (let number = 0; number < 260; number++) {
-      expect(await client.ask(`EVAL "return ${number} --${filler}" 0`)).toBe(`:${number}\r\n`);
-    }
+    const sourceOf = (number: number): string => `return ${number} --${"x".repeat(65_000)}`;
+    const byHash = (number: number): string => `EVALSHA ${createHash("sha1").update(sourceOf(number)).digest("hex")} 0`;
+    // 130 fill the room for EVAL, and the connection remembers 16.
+    for (let number = 0; number < 150; number++)
+      expect(await client.ask(`EVAL "${sourceOf(number)}" 0`)).toBe(`:${number}\r\n`);
+    expect([await client.ask(byHash(0)), await client.ask(byHash(149))]).toEqual([":0\r\n", ":149\r\n"]);
+    expect(await client.ask(byHash(131))).toMatch(/^-NOSCRIPT /);
     expect(await client.ask(`SCRIPT LOAD "return 1"`)).toMatch(/^\$40/);
   });
 
@@ -215,6 +219,6 @@ test.each([[[]], [["price:"]]])(
     caller.lines("MULTI", 'EVAL "return 1" 0', "EXEC");
     expect(await caller.takeThrough("a key\r\n")).toContain("-NOPERM ");
     const hash = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
-    expect(await caller.ask(`SCRIPT EXISTS ${hash}`)).toBe("*1\r\n:0\r\n");
+    expect(await (await client()).ask(`SCRIPT EXISTS ${hash}`)).toBe("*1\r\n:0\r\n");
   },
 );

@@ -143,6 +143,8 @@ export class Crossings {
   #enter(slots: readonly number[], begin: () => void, kind: Kind): void {
     this.#crossings += 1;
     const waiter: Waiter = { begin, kind, linesLeft: slots.length };
+    // A script without keys is in no line.
+    if (slots.length === 0) this.#ready.push(begin);
     for (const slot of slots) {
       const line = this.#line(slot);
       line.queue.push(waiter);

@@ -74,6 +74,11 @@ export function reachOf(map: ShardMap, command: Request): Reach {
     if (operation.database === systemDatabase) shards.add(systemShard);
     else hasWhole = true;
   }
+  // Without keys, the reply is stored in slot 0, which a split may have moved.
+  if (command.type === "once" && shards.size === 0) {
+    slots.add(0);
+    shards.add(map.shardOf(0));
+  }
   for (const { database, key } of preconditionsOf(command)) addKey(database, key);
   return { slots: [...slots], shards: [...shards], isWhole: hasWhole };
 }

@@ -13,6 +13,6 @@ export interface RouterOptions {
   readonly shards: ShardSet;
   readonly transactions: TransactionRunner;
   readonly clock: Pick<Clock, "endOfTurn">;
-  /** The shards whose keys DBSIZE, KEYS and RANDOMKEY cover. All, if it is missing or returns none. */
+  /** The shards whose keys DBSIZE, KEYS, SCAN and RANDOMKEY cover. All, if it is missing or returns none. */
   readonly asked?: () => ReadonlySet<number>;
 }

@@ -34,6 +34,7 @@ import {
   summaryOf,
 } from "../caller.ts";
 import type { SearchResult, ShardSearch } from "../shard-search.ts";
+import { wholeInTransaction } from "../transactions/flat-transaction.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import { SentBack } from "../sent-back.ts";
 import type { TakenBack } from "../taken-back.ts";
@@ -60,9 +61,6 @@ import {
 import type { ShardSet } from "./shard-set.ts";
 import { joinReads, readShares, sessionShares, type Share } from "./shares.ts";
 import { spread } from "./whole-operations.ts";
-
-const wholeInTransaction =
-  "a cell with several shards accepts DBSIZE, KEYS, SCAN, RANDOMKEY, FLUSHDB and FLUSHALL only alone, not in a transaction or with an idempotency key";
 
 const severalKeysInBatch =
   "in a cell with several shards, each operation of a batch names keys of one shard; use a transaction for others";
@@ -382,7 +380,8 @@ export class Router implements CounterDoor, LaneOwner {
   // Commands over several shards
 
   #cross(lane: Lane, place: number, command: TransactionalCommand, { slots, isWhole: hasWhole }: Reach): void {
-    if (hasWhole) return this.#refuse(lane, place, wholeInTransaction);
+    // The coordinator refuses it too, but looks for the reply to an earlier request first.
+    if (hasWhole && command.type !== "once") return this.#refuse(lane, place, wholeInTransaction);
     let take = (): TransactionalCommand => command;
     let hasBegun = false;
     const begin = (): void => {

@@ -24,7 +24,7 @@ type Scan = Extract<DatabaseOperation, { readonly type: "scan" }>;
 const scanRangesMax = 16;
 
 /**
- * `asked`: the shards whose keys are wanted; SCAN always covers all shards. `sizeOf`: about how many keys of the
+ * `asked`: the shards whose keys are wanted. `sizeOf`: about how many keys of the
  * database a shard has.
  */
 export function spread(
@@ -33,7 +33,14 @@ export function spread(
   operation: DatabaseOperation,
   sizeOf: (shard: number) => number,
 ): Spread {
-  if (operation.type === "scan") return spreadScan(map, operation, sizeOf);
+  if (operation.type === "scan") {
+    const wanted = new Set(asked);
+    return spreadScan(
+      map.ranges.filter(({ shard }) => wanted.has(shard)),
+      operation,
+      sizeOf,
+    );
+  }
   return {
     requests: asked.map((shard) => ({ shard, request: operation })),
     combine(outcomes) {
@@ -64,19 +71,19 @@ export function spread(
 }
 
 /** The cursor contains a slot and no shard, so it stays valid if shards are split. */
-function spreadScan(map: ShardMap, operation: Scan, sizeOf: (shard: number) => number): Spread {
+function spreadScan(all: readonly SlotRange[], operation: Scan, sizeOf: (shard: number) => number): Spread {
   const ranges: SlotRange[] = [];
   const slot = slotOfCursor(operation.cursor);
   let expected = 0;
-  for (const range of map.ranges) {
+  for (const range of all) {
     if (range.last < slot) continue;
     if (expected >= operation.count || ranges.length === scanRangesMax) break;
     ranges.push(range);
     expected += sizeOf(range.shard);
   }
   // After the last range there are no keys, which any shard can say.
-  const last = map.ranges.at(-1);
-  if (ranges.length === 0 && last !== undefined) ranges.push(last);
+  const final = all.at(-1);
+  if (ranges.length === 0 && final !== undefined) ranges.push(final);
   return {
     requests: ranges.map(({ shard, first }) => ({
       shard,
@@ -91,7 +98,7 @@ function spreadScan(map: ShardMap, operation: Scan, sizeOf: (shard: number) => n
         found.push(...itemsOf(keys).filter((key) => isWithin(key, first, last)));
         const reached = numberOf(cursor);
         const isThrough = reached === 0 || slotOfCursor(reached) > last;
-        next = isThrough ? (last + 1) % slotCount : reached;
+        next = !isThrough ? reached : last === final?.last ? 0 : last + 1;
         if (!isThrough) break;
       }
       return {

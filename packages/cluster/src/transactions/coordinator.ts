@@ -20,6 +20,7 @@ import { type Clock, InternalError, NumberMap, QuipuError, type Random } from "@
 import {
   type CommitProtocol,
   fingerprintOf,
+  firstKeyOf,
   scopeOf,
   type OnceCommand,
   type Operation,
@@ -32,7 +33,7 @@ import type { ShardSet } from "../router/shard-set.ts";
 import type { WriterIdentity } from "../replica-options.ts";
 import { carryOn } from "./carry-on.ts";
 import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
-import { replyToImpossible } from "./impossible.ts";
+import { isImpossible, replyToImpossible, unknownReply } from "./impossible.ts";
 import { HoldParts } from "./hold-parts.ts";
 import { findInProgress, listInProgress, type ListedTransaction } from "./listing.ts";
 import { Recovery } from "./recovery.ts";
@@ -91,7 +92,7 @@ export class Coordinator implements TransactionRunner {
       this.#begin(command, answer, fail, user);
     } catch (error) {
       if (!(error instanceof QuipuError)) queueMicrotask(() => fail(new InternalError(error, "definite")));
-      else if (command.type === "once" && error.code === "INVALID_ARGUMENT") {
+      else if (command.type === "once" && isImpossible(error)) {
         this.#refuse(command, error, answer, fail).catch((bug: unknown) => fail(new InternalError(bug, "unknown")));
       } else queueMicrotask(() => fail(error));
     }
@@ -107,9 +108,11 @@ export class Coordinator implements TransactionRunner {
     const once = onceOf(command);
     const transaction = { anchorSlot: keySlot(once.first.key), ...identity, number: ++this.#lastNumber };
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
-    const reply = await replyToImpossible(this.#steps, once, transaction, refusal, untilMs);
-    if (reply instanceof QuipuError) fail(reply);
-    else answer(reply);
+    const known = await replyToImpossible(this.#steps, once, transaction, refusal, untilMs);
+    if (known instanceof QuipuError) fail(known);
+    // The command cannot be divided, so only a single shard can have done it, and that has stored the reply itself.
+    else if (known.type === "replied") answer(known.reply);
+    else fail(unknownReply(refusal));
   }
 
   #begin(
@@ -135,7 +138,7 @@ export class Coordinator implements TransactionRunner {
       limits: this.#limits,
       protocol: (inner.type === "transaction" ? inner.protocol : undefined) ?? protocol,
       once: command.type === "once" ? onceOf(command) : null,
-      command: inner,
+      command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
       user,
       nextId: (anchorSlot) => ({ anchorSlot, ...identity, number: ++this.#lastNumber }),
       answer,
@@ -213,8 +216,20 @@ export class Coordinator implements TransactionRunner {
   }
 }
 
-function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, command }: OnceCommand): TransactionOnce {
-  const terms = forgetsRefusals === true ? ({ forgetsRefusals } as const) : {};
+/**
+ * One shard describes the counter after the command. Here that is the last operation of the transaction. A command that is described has only
+ * one counter, so it is on several shards only as a transaction with a lock.
+ */
+function withDescription(command: Operation | TransactionCommand): TransactionCommand {
+  const name = firstKeyOf(command);
+  if (command.type !== "transaction" || name === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", "only a transaction over several shards can describe its first counter");
+  }
+  return { ...command, operations: [...command.operations, { type: "describe", ...name }] };
+}
+
+function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command }: OnceCommand): TransactionOnce {
+  const terms = { ...(forgetsRefusals && { forgetsRefusals }), ...(describes && { describes }) };
   const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
   const first = { database, key: key.slice() };
   return { id: id.slice(), retentionMs, bornAtMs, ...terms, first, fingerprint: fingerprintOf(command) };

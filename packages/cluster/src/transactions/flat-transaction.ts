@@ -47,6 +47,10 @@ export interface FlatTransaction {
   readonly unmet: OutcomeValue;
 }
 
+export const wholeInTransaction: string =
+  "a cell with several shards accepts commands that go to all of them (DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, " +
+  "FLUSHDB, FLUSHALL, SCRIPT FLUSH) only outside of transactions; these and other SCRIPT commands take no idempotency key";
+
 const unmetCondition: OutcomeValue = { type: "error", code: "PRECONDITION_FAILED" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
 
@@ -99,7 +103,7 @@ export function flatten(
   let keys = isArray ? watches.length + conditions.length : 0;
   const commands = operationsOf(command).map((operation, index) => {
     if (!eachKey(operation, () => void keys++)) {
-      throw refused("a command on a whole database cannot be in a transaction over several shards");
+      throw refused(wholeInTransaction);
     }
     if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
     const probes = isProbed ? probesOf(operation) : [];

@@ -1,23 +1,37 @@
 /**
- * A command that cannot be done over several shards may have been done while all of its keys were on one. A client that repeats it under its
- * idempotency key, because it has not got the reply, has to get that reply.
+ * Finds the first reply of a repeated command that is impossible now. It may have been done while its keys were on one shard. A client that repeats
+ * it under its idempotency key has to get that reply, and not an error that says that nothing was done.
  */
-import type { QuipuError } from "@quipu/core";
-import type { OutcomeValue, TransactionId, TransactionOnce } from "@quipu/counters";
+import { type ErrorCode, QuipuError } from "@quipu/core";
+import type { StepAnswer, TransactionId, TransactionOnce } from "@quipu/counters";
 import type { Steps } from "./steps.ts";
 
-/** Resolves to the reply of the first time, or to why the command cannot be done: `refusal`. */
+const lastingCodes: ReadonlySet<ErrorCode> = new Set(["INVALID_ARGUMENT", "CROSS_SLOT", "VALUE_TOO_LARGE"]);
+
+/** True if every repetition would get this error too. After other errors the client tries again, and finds its reply then. */
+export function isImpossible({ code }: QuipuError): boolean {
+  return lastingCodes.has(code);
+}
+
+/** Resolves to what the idempotency key has from an earlier request; to `refusal` if there was none; or to INDOUBT if its shard does not answer. */
 export async function replyToImpossible(
   steps: Steps,
   once: TransactionOnce,
   transaction: TransactionId,
   refusal: QuipuError,
   untilMs: number,
-): Promise<OutcomeValue | QuipuError> {
+): Promise<Extract<StepAnswer, { readonly type: "replied" | "pending" }> | QuipuError> {
   // A reply that is stored already stays.
   const reply = { type: "error", code: refusal.code } as const;
   const result = await steps.insist(transaction.anchorSlot, { type: "refuse", transaction, once, reply }, untilMs);
-  if (result.type !== "replied") return refusal;
-  const isRefused = result.reply.type === "error" && result.reply.code === refusal.code;
-  return isRefused ? refusal : result.reply;
+  if (result.type === "pending") return result;
+  if (result.type !== "replied") return unknownReply(refusal);
+  return result.reply.type === "error" && result.reply.code === refusal.code ? refusal : result;
+}
+
+export function unknownReply({ message }: QuipuError): QuipuError {
+  return new QuipuError(
+    "INDOUBT",
+    `${message}; but an earlier request with this idempotency key may be done, so retry`,
+  );
 }

@@ -22,7 +22,7 @@ import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes } from "
 import { type Assumption, Copier, type FlatTransaction, flatten, nothingAssumed } from "./flat-transaction.ts";
 import { threePhase } from "./three-phase.ts";
 import type { Tidying } from "./tidying.ts";
-import { replyToImpossible } from "./impossible.ts";
+import { isImpossible, replyToImpossible } from "./impossible.ts";
 import { twoPhase } from "./two-phase.ts";
 
 export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" | "random"> {
@@ -39,6 +39,12 @@ export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" |
 }
 
 const changed: OutcomeValue = { type: "nil" };
+
+/** An attempt throws before it has sent anything, if the command is impossible on the present shards. */
+function failedBy(error: unknown): AttemptResult {
+  if (error instanceof QuipuError) return { type: "failed", error };
+  throw error;
+}
 
 export class Request {
   readonly #options: RequestOptions;
@@ -88,29 +94,26 @@ export class Request {
     const { steps, limits, random } = this.#options;
     let pauseMs = limits.pauseMs;
     let lessons = 2 * this.#flat.commands.length;
-    try {
-      while (!this.#isAnswered) {
-        const result = await this.#try();
-        if (await this.#isOver(result)) return;
-        // Each command may have to learn something. Beyond that, other clients are changing the keys.
-        if (result.type === "again" && result.because === "assumption" && lessons-- > 0) continue;
-        await steps.pause(pauseMs + random.below(pauseMs + 1));
-        pauseMs = Math.min(pauseMs * 2, limits.pauseMsMax);
-      }
-    } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-      await this.#refuseImpossible(error);
+    while (!this.#isAnswered) {
+      const result = await this.#try().catch(failedBy);
+      if (await this.#isOver(result)) return;
+      // Each command may have to learn something. Beyond that, other clients are changing the keys.
+      if (result.type === "again" && result.because === "assumption" && lessons-- > 0) continue;
+      await steps.pause(pauseMs + random.below(pauseMs + 1));
+      pauseMs = Math.min(pauseMs * 2, limits.pauseMsMax);
     }
   }
 
-  /** Nothing was begun over several shards. */
-  async #refuseImpossible(refusal: QuipuError): Promise<void> {
+  /** This request has done nothing, but an earlier one with its idempotency key may have. False: make a new attempt. */
+  async #failUnlessDone(error: QuipuError): Promise<boolean> {
     const { once, steps, nextId } = this.#options;
-    if (once === null || refusal.code !== "INVALID_ARGUMENT") return this.#failWith(refusal);
-    const transaction = nextId(keySlot(once.first.key));
-    const reply = await replyToImpossible(steps, once, transaction, refusal, this.untilMs);
-    if (reply instanceof QuipuError) this.#failWith(reply);
-    else this.#answer(reply);
+    const known =
+      once !== null && isImpossible(error)
+        ? await replyToImpossible(steps, once, nextId(keySlot(once.first.key)), error, this.untilMs)
+        : error;
+    if (!(known instanceof QuipuError)) return await this.#isRefused(known);
+    this.#failWith(known);
+    return true;
   }
 
   /** The time is up: answers with what is known. */
@@ -185,12 +188,13 @@ export class Request {
   async #isOver(result: AttemptResult): Promise<boolean> {
     switch (result.type) {
       case "done":
-        this.#answer(this.#shape(result.outcomes));
+        this.#answer(this.#shape(result.outcomes, false));
         return true;
       case "doubt":
-      case "failed":
         this.#failWith(result.error);
         return true;
+      case "failed":
+        return await this.#failUnlessDone(result.error);
       default:
         return await this.#isRefused(result);
     }
@@ -198,11 +202,9 @@ export class Request {
 
   async #isRefused(no: No): Promise<boolean> {
     switch (no.type) {
-      case "replied": {
-        const outcomes = storedOutcomes(no.reply);
-        this.#answer(outcomes === undefined ? no.reply : this.#shape(outcomes));
+      case "replied":
+        this.#answer(this.#repeated(no.reply));
         return true;
-      }
       case "changed":
         return await this.#refuse(changed);
       case "refused": {
@@ -270,7 +272,16 @@ export class Request {
     this.#isPending = true;
   }
 
-  #shape(outcomes: readonly OutcomeValue[]): OutcomeValue {
+  /** A single shard has stored the reply itself; a transaction over several, its outcomes. */
+  #repeated(reply: OutcomeValue): OutcomeValue {
+    const isDescribed = this.#options.once?.describes === true && reply.type === "array";
+    const [stored = reply, ...description] = isDescribed ? reply.items.slice(0, 2) : [];
+    const outcomes = storedOutcomes(stored);
+    // The anchor's description counts only if the first request did not ask for one.
+    return outcomes === undefined ? reply : this.#shape([...outcomes, ...description], true);
+  }
+
+  #shape(outcomes: readonly OutcomeValue[], isRepeated: boolean): OutcomeValue {
     // Stored outcomes are those of an earlier request. Its probes say which operations it had.
     const flat = this.#flat.replies.every(({ probes }) => probes === 0)
       ? this.#flat
@@ -279,6 +290,10 @@ export class Request {
           withheld: [],
         }));
     const items = makeReplies(flat.replies, outcomes);
+    if (this.#options.once?.describes === true) {
+      const replayed = { type: "integer", value: isRepeated ? 1 : 0 } as const;
+      return { type: "array", items: [{ type: "array", items: items.slice(0, -1) }, ...items.slice(-1), replayed] };
+    }
     return flat.isArray ? { type: "array", items } : (items[0] as OutcomeValue);
   }
 

@@ -166,7 +166,6 @@ export class KeyHistory {
     const relation = this.#options.isWhole ? "concerns" : relationTo(this.#slot, command);
     if (relation === "none") {
       const batch = command.type === "session" ? command : undefined;
-      machine.learnScripts(command);
       return machine.pass(this.#reader.position, 1, operationsOf(command).length, batch);
     }
     // The record is applied to its end, as the machine wants it, but nothing of it counts.

@@ -11,7 +11,8 @@ import { runnerOf } from "./run-script.ts";
 export interface LoadScript {
   readonly type: "loadScript";
   readonly database: null;
-  readonly script: { readonly hash: Uint8Array; readonly source: Uint8Array } | null;
+  /** `isFromEval`: a client has sent it with EVAL, so there is less room for it. */
+  readonly script: { readonly hash: Uint8Array; readonly source: Uint8Array; readonly isFromEval?: true } | null;
 }
 
 export const loadScript: WriteKind<LoadScript> = {
@@ -27,17 +28,22 @@ export const loadScript: WriteKind<LoadScript> = {
     if (script === null) return;
     writer.bytesWithLength(script.hash);
     writer.bytesWithLength(script.source);
+    writeFlag(writer, script.isFromEval === true);
   },
   read(reader) {
     if (readDatabaseOrAll(reader) !== null) throw new DecodeError("a script for one database");
-    const script = readFlag(reader) ? { hash: reader.bytes(), source: reader.bytes() } : null;
-    return { type: "loadScript", database: null, script };
+    if (!readFlag(reader)) return { type: "loadScript", database: null, script: null };
+    const script = { hash: reader.bytes(), source: reader.bytes() };
+    return { type: "loadScript", database: null, script: readFlag(reader) ? { ...script, isFromEval: true } : script };
   },
   apply(state, { script }) {
     const { scripts } = state;
     if (script === null) {
       scripts.forgetAll();
       return ok;
+    }
+    if (script.isFromEval === true && !scripts.hasRoomForEval) {
+      return scripts.get(script.hash) === undefined ? failure("OVERLOADED") : ok;
     }
     const problem = runnerOf(state).check(script.hash, script.source);
     if (problem !== undefined) return problem;

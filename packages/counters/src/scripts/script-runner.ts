@@ -18,7 +18,7 @@ import { compareBytes } from "../store-key.ts";
 import { NameList } from "./name-list.ts";
 import { redisLibrary } from "./redis-library.ts";
 import { errorReply, ReplyTooLong, ReplyWriter } from "./reply.ts";
-import { type ScriptCall, hashText, scriptBytesMax, type ScriptRunner } from "./script-store.ts";
+import { type ScriptCall, hashText, scriptBytesMax, scriptName, type ScriptRunner } from "./script-store.ts";
 import { sha1 } from "./sha1.ts";
 import { readShebang } from "./shebang.ts";
 import { CallError } from "./words.ts";
@@ -105,7 +105,7 @@ export class StateScriptRunner implements ScriptRunner {
       this.#compiledBytes = 0;
     }
     this.#request = request;
-    const name = hashText(hash);
+    const name = scriptName(hash);
     const known = this.#compiled.get(name);
     if (known?.request === request) return known;
     if (source.length > scriptBytesMax) {
@@ -138,7 +138,6 @@ export class StateScriptRunner implements ScriptRunner {
     if (source === undefined) return noScript;
     const compiled = this.#compile(call.hash, source);
     if ("type" in compiled) return compiled;
-    if (call.source !== null) scripts.keepCalled(call.hash, call.source);
     return this.#runCompiled(compiled, call, undefined);
   }
 
@@ -241,7 +240,7 @@ function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
   return (outcomeBytes(outcome) >> 3) + (outcome.type === "array" ? outcome.items.length * itemSteps : 0);
 }
 
-const noScript: OutcomeValue = textOutcome(errorReply("NOSCRIPT No matching script. Please use EVAL."));
+const noScript: OutcomeValue = failure("NO_SCRIPT");
 
 /** An error of a command has its own first word. */
 function textOfError(value: Value): string {

@@ -6,6 +6,7 @@ import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import type { HashSum } from "../hash.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../kept-entries.ts";
 import type { Database } from "../keys.ts";
+import type { Operation } from "../operations.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import type { StateTable } from "../state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
@@ -28,7 +29,7 @@ export interface ScriptCall {
   readonly args: readonly Uint8Array[];
   /** SHA-1 of the text. */
   readonly hash: Uint8Array;
-  /** Null: the shard knows it. */
+  /** Null: the shard has to know it. A text that comes with a call is not stored. */
   readonly source: Uint8Array | null;
 }
 
@@ -72,36 +73,42 @@ export class ScriptStore implements StateTable {
   }
 
   get(hash: Uint8Array): Uint8Array | undefined {
-    const id = this.#ids.get(hashText(hash));
+    const id = this.#ids.get(scriptName(hash));
     return id === undefined ? undefined : this.entries.item(id).source;
   }
 
   /** False: there is no room. */
   keep(hash: Uint8Array, source: Uint8Array): boolean {
-    const text = hashText(hash);
-    if (this.#ids.has(text)) return true;
+    const name = scriptName(hash);
+    if (this.#ids.has(name)) return true;
     if (this.#ids.size >= scriptsMax || this.#bytes + source.length > allScriptsBytesMax) return false;
-    this.#ids.set(text, this.entries.add({ hash: hash.slice(), source: source.slice() }));
+    this.#ids.set(name, this.entries.add({ hash: hash.slice(), source: source.slice() }));
     this.#bytes += source.length;
     return true;
   }
 
   /**
-   * As {@link keep}, for scripts that EVAL has brought along. They get only half of the room: applications that write numbers into the texts
-   * of their scripts, instead of arguments, would otherwise leave none for those that SCRIPT LOAD.
+   * Scripts that EVAL has brought get only half of the room: applications that write numbers into the texts of their scripts, instead of
+   * arguments, would otherwise leave none for SCRIPT LOAD.
    */
-  keepCalled(hash: Uint8Array, source: Uint8Array): void {
-    if (this.#ids.size < scriptsMax / 2 && this.#bytes < allScriptsBytesMax / 2) this.keep(hash, source);
+  get hasRoomForEval(): boolean {
+    return this.#ids.size < scriptsMax / 2 && this.#bytes < allScriptsBytesMax / 2;
   }
 
-  /** Forgets those that came when there were `count` already. */
-  forgetFrom(count: number): void {
-    if (this.size <= count) return;
-    for (const [text, id] of [...this.#ids].slice(count)) {
-      this.#bytes -= this.entries.item(id).source.length;
-      this.entries.remove(id);
-      this.#ids.delete(text);
+  /** True if one of the operations would get NO_SCRIPT, if they ran in this order. */
+  lacksScriptOf(operations: readonly Operation[]): boolean {
+    let loaded: Set<string> | undefined;
+    let isFlushed = false;
+    for (const operation of operations) {
+      if (operation.type === "loadScript") {
+        isFlushed ||= operation.script === null;
+        loaded = operation.script === null ? undefined : (loaded ?? new Set()).add(scriptName(operation.script.hash));
+      } else if ((operation.type === "runScript" || operation.type === "readScript") && operation.source === null) {
+        const name = scriptName(operation.hash);
+        if (loaded?.has(name) !== true && (isFlushed || !this.#ids.has(name))) return true;
+      }
     }
+    return false;
   }
 
   forgetAll(): void {
@@ -114,9 +121,14 @@ export class ScriptStore implements StateTable {
     const hash = storeKey.subarray(storeKeyHeadBytes);
     const source = reader.bytes();
     if (hash.length !== hashBytes) throw new DecodeError("not the key of a script");
-    if (this.#ids.has(hashText(hash))) throw new DecodeError("key twice");
+    if (this.#ids.has(scriptName(hash))) throw new DecodeError("key twice");
     if (!this.keep(hash, source)) throw new DecodeError("more scripts than the limit");
   }
+}
+
+/** The hash as the key of a map. Much quicker than {@link hashText}. */
+export function scriptName(hash: Uint8Array): string {
+  return Reflect.apply(String.fromCharCode, undefined, hash) as string;
 }
 
 /** In hexadecimal digits, as clients send it. */

@@ -59,9 +59,7 @@ export function callScript(
   const hash = hashText(call.hash);
   const source = call.source === null ? state.scripts.get(hash) : textOf(call.source);
   const behaviour = source === undefined ? undefined : behaviours[source];
-  if (source === undefined || behaviour === undefined)
-    return text("-NOSCRIPT No matching script. Please use EVAL.\r\n");
-  if (!isReading) state.scripts.set(hash, source);
+  if (behaviour === undefined) return error("NO_SCRIPT");
   const before = state.save();
   const ask: Ask = (operation) => {
     if (isReading && operation.type !== "get") throw new Failed("READ_ONLY");
@@ -88,6 +86,25 @@ function written(value: bigint | string): string {
   if (typeof value === "string") return `$${value.length}\r\n${value}\r\n`;
   const double = Number(value);
   return `:${Math.abs(double) < 2 ** 63 ? BigInt(double) : -(2n ** 63n)}\r\n`;
+}
+
+/** True if one of the operations calls a script that is unknown at its turn. */
+export function callsUnknownScript(
+  state: ModelState,
+  operations: readonly (WriteOperation | ReadOperation)[],
+): boolean {
+  const known = new Set(state.scripts.keys());
+  return operations.some((each) => {
+    if (each.type === "loadScript") {
+      if (each.script === null) known.clear();
+      else known.add(hashText(each.script.hash));
+    }
+    return (
+      (each.type === "runScript" || each.type === "readScript") &&
+      each.source === null &&
+      !known.has(hashText(each.hash))
+    );
+  });
 }
 
 export function loadModelScript(

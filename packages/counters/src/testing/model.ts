@@ -8,6 +8,7 @@ import type { Operation, ReadOperation } from "../operations.ts";
 import type { SplitCommand } from "../split-command.ts";
 import type { Condition, TransactionStep } from "../transactions/commands.ts";
 import { answerRead } from "./model-reads.ts";
+import { callsUnknownScript } from "./model-scripts.ts";
 import { endHolds } from "./model-holds.ts";
 import { endLocks, isLockedBy } from "./model-locks.ts";
 import { ruled } from "./model-rules.ts";
@@ -157,6 +158,7 @@ export class Model {
     if (!intact) return nil;
     const unmet = conditions.find((condition) => !this.#holds(condition));
     if (unmet !== undefined) return error(unmet.type === "locked" ? "FENCED" : "PRECONDITION_FAILED");
+    if (callsUnknownScript(this.state, operations)) return error("NO_SCRIPT");
     const neverUndone = [
       "flush",
       "databaseSize",
@@ -217,7 +219,7 @@ export class Model {
       if (bornAtMs + Math.min(retentionMs, earlierMs) <= logTimeMs) return error("IDEMPOTENCY_EXPIRED");
     }
     const reply = this.#command(command.command);
-    if (reply.type === "error" && reply.code === "FENCED") return reply;
+    if (reply.type === "error" && (reply.code === "FENCED" || reply.code === "NO_SCRIPT")) return reply;
     // An id born ahead of log time is remembered from its birth on. Otherwise it could be forgotten before it is too old, and
     // then it would apply again.
     const lastMs = Math.max(clockMs, bornAtMs ?? 0) + retentionMs;

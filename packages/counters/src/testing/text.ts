@@ -16,13 +16,14 @@ export function bytesOf(text: string): Uint8Array {
   return Uint8Array.from(text, (character) => character.charCodeAt(0));
 }
 
-/** Equal for equal commands, whatever objects they are made of. */
-export function commandText(command: Command | ReadOperation, hidesLocks: boolean = false): string {
-  return JSON.stringify(command, (name, value: unknown) => {
+/** Equal for equal commands, whatever objects they are made of. `isRequest`: without locks and texts of scripts, as idempotency keys compare them. */
+export function commandText(command: Command | ReadOperation, isRequest: boolean = false): string {
+  return JSON.stringify(command, function (this: object, name, value: unknown) {
     // An operation has other conditions.
-    if (hidesLocks && name === "conditions" && Array.isArray(value)) {
+    if (isRequest && name === "conditions" && Array.isArray(value)) {
       return (value as readonly Condition[]).map((each) => (each.type === "locked" ? { type: "locked" } : each));
     }
+    if (isRequest && name === "source" && "keys" in this) return null;
     // The replica decides this, not the client: the request is the same.
     if (name === "forgetsRefusals") return undefined;
     if (value instanceof Uint8Array) return textOf(value);

@@ -5,7 +5,8 @@
 import { ByteWriter } from "@quipu/core";
 import { writeCommand } from "../codec.ts";
 import { ContentHash } from "../hash.ts";
-import type { OnceCommand } from "../command.ts";
+import { type OnceCommand, operationsOf } from "../command.ts";
+import type { Operation } from "../operations.ts";
 import type { TransactionOnce } from "./transaction-id.ts";
 
 /** Kind of the content hash of a request. */
@@ -13,8 +14,23 @@ const fingerprintKind = 0x66; // f
 
 const noLock = { type: "locked", database: 0, key: new Uint8Array(0), value: 0 } as const;
 
-/** True if the command needs a lock. */
-export function isFenced(command: OnceCommand["command"]): boolean {
+/** True if the fingerprint is not that of the command's bytes. */
+export function hasIgnoredParts(command: OnceCommand["command"]): boolean {
+  return isFenced(command) || operationsOf(command).some((operation) => withoutSource(operation) !== operation);
+}
+
+/** EVAL and EVALSHA of one script are the same request. */
+function withoutSource(operation: Operation): Operation {
+  const isScript = operation.type === "runScript" || operation.type === "readScript";
+  return isScript && operation.source !== null ? { ...operation, source: null } : operation;
+}
+
+function withoutSources(command: OnceCommand["command"]): OnceCommand["command"] {
+  if (command.type !== "transaction") return withoutSource(command);
+  return { ...command, operations: command.operations.map(withoutSource) };
+}
+
+function isFenced(command: OnceCommand["command"]): boolean {
   return command.type === "transaction" && command.conditions.some(({ type }) => type === "locked");
 }
 
@@ -32,7 +48,7 @@ function withoutLocks(command: OnceCommand["command"]): OnceCommand["command"] {
 /** Equals what the state machine computes for the command inside a `once`, unless it is a single addition. */
 export function fingerprintOf(command: OnceCommand["command"]): TransactionOnce["fingerprint"] {
   const writer = new ByteWriter();
-  writeCommand(writer, withoutLocks(command));
+  writeCommand(writer, withoutSources(withoutLocks(command)));
   const hash = new ContentHash();
   hash.start(fingerprintKind);
   hash.bytes(writer.bytes());

@@ -23,7 +23,9 @@ export function needsOf(command: Command): Needs {
     const mode = modeOf(operation);
     const take = (database: Database, key: Uint8Array, own: ClaimMode = mode): void =>
       void keys.push({ database, key, mode: own });
-    if (!eachKey(operation, take) && mode !== "read") everything = true;
+    // A new script concerns no command that waits.
+    const isLoad = operation.type === "loadScript" && operation.script !== null;
+    if (!eachKey(operation, take) && mode !== "read" && !isLoad) everything = true;
   }
   return { keys, everything };
 }

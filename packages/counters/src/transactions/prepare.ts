@@ -65,12 +65,14 @@ export function answerAgain(branch: Branch): StepAnswer {
   return { type: "committed", outcomes: branch.outcomes, decidedAtMs: branch.decidedAtMs };
 }
 
-/** Watches first, then conditions. */
+/** Watches first, then conditions, then unknown scripts. */
 export function refusalOf(state: State, work: BranchWork): StepAnswer | null {
   if (!work.watches.every((watch) => isUnchanged(state, watch))) return { type: "changed" };
   const failed = work.conditions.findIndex((condition) => !isMet(state, condition));
   const condition = work.conditions[failed];
-  if (condition === undefined) return null;
+  if (condition === undefined) {
+    return state.scripts.lacksScriptOf(work.operations) ? { type: "refused", place: 0, code: "NO_SCRIPT" } : null;
+  }
   const { code, detail } = refusalOfCondition(condition);
   return { type: "refused", place: -1 - failed, code, detail };
 }

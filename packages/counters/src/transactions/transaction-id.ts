@@ -24,8 +24,9 @@ export interface TransactionOnce {
   readonly id: Uint8Array;
   readonly retentionMs: number;
   readonly bornAtMs: number | null;
-  /** As in a once command. */
+  /** As in a once command, like the next one. */
   readonly forgetsRefusals?: true;
+  readonly describes?: true;
   /** The first key in the anchor's slot, whose rule decides how long the reply is remembered. */
   readonly first: KeyName;
   /** Fingerprint of the whole request. */

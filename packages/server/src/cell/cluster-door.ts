@@ -4,7 +4,7 @@ import type { CoreStart } from "../core-start.ts";
 import { ClusterRoles, type ClusterView } from "../resp/cluster/cluster-view.ts";
 
 /**
- * These clients ask every master for its DBSIZE or KEYS and put the answers together, so each node tells only of the slots
+ * These clients ask every master for its DBSIZE, KEYS or SCAN and put the answers together, so each node tells only of the slots
  * that it is told to be master of. While there is one shard, there is one master.
  */
 export function clusterDoor(start: CoreStart, node: CellNode, view: () => ClusterView): CounterDoor {

@@ -12,6 +12,7 @@ import type { ClusterPort } from "./cluster/cluster-port.ts";
 import type { Plan, ReplyContext } from "./plan.ts";
 import type { CrossProtocolWarning } from "./cross-protocol.ts";
 import type { CommandRow } from "./command-statistics.ts";
+import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { LatencyEvents } from "./latency-events.ts";
 import type { RespDoorLimits } from "./limits.ts";
 import type { DoorSettings } from "./door-settings.ts";
@@ -65,6 +66,7 @@ export interface ClientState {
 export interface RespConnection {
   readonly client: ClientState;
   readonly transaction: TransactionState<CommandEntry>;
+  readonly scripts: ConnectionScripts;
   readonly door: DoorServices;
   protocol: RespVersion;
   /** Number of commands in the replica's batches. They get their replies in order. */

@@ -12,6 +12,7 @@ import type { MemoryHolder } from "../clients/client-memory.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
 import { buffersOf } from "./client-description.ts";
 import type { ClientState, DoorServices, ReplyMode, RespConnection } from "./connection-face.ts";
+import { ConnectionScripts } from "./connection-scripts.ts";
 import { type CommandArguments, copyWords } from "./command-arguments.ts";
 import type { CommandRow } from "./command-statistics.ts";
 import type { Plan, ReplyContext } from "./plan.ts";
@@ -42,6 +43,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   readonly client: ClientState;
   readonly door: ConnectionOwner;
   readonly transaction: RespConnection["transaction"] = new TransactionState();
+  readonly scripts: ConnectionScripts = new ConnectionScripts(
+    () => this.#replica,
+    () => this.user,
+  );
   /** At most one of the two is > 0. */
   pendingOrdered = 0;
   pendingReads = 0;
@@ -257,7 +262,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   get heldBytes(): number {
     const words = this.#heldWords === undefined ? 0 : heldBytesOf(this.#heldWords);
     const input = this.#parser.heldBytes + this.#backlogBytes + words;
-    return connectionBytes + input + this.transaction.heldBytes + this.#replies.heldBytes;
+    return connectionBytes + input + this.transaction.heldBytes + this.scripts.heldBytes + this.#replies.heldBytes;
   }
 
   /** Tells the client why, unless it could take the text for the reply to an earlier command. */

@@ -101,3 +101,10 @@ export const connectionBytes: number = 16 * 1024;
 
 /** This many bytes count as one more command when connections take turns. */
 export const bytesPerCommand = 32;
+
+/** Scripts from EVAL that a connection remembers for its EVALSHA, and the length of their texts. An application has some dozens. */
+export const connectionScriptsMax = 1_000;
+export const connectionScriptBytesMax: number = mebibyte;
+
+/** Texts that the EVALSHAs of one MULTI carry to the shards. Further ones need a script that the shards have stored. */
+export const carriedScriptBytesMax: number = 256 * kibibyte;

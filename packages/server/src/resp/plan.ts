@@ -3,6 +3,7 @@ import type { QuipuError, Random } from "@quipu/core";
 import type { Operation, OutcomeValue } from "@quipu/counters";
 import type { RespWriter } from "@quipu/protocol";
 import type { CommandArguments } from "./command-arguments.ts";
+import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { ReplyFormat } from "./reply-format.ts";
 
 /** An operation of the state machine, and the format of the reply. */
@@ -19,7 +20,7 @@ export interface ReplyContext {
   fail(reply: RespWriter, error: QuipuError): void;
 }
 
-/** Makes the plan for a command. Has no side effects. */
+/** Makes the plan for a command. Has no side effects, except on `scripts`; it may be called again for the same command. */
 export type PlanCommand = (args: CommandArguments, context: PlanContext) => Plan;
 
 /** What a plan can use besides the arguments of the command. */
@@ -27,15 +28,19 @@ export interface PlanContext {
   readonly database: number;
   readonly random: Random;
   readonly isFlushAllowed: boolean;
+  /** Missing where no command can be a script. */
+  readonly scripts?: ConnectionScripts;
 }
 
 /** The context for the next command of a connection. */
 export function planContextOf({
   client,
   door,
+  scripts,
 }: {
   readonly client: Pick<PlanContext, "database">;
-  readonly door: Omit<PlanContext, "database">;
+  readonly door: Omit<PlanContext, "database" | "scripts">;
+  readonly scripts: ConnectionScripts;
 }): PlanContext {
-  return { database: client.database, random: door.random, isFlushAllowed: door.isFlushAllowed };
+  return { database: client.database, random: door.random, isFlushAllowed: door.isFlushAllowed, scripts };
 }

@@ -10,8 +10,8 @@ import { formatByContext, type ReplyFormat, writeOutcome } from "./reply-format.
 
 export type Show = NonNullable<Plan["show"]>;
 
-/** One of several replies. It is made of the next outcome, with a format or a context, or it is complete already. */
-export type PlannedReply = ReplyFormat | ReplyContext | Uint8Array;
+/** One of several replies. It is made of the next outcome, with a format or a context, or it needs none: it is complete already, or a function returns it when its turn has come. */
+export type PlannedReply = ReplyFormat | ReplyContext | Uint8Array | (() => Uint8Array);
 
 /** `show` writes the reply, unless the outcome is an error. */
 export function contextOf(show: Show): ReplyContext {
@@ -51,6 +51,7 @@ export function writeReplies(
   for (const planned of replies) {
     if (typeof planned === "number") writeOutcome(reply, outcomes[next++] as OutcomeValue, planned);
     else if (planned instanceof Uint8Array) reply.raw(planned);
+    else if (typeof planned === "function") reply.raw(planned());
     else planned.write(reply, outcomes[next++] as OutcomeValue);
   }
 }

@@ -3,11 +3,14 @@
  * (INFO, COMMAND DOCS). There may be thousands, so it works some milliseconds at a time, and other connections have
  * their turns in between.
  */
+import type { Operation } from "@quipu/counters";
 import { RespWriter } from "@quipu/protocol";
 import type { CommandEntry, RespConnection } from "./connection-face.ts";
-import { planContextOf } from "./plan.ts";
-import { type PlannedReply, plannedReplyOf } from "./planned-reply.ts";
+import { carriedScriptBytesMax } from "./limits.ts";
+import { planContextOf, type ReplyContext } from "./plan.ts";
+import { contextOf, type PlannedReply, plannedReplyOf } from "./planned-reply.ts";
 import { Refusal } from "./refusal.ts";
+import { formatByContext } from "./reply-format.ts";
 import type { QueuedCommand, TransactionPlan } from "./transaction-state.ts";
 
 /** Time for one transaction in one turn. Other clients wait for it. */
@@ -20,7 +23,15 @@ const shortReplyBytes = 1024;
 export function planTransaction(connection: RespConnection): boolean {
   const { transaction, door, client } = connection;
   const { queued, watches } = transaction;
-  transaction.plan ??= { operations: [], replies: [], watches, databaseBefore: client.database, replyBytes: 0 };
+  transaction.plan ??= {
+    operations: [],
+    replies: [],
+    watches,
+    databaseBefore: client.database,
+    replyBytes: 0,
+    scriptBytes: 0,
+    flushesScripts: false,
+  };
   // If the connection is closed because of its memory, its transaction ends too.
   const { plan } = transaction;
   const { replies } = plan;
@@ -49,7 +60,14 @@ function planCommand(
     if (action.type === "state") {
       // An earlier command of the same transaction may have selected another database.
       const planned = action.plan(args, planContextOf(connection));
-      transactionPlan.operations.push(planned.operation);
+      const { operation, show } = planned;
+      transactionPlan.flushesScripts ||= operation.type === "loadScript" && operation.script === null;
+      const isOnScripts = operation.type === "loadScript" || operation.type === "knownScripts";
+      if (isOnScripts && show !== undefined && !transactionPlan.flushesScripts) {
+        return sendAhead(connection, operation, contextOf(show));
+      }
+      const isByHash = entry.name.startsWith("evalsha");
+      transactionPlan.operations.push(isByHash ? withinLimit(operation, transactionPlan) : operation);
       return plannedReplyOf(planned);
     }
     if (action.type !== "local") throw new Refusal("ERR Command not allowed inside a transaction");
@@ -63,6 +81,26 @@ function planCommand(
   transactionPlan.replyBytes += reply.length;
   door.memory.grew(reply.length);
   return reply.take();
+}
+
+/**
+ * SCRIPT LOAD and SCRIPT EXISTS go to every shard, which no command in a transaction can. They use no keys, so they are sent just before it, and
+ * their replies are kept for its reply.
+ */
+function sendAhead(connection: RespConnection, operation: Operation, context: ReplyContext): PlannedReply {
+  const kept = new RespWriter(connection.protocol);
+  connection.submitCommand(operation, formatByContext, {
+    write: (_, outcome) => context.write(kept, outcome),
+    fail: (_, error) => context.fail(kept, error),
+  });
+  return () => kept.take();
+}
+
+/** Without the limit, thousands of short EVALSHAs would become a command of a gigabyte. */
+function withinLimit(operation: Operation, plan: TransactionPlan): Operation {
+  if (operation.type !== "runScript" && operation.type !== "readScript") return operation;
+  plan.scriptBytes += operation.source?.length ?? 0;
+  return plan.scriptBytes > carriedScriptBytesMax ? { ...operation, source: null } : operation;
 }
 
 function refuseTooLong(bytes: number, bytesBefore: number, bytesMax: number): void {

@@ -19,6 +19,10 @@ export interface TransactionPlan {
   readonly databaseBefore: number;
   /** Size of the replies that are complete. */
   replyBytes: number;
+  /** Length of the texts that its EVALSHAs carry. */
+  scriptBytes: number;
+  /** True after a SCRIPT FLUSH among its commands. */
+  flushesScripts: boolean;
 }
 
 export class TransactionState<Entry> {

@@ -125,12 +125,13 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Refused",
-    text: "Each operation of a `Q.BATCH` must have its keys on one shard. The SDK sends others as transactions.",
-    example: [{ type: "list", words: ["Q.BATCH", session, "1", "1"], parts: commands("MGET a b") }],
+    text: "`SCRIPT FLUSH` cannot be in a `MULTI`, and no `SCRIPT` command can be under `Q.ONCE`.",
+    example: [multi(command("SCRIPT FLUSH"))],
     changesState: true,
-    matches: (difference, context) =>
-      fails(difference.reply, /each operation of a batch names keys of one shard/) &&
-      treeOf(difference.request).some((part) => part.type === "plain" && isOverShards(keysOf(part.words), context)),
+    matches: (difference) =>
+      fails(difference.reply, /SCRIPT FLUSH/) &&
+      (has(difference, "script|flush") ||
+        (is(difference, "script|load script|exists") && difference.around.some((each) => headOf(each) === "q.once"))),
   },
   {
     from: "shards",
@@ -400,6 +401,13 @@ const transactions = about("Transactions", [
     text: "After `WATCH` of a key that does not exist, `EXEC` can return nil although the key did not change: with a chance of 1 in 16,384 for each other key that is deleted in between. Retry, as after any nil.",
   },
   { text: "In a `MULTI`, `EXEC` checks the rights on keys, not each command." },
+  {
+    text: "If a `MULTI` calls an unknown script, `EXEC` replies `NOSCRIPT` and does none of its commands.",
+    example: [multi(command("INCR a"), command(`EVALSHA ${"0".repeat(40)} 0`))],
+    changesState: true,
+    matches: ({ reply, expected }) =>
+      fails(reply, /^NOSCRIPT/) && expected.items.some((item) => fails(item, /^NOSCRIPT/)),
+  },
 ]);
 
 const notifications = about("Keyspace notifications", [
@@ -413,6 +421,21 @@ const scripts = about("Scripts", [
   // The comparison with Redis stops at a script that has failed, and copies the keys to Redis (run.ts).
   {
     text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua.",
+  },
+  {
+    text: "A connection knows a script from when it has sent the `EVAL`, even if that is refused or its `MULTI` is not executed. Others may know it then too. After another connection's `SCRIPT FLUSH`, it may still know the script.",
+    example: [
+      command("WATCH a"),
+      command("INCR a"),
+      multi(plain("EVAL", "return 1", "0")),
+      command("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0"),
+    ],
+    changesState: true,
+    matches: (difference) =>
+      (is(difference, "evalsha evalsha_ro") && fails(difference.expected, /^NOSCRIPT/)) ||
+      (is(difference, "script|exists") &&
+        bothSucceed(difference) &&
+        difference.expected.items.every(({ text }, at) => text <= (difference.reply.items[at]?.text ?? ""))),
   },
   { text: "A script can use only the keys that it names in `KEYS`.", example: lua("return redis.call('GET', 'a')") },
   {

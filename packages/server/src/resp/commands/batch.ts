@@ -6,8 +6,9 @@
  */
 import { presentMsOf } from "@quipu/cluster";
 import { type ErrorCode, type Int64, int64Parse, type QuipuError } from "@quipu/core";
-import type { OutcomeValue, SessionCommand } from "@quipu/counters";
+import { eachKey, type KeyName, type Operation, type OutcomeValue, type SessionCommand } from "@quipu/counters";
 import type { RespWriter } from "@quipu/protocol";
+import { keySlot } from "@quipu/routing";
 import { viewOf } from "../byte-slices.ts";
 import { type CommandArguments, isWord } from "../command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
@@ -43,10 +44,37 @@ function decode(words: Words, database: number): OperationList {
     if (isShortAdd(words, at)) {
       list.push({ type: "add", database, key: wordAt(words, at + 1), delta: numberAt(words, at + 2) }, formatInteger);
       at += 3;
-    } else at = list.read((args ??= viewsOf(words)), at);
+    } else {
+      at = list.read((args ??= viewsOf(words)), at);
+      refuseSeveralSlots(list);
+    }
   }
   if (list.operations.length === 0) throw new Refusal("ERR the batch is empty");
   return list;
+}
+
+const severalSlots: ReplyContext = {
+  write: (reply) =>
+    reply.error(
+      "CROSSSLOT in a batch, the keys of one command need the same {hash tag}; use a transaction or an idempotency key",
+    ),
+  fail: (reply, error) => reply.error(failureText(error)),
+};
+
+/**
+ * Refuses the last operation if its keys are in several slots, also on one shard: after a split, no shard could take its repetition. A read
+ * takes its place, so that the other operations of the batch are done.
+ */
+function refuseSeveralSlots({ operations, replies }: OperationList): void {
+  const last = operations.length - 1;
+  let first: KeyName | undefined;
+  eachKey(operations[last] as Operation, (database, key) => {
+    if (first === undefined) first = { database, key };
+    else if (keySlot(key) !== keySlot(first.key)) {
+      operations[last] = { type: "typeOf", ...first };
+      replies[last] = severalSlots;
+    }
+  });
 }
 
 /**

@@ -1,6 +1,6 @@
 /** EVAL, EVALSHA, SCRIPT: Lua scripts (https://redis.io/docs/latest/develop/programmability/eval-intro/). */
 import { createHash } from "node:crypto";
-import { scriptBytesMax } from "@quipu/counters";
+import { type OutcomeValue, scriptBytesMax } from "@quipu/counters";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
@@ -8,7 +8,7 @@ import { container } from "../container.ts";
 import type { Plan, PlanCommand } from "../plan.ts";
 import type { Show } from "../planned-reply.ts";
 import { Refusal } from "../refusal.ts";
-import { formatByContext, formatInteger, formatStatus } from "../reply-format.ts";
+import { formatByContext, formatStatus } from "../reply-format.ts";
 
 /** Index of the number of keys in EVAL and EVALSHA. */
 const keyCountAt = 2;
@@ -20,10 +20,9 @@ function hashOf(source: Uint8Array): Uint8Array {
   return createHash("sha1").update(source).digest();
 }
 
-/** Undefined: not the hash of any script. */
-function hashAt(args: CommandArguments, index: number): Uint8Array | undefined {
+function hashAt(args: CommandArguments, index: number): Uint8Array {
   const text = textAt(args, index);
-  return /^[\da-f]{40}$/i.test(text) ? Buffer.from(text, "hex") : undefined;
+  return /^[\da-f]{40}$/i.test(text) ? Buffer.from(text, "hex") : noHash;
 }
 
 function sourceAt(args: CommandArguments, index: number): Uint8Array {
@@ -33,19 +32,30 @@ function sourceAt(args: CommandArguments, index: number): Uint8Array {
 }
 
 function planCall(type: "runScript" | "readScript", isByHash: boolean): PlanCommand {
-  return (args, { database }): Plan => {
+  return (args, { database, scripts }): Plan => {
     const keyCount = integerAt(args, keyCountAt);
     if (keyCount > args.length - keyCountAt - 1) {
       throw new Refusal("ERR Number of keys can't be greater than number of args");
     }
     if (keyCount < 0) throw new Refusal("ERR Number of keys can't be negative");
     const keys = Array.from({ length: keyCount }, (_, index) => keyAt(args, keyCountAt + 1 + index));
-    const source = isByHash ? null : sourceAt(args, 1);
-    const hash = source === null ? hashAt(args, 1) : hashOf(source);
-    if (hash === undefined) throw new Refusal("NOSCRIPT No matching script. Please use EVAL.");
+    const given = isByHash ? null : sourceAt(args, 1);
+    const hash = given === null ? hashAt(args, 1) : hashOf(given);
+    if (given !== null) scripts?.remember(hash, given);
+    const source = given ?? scripts?.sourceFor(hash) ?? null;
     const operation = { type, database, keys, args: args.slice(keyCountAt + 1 + keyCount), hash, source } as const;
-    return { operation, format: formatByContext, show: showReply };
+    const showOrForget: Show = (reply, outcome) => {
+      if (isCompileError(outcome)) scripts?.forget(hash);
+      showReply(reply, outcome);
+    };
+    return { operation, format: formatByContext, show: given === null ? showReply : showOrForget };
   };
+}
+
+const compileError = Buffer.from("-ERR Error compiling script");
+
+function isCompileError(outcome: OutcomeValue): boolean {
+  return outcome.type === "bytes" && compileError.equals(outcome.value.subarray(0, compileError.length));
 }
 
 /** The state machine writes the reply as in RESP2. Only null is different in RESP3. */
@@ -79,10 +89,26 @@ const planLoad: PlanCommand = (args) => {
   };
 };
 
-const planFlush: PlanCommand = (args) => {
+const planExists: PlanCommand = (args, { database, scripts }) => {
+  const hashes = args.slice(2).map((_, index) => hashAt(args, index + 2));
+  const areCarried = hashes.map((hash) => scripts?.carries(hash) === true);
+  return {
+    operation: { type: "knownScripts", database, hashes },
+    format: formatByContext,
+    show(reply, outcome) {
+      const items = outcome.type === "array" ? outcome.items : [];
+      reply.arrayHeader(items.length);
+      for (const [at, item] of items.entries())
+        reply.integer(areCarried[at] === true || item.type !== "integer" ? 1 : item.value);
+    },
+  };
+};
+
+const planFlush: PlanCommand = (args, { scripts }) => {
   if (args.length > 3 || (args.length === 3 && !["SYNC", "ASYNC"].includes(keywordAt(args, 2)))) {
     throw new Refusal("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
   }
+  scripts?.forgetAll();
   return { operation: { type: "loadScript", database: null, script: null }, format: formatStatus };
 };
 
@@ -145,17 +171,7 @@ export const scriptCommands: readonly CommandEntry[] = [
         since: "2.6.0",
         summary: "Return which scripts the server knows",
         complexity: "O(N) where N is the number of scripts",
-        action: {
-          type: "state",
-          plan: (args, { database }) => ({
-            operation: {
-              type: "knownScripts",
-              database,
-              hashes: args.slice(2).map((_, index) => hashAt(args, index + 2) ?? noHash),
-            },
-            format: formatInteger,
-          }),
-        },
+        action: { type: "state", plan: planExists },
       },
       {
         ...subcommand,

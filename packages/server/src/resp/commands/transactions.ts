@@ -14,6 +14,8 @@ import { planTransaction } from "../transaction-plan.ts";
 export interface BuiltTransaction {
   readonly command: TransactionCommand;
   readonly context: ReplyContext;
+  /** True if the connection has all replies already, and no key is watched. */
+  readonly isLocal: boolean;
 }
 
 function multi(connection: RespConnection): void {
@@ -33,8 +35,8 @@ function discard(connection: RespConnection): void {
 }
 
 function exec(connection: RespConnection): void {
-  const { command, context } = takeTransaction(connection, "EXEC");
-  if (command.operations.length === 0 && command.watches.length === 0) {
+  const { command, context, isLocal } = takeTransaction(connection, "EXEC");
+  if (isLocal) {
     // There is nothing to write to the log.
     connection.replyLocally((reply) => context.write(reply, { type: "array", items: [] }));
   } else {
@@ -54,7 +56,8 @@ export function takeTransaction(connection: RespConnection, name: string): Built
   const command = { type: "transaction", watches, conditions: [], atomicity: "each", operations } as const;
   const context = transactionReply(replies);
   const isSelecting = connection.client.database !== databaseBefore;
-  return { command, context: isSelecting ? selectingContext(connection, databaseBefore, context) : context };
+  const isLocal = watches.length === 0 && replies.every((reply) => reply instanceof Uint8Array);
+  return { command, isLocal, context: isSelecting ? selectingContext(connection, databaseBefore, context) : context };
 }
 
 /** If EXEC does nothing, a SELECT inside the transaction has no effect either. */
