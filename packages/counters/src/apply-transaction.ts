@@ -10,6 +10,7 @@ import { fenced } from "./locks/present-lock.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { array, failure, nil } from "./outcomes.ts";
 import { removeOverdueKey } from "./overdue.ts";
+import { scriptName } from "./scripts/script-store.ts";
 import type { State } from "./state.ts";
 import type { Condition, Watch } from "./transactions/commands.ts";
 import { versionAt } from "./version.ts";
@@ -28,7 +29,7 @@ function attempt(state: State, command: TransactionCommand): OutcomeValue {
   if (!watches.every((watch) => isUnchanged(state, watch))) return nil;
   const unmet = conditions.find((condition) => !isMet(state, condition));
   if (unmet !== undefined) return refusalOfCondition(unmet);
-  if (state.scripts.lacksScriptOf(operations)) return failure("NO_SCRIPT");
+  if (lacksScript(state, operations)) return failure("NO_SCRIPT");
   if (command.atomicity === "all" && !operations.every(canBeUndone)) return failure("INVALID_ARGUMENT");
   const { outcomes, failedAt } = runOrUndo(state, operations, command.atomicity);
   return failedAt < 0 ? array(outcomes) : (outcomes[failedAt] as OutcomeValue);
@@ -100,4 +101,20 @@ export function isMet(state: State, condition: Condition): boolean {
 export function refusalOfCondition(condition: Condition): Extract<OutcomeValue, { readonly type: "error" }> {
   if (condition.type === "locked") return fenced(condition, condition.value);
   return { type: "error", code: "PRECONDITION_FAILED" };
+}
+
+/** True if one of the operations would get NO_SCRIPT, if they ran in this order. */
+export function lacksScript({ scripts }: State, operations: readonly Operation[]): boolean {
+  let loaded: Set<string> | undefined;
+  let isFlushed = false;
+  for (const operation of operations) {
+    if (operation.type === "loadScript") {
+      isFlushed ||= operation.script === null;
+      loaded = operation.script === null ? undefined : (loaded ?? new Set()).add(scriptName(operation.script.hash));
+    } else if ((operation.type === "runScript" || operation.type === "readScript") && operation.source === null) {
+      const { hash } = operation;
+      if (loaded?.has(scriptName(hash)) !== true && (isFlushed || scripts.get(hash) === undefined)) return true;
+    }
+  }
+  return false;
 }

@@ -6,7 +6,6 @@ import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import type { HashSum } from "../hash.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../kept-entries.ts";
 import type { Database } from "../keys.ts";
-import type { Operation } from "../operations.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import type { StateTable } from "../state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
@@ -93,22 +92,6 @@ export class ScriptStore implements StateTable {
    */
   get hasRoomForEval(): boolean {
     return this.#ids.size < scriptsMax / 2 && this.#bytes < allScriptsBytesMax / 2;
-  }
-
-  /** True if one of the operations would get NO_SCRIPT, if they ran in this order. */
-  lacksScriptOf(operations: readonly Operation[]): boolean {
-    let loaded: Set<string> | undefined;
-    let isFlushed = false;
-    for (const operation of operations) {
-      if (operation.type === "loadScript") {
-        isFlushed ||= operation.script === null;
-        loaded = operation.script === null ? undefined : (loaded ?? new Set()).add(scriptName(operation.script.hash));
-      } else if ((operation.type === "runScript" || operation.type === "readScript") && operation.source === null) {
-        const name = scriptName(operation.hash);
-        if (loaded?.has(name) !== true && (isFlushed || !this.#ids.has(name))) return true;
-      }
-    }
-    return false;
   }
 
   forgetAll(): void {

@@ -9,7 +9,6 @@ import type { Lsn } from "@quipu/core";
 import { ByteTable } from "../byte-table.ts";
 import type { Database, KeyName } from "../keys.ts";
 import { type Age, oldestOf } from "./age.ts";
-import type { Branch } from "./branch.ts";
 import type { TransactionId } from "./transaction-id.ts";
 
 /**
@@ -87,6 +86,11 @@ export class Waiting {
   }
 }
 
+/** A transaction that claims a key: its branch on this shard. */
+interface Owner extends Age {
+  readonly ordinal: number;
+}
+
 export class KeyClaim {
   /** Id in the table; -1 for the claim on everything. */
   readonly id: number;
@@ -95,8 +99,8 @@ export class KeyClaim {
   /** The mode of all owners. Valid while there is one. */
   mode: ClaimMode = "read";
   /** The earliest of the owners. Most claims have only one. */
-  #owner: Branch | undefined;
-  #others: Set<Branch> | undefined;
+  #owner: Owner | undefined;
+  #others: Set<Owner> | undefined;
   first: Place | undefined;
   last: Place | undefined;
 
@@ -112,17 +116,17 @@ export class KeyClaim {
   }
 
   /** The owner that has claimed the key before all others. */
-  get firstOwner(): Branch | undefined {
+  get firstOwner(): Owner | undefined {
     return this.#owner;
   }
 
-  claim(owner: Branch): void {
+  claim(owner: Owner): void {
     if (this.#owner === undefined) this.#owner = owner;
     else (this.#others ??= new Set()).add(owner);
   }
 
   /** False: it did not claim the key. */
-  release(owner: Branch): boolean {
+  release(owner: Owner): boolean {
     if (this.#owner !== owner) return this.#others?.delete(owner) === true;
     this.#owner = undefined;
     if (this.#others === undefined || this.#others.size === 0) return true;

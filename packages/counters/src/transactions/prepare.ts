@@ -5,7 +5,14 @@
 import { invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { refusalOfAdd } from "../apply-run.ts";
-import { isMet, isUnchanged, refusalOfCondition, removeOverdueOfAll, runOperations } from "../apply-transaction.ts";
+import {
+  isMet,
+  isUnchanged,
+  lacksScript,
+  refusalOfCondition,
+  removeOverdueOfAll,
+  runOperations,
+} from "../apply-transaction.ts";
 import { keyText } from "../keys.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations.ts";
 import type { Add } from "../operations/add.ts";
@@ -71,7 +78,7 @@ export function refusalOf(state: State, work: BranchWork): StepAnswer | null {
   const failed = work.conditions.findIndex((condition) => !isMet(state, condition));
   const condition = work.conditions[failed];
   if (condition === undefined) {
-    return state.scripts.lacksScriptOf(work.operations) ? { type: "refused", place: 0, code: "NO_SCRIPT" } : null;
+    return lacksScript(state, work.operations) ? { type: "refused", place: 0, code: "NO_SCRIPT" } : null;
   }
   const { code, detail } = refusalOfCondition(condition);
   return { type: "refused", place: -1 - failed, code, detail };
