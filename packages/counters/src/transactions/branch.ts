@@ -4,12 +4,34 @@
  * move to other shards. Each slot's entry also contains the head of the branch.
  */
 import type { Int64 } from "@quipu/core";
+import type { CounterContent } from "../counter-entry.ts";
 import type { KeyName } from "../keys.ts";
 import type { Age } from "./age.ts";
 import type { PlacedOutcome } from "./answers.ts";
-import type { KeyChanges, ReservedRoom } from "./key-changes.ts";
 import type { CommitProtocol, TransactionId, TransactionOnce } from "./transaction-id.ts";
 import type { OfTransaction } from "./transaction-map.ts";
+
+/** The change of one counter, hash or field. */
+export interface EntryChange extends KeyName {
+  /** True if the entry was removed, before it got its content. */
+  readonly wasRemoved: boolean;
+  /** Null: the entry does not exist afterwards. */
+  readonly content: CounterContent | null;
+}
+
+/** Everything that a transaction changes under one name. */
+export interface KeyChanges {
+  /** The entry of the key, and those of its fields if it is or was a hash. */
+  readonly entries: readonly EntryChange[];
+  /** The new entry of the hold with this id. Null: no change. */
+  readonly hold: Uint8Array | null;
+}
+
+/** The memory that a reservation takes of the limits. */
+export interface ReservedRoom {
+  readonly keys: number;
+  readonly bytes: number;
+}
 
 export type Reservation = KeyName & { readonly room: ReservedRoom } & (
     | { readonly mode: "add"; readonly delta: Int64; readonly place: number }

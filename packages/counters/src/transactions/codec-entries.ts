@@ -15,8 +15,7 @@ import { readContent, writeContent } from "../counter-entry.ts";
 import type { PlacedOutcome } from "./answers.ts";
 import { readOnce, readProtocol, readSlots, writeOnce, writeSlots } from "./transaction-id.ts";
 import type { TransactionId, TransactionOnce } from "./transaction-id.ts";
-import { Branch, type BranchHead, type BranchSlot, type Reservation } from "./branch.ts";
-import type { EntryChange } from "./key-changes.ts";
+import { Branch, type BranchHead, type BranchSlot, type EntryChange, type Reservation } from "./branch.ts";
 
 const branchStates: readonly Branch["state"][] = ["prepared", "committed", "aborted"];
 const modes: readonly Reservation["mode"][] = ["add", "read", "write", "fields"];

@@ -2,34 +2,13 @@
  * The prepared changes of a key that a transaction has claimed exclusively. `prepare` reads them off the undo journal,
  * and `finish` makes them again. Nobody else changes the key in between, so making them cannot fail.
  */
-import { type CounterContent } from "../counter-entry.ts";
+import type { CounterContent } from "../counter-entry.ts";
 import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "../hashes/field-name.ts";
 import { hashValue } from "../hashes/hash-value.ts";
 import { type KeyName, keyText } from "../keys.ts";
 import { putContent } from "../put-content.ts";
 import type { State } from "../state.ts";
-
-/** The change of one counter, hash or field. */
-export interface EntryChange extends KeyName {
-  /** True if the entry was removed, before it got its content. */
-  readonly wasRemoved: boolean;
-  /** Null: the entry does not exist afterwards. */
-  readonly content: CounterContent | null;
-}
-
-/** Everything that a transaction changes under one name. */
-export interface KeyChanges {
-  /** The entry of the key, and those of its fields if it is or was a hash. */
-  readonly entries: readonly EntryChange[];
-  /** The new entry of the hold with this id. Null: no change. */
-  readonly hold: Uint8Array | null;
-}
-
-/** The memory that a reservation takes of the limits. */
-export interface ReservedRoom {
-  readonly keys: number;
-  readonly bytes: number;
-}
+import type { EntryChange, KeyChanges, ReservedRoom } from "./branch.ts";
 
 interface Found {
   readonly entries: EntryChange[];

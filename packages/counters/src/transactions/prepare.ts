@@ -24,8 +24,8 @@ import { copied } from "./codec-entries.ts";
 import type { PrepareCommand, BranchWork } from "./commands.ts";
 import type { Need } from "./claims.ts";
 import { needsOfWork, onlyAddOf } from "./needs.ts";
-import { Branch } from "./branch.ts";
-import { changesInJournal, type ReservedRoom } from "./key-changes.ts";
+import { Branch, type ReservedRoom } from "./branch.ts";
+import { changesInJournal } from "./key-changes.ts";
 import { replyKnown } from "./replies.ts";
 import { Stall, stallOf } from "./stall.ts";
 
