@@ -117,7 +117,7 @@ export class Values {
     if (type === "key" || name === "counter") return this.#key(command, before, isOdd);
     // Any small number could be a valid token on one node and not on the other.
     if (name === "token") return isOdd ? this.pick(words("0 -1 x 888888")) : tokenOf(this.#lockBefore(before));
-    if (this.#isForRedis && /seconds$/.test(name)) return this.#timeForRedis(name, isOdd);
+    if (this.#isForRedis && name.endsWith("seconds")) return this.#timeForRedis(name, isOdd);
     if (isOdd) return this.#odd(argument);
     if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";
     if (name === "script") return this.pick(this.scripts);
