@@ -6,12 +6,12 @@ import { importsOf } from "../tidy-layers.ts";
 /** Each file outside the core runs in one of this many turns. Raise it if `.ci/run` takes more than 20 minutes. */
 export const turnCount = 6;
 
-/** The deep files that run in every turn. */
+/** The files that run at full effort in every turn. */
 export const core: readonly RegExp[] = [
   // The main promises, on real processes.
   /server\/test\/(?:backup|cell-chaos|cell-shards|cli|exactly-once|redis-scripts)\.deep/,
-  // Fresh seeds with every feature, and the deliberate bugs that prove that the simulator sees.
-  /simulator\/test\/(?:features|cell-mutations-\d+)\.deep/,
+  // Fresh seeds of the generated commands and of the simulator, and the deliberate bugs that prove that it sees.
+  /server\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:features|cell-mutations-\d+)\.deep/,
 ];
 
 /**
