@@ -4,35 +4,39 @@
  */
 import { execFileSync } from "node:child_process";
 import { randomInt } from "node:crypto";
-import { writeFileSync } from "node:fs";
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import {
+  catchMutation,
   CellCoverage,
   cellMutationCases,
   type CellResult,
   CellSimulation,
   type CellSwarm,
-  type MutationResult,
-  mutationTable,
+  EffectSummary,
   NotLinearizableFailure,
-  runCellMutation,
+  storedSeedLine,
   Trace,
 } from "@quipu/simulator";
 
 const help = `Usage:
   npm run sim -- --seed N [--trace]          one run; --trace prints everything that happens
+        … --store NAME                       adds the seed and all its settings to the stored seeds of the tests
   npm run sim -- --seeds N [--from SEED]     N runs, from SEED on (default 1)
-  npm run sim:swarm -- --seconds S [--from SEED]
+  npm run sim:swarm -- --minutes M [--from SEED]
                                              as many runs as fit, from a random seed unless told; every fourth is of
                                              a node that is alone
         … --set '{"nodes": 3, …}'            fixes swarm settings instead of drawing them; "nodes": 1 is a node that is
                                              alone, with more faults of its disk and engine
-  npm run sim -- --mutations [--only NAME]   deliberate bugs: which seed and which check catches each
+  npm run sim -- --mutations [--only TEXT]   deliberate bugs (with TEXT in their name): the seed that catches each
+        … --update                           stores the seeds that have changed
 Exit code 1 if a run failed, or a mutation survived.`;
 
-const defaultSwarmSeconds = 60;
+const storedSeedsFile = new URL("../packages/simulator/testdata/cell-seeds.txt", import.meta.url);
+const mutationSeedsFile = new URL("../packages/simulator/testdata/mutation-seeds.json", import.meta.url);
+const defaultSwarmMinutes = 1;
 /** Seeds that a mutation may survive before the simulator counts as blind to it. */
-const mutationSeedsMax = 2_000;
+const mutationSeedsMax = 1_000;
 const defaultSeeds = 100;
 /** Of a series without fixed settings: runs of a node that is alone are a fifth as long. */
 const aloneEvery = 4;
@@ -50,7 +54,9 @@ const options = {
   seed: { type: "string" },
   seeds: { type: "string" },
   from: { type: "string" },
-  seconds: { type: "string" },
+  minutes: { type: "string" },
+  store: { type: "string" },
+  update: { type: "boolean", default: false },
   trace: { type: "boolean", default: false },
   swarm: { type: "boolean", default: false },
   mutations: { type: "boolean", default: false },
@@ -63,6 +69,7 @@ const flags = parseFlags();
 const settings = parseSettings(flags.set ?? "{}");
 
 const coverage = new CellCoverage();
+const effects = new EffectSummary();
 
 let present: { readonly seed: number; readonly swarm: Partial<CellSwarm> } | undefined;
 // A promise that the code under test left without a handler is a bug of this seed.
@@ -121,6 +128,7 @@ async function run(
 ): Promise<CellResult> {
   present = { seed, swarm };
   const result = await new CellSimulation({ seed, swarm, coverage, trace }).run();
+  effects.add(result);
   totals.runs += 1;
   totals.virtualMs += result.virtualMs;
   totals.events += result.events;
@@ -157,7 +165,9 @@ async function one(seed: number): Promise<number> {
   const trace = new Trace(flags.trace ? { sink: (line) => console.log(line) } : {});
   const totals = noTotals();
   const startedMs = performance.now();
-  const { traceHash } = await run(seed, totals, settings, trace);
+  const { traceHash, swarm, effects: happened } = await run(seed, totals, settings, trace);
+  if (flags.store !== undefined) appendFileSync(storedSeedsFile, storedSeedLine({ seed, name: flags.store, swarm }));
+  console.log(`workloads: ${swarm.workloads.join(", ") || "counters"}; effects: ${happened.text}`);
   console.log(`seed ${seed}: trace ${traceHash} of ${trace.lineCount} lines`);
   console.log(summary(totals, startedMs));
   return totals.failures;
@@ -173,20 +183,28 @@ async function many(
   const totals = noTotals();
   console.log(`seeds from ${from}`);
   for (let runs = 0; !isEnough(runs, seconds()); runs++) await run(from + runs, totals, swarmOf(from + runs));
-  console.log(`\n${coverage.table()}\n\n${coverage.total} faults; ${summary(totals, startedMs)}`);
+  console.log(`\n${coverage.table()}\n\n${effects.table()}\n\n${coverage.total} faults; ${summary(totals, startedMs)}`);
   return totals.failures;
 }
 
 async function mutations(): Promise<number> {
-  const results: MutationResult[] = [];
-  for (const mutation of cellMutationCases) {
-    if (flags.only !== undefined && flags.only !== mutation.name) continue;
-    const result = await runCellMutation(mutation, mutationSeedsMax);
-    results.push(result);
-    console.error(`${mutation.name}: ${result.seeds === undefined ? "SURVIVED" : result.message}`);
+  const stored = JSON.parse(readFileSync(mutationSeedsFile, "utf8")) as Record<string, number | undefined>;
+  const seeds = new Map(cellMutationCases.map(({ name }) => [name, stored[name] ?? 1]));
+  let survivors = 0;
+  for (const mutation of cellMutationCases.filter(({ name }) => name.includes(flags.only ?? ""))) {
+    const { name, check } = mutation;
+    const storedSeed = seeds.get(name) ?? 1;
+    const { seed, message } = await catchMutation(mutation, storedSeed, mutationSeedsMax);
+    if (seed === undefined) {
+      survivors += 1;
+      console.error(`${name}: SURVIVED, ${message}`);
+      continue;
+    }
+    console.log(`${name}: ${check}, seed ${seed}${seed === storedSeed ? "" : ` (stored: ${storedSeed})`}`);
+    seeds.set(name, seed);
+    if (flags.update) writeFileSync(mutationSeedsFile, `${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`);
   }
-  console.log(mutationTable(results));
-  return results.filter(({ seeds }) => seeds === undefined).length;
+  return survivors;
 }
 
 function noTotals(): Totals {
@@ -202,7 +220,7 @@ async function main(): Promise<number> {
   if (flags.seed !== undefined) return one(wholeNumber("seed", flags.seed));
   const from = flags.from === undefined ? undefined : wholeNumber("from", flags.from);
   if (flags.swarm) {
-    const secondsMax = flags.seconds === undefined ? defaultSwarmSeconds : wholeNumber("seconds", flags.seconds);
+    const secondsMax = 60 * (flags.minutes === undefined ? defaultSwarmMinutes : wholeNumber("minutes", flags.minutes));
     const isFixed = Object.keys(settings).length > 0;
     const swarmOf = (seed: number): Partial<CellSwarm> => (isFixed || seed % aloneEvery > 0 ? settings : { nodes: 1 });
     return many(swarmOf, from ?? randomInt(2 ** 40), (_, seconds) => seconds >= secondsMax);

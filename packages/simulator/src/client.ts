@@ -3,7 +3,7 @@
  * under the same idempotency key or session number, and now and then sends something old once more.
  */
 import type { ReplicaDoor, Caller } from "@quipu/cluster";
-import { type Int64, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
+import { type Int64, InternalError, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
 import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/counters";
 import { check } from "./failure.ts";
 import type { History } from "./history.ts";
@@ -343,6 +343,8 @@ export class SimulatedClient {
   }
 
   #failed(tag: number, error: QuipuError): void {
+    // The node has caught an exception of its own.
+    if (error instanceof InternalError) throw error.cause;
     const pending = this.#take(tag);
     const { kind, text, tally, repeatable } = pending;
     this.#options.observer?.failed(this.#observed(pending), error.outcome);

@@ -44,6 +44,7 @@ export type CheckName =
   | "placement"
   | "linearizability"
   | "lock"
+  | "hash"
   | "script-forgotten"
   | "events"
   // Of transactions over shards.

@@ -3,7 +3,8 @@
  * compared with it.
  */
 import { ByteReader, lsn as toLsn } from "@quipu/core";
-import { type Command, commandWasRun, type Position, readCommand } from "@quipu/counters";
+import { type Command, commandWasRun, firstFieldDatabase, type Position, readCommand } from "@quipu/counters";
+import type { Effects } from "./effects.ts";
 import { check } from "./failure.ts";
 import { type NaiveHeader, NaiveModel, type Place } from "./naive-model.ts";
 import { RecordHistory } from "./record-history.ts";
@@ -20,6 +21,7 @@ const runOpcode = 1;
 
 export interface HistoryOptions {
   readonly latestStampMs: () => number;
+  readonly effects: Effects;
   /** Connections end while the process lives on. */
   readonly clientsLeave: boolean;
   /** The limit of the machines in this run: their states depend on it. */
@@ -34,10 +36,12 @@ export class History extends RecordHistory {
   /** By command text, where it was first applied and not refused. */
   readonly #firstPlaces = new Map<string, Place>();
   readonly #clientsLeave: boolean;
+  readonly #effects: Effects;
 
-  constructor({ latestStampMs, clientsLeave, refusalRetentionMs }: HistoryOptions) {
+  constructor({ latestStampMs, effects, clientsLeave, refusalRetentionMs }: HistoryOptions) {
     super({ latestStampMs, machine: { idempotencyRefusalRetentionMs: refusalRetentionMs } });
     this.#clientsLeave = clientsLeave;
+    this.#effects = effects;
     this.model = new NaiveModel(refusalRetentionMs);
   }
 
@@ -85,6 +89,7 @@ export class History extends RecordHistory {
       const reply = expectedReplies[ordinal] ?? "none";
       const naive = this.model.apply(command);
       check(naive === reply, "model-differs", () => `record ${lsn}: ${text} gives ${reply}, naively ${naive}`);
+      this.#countEffect(command, reply);
       const list = expected.get(text);
       const entry = { reply, step: this.model.step };
       if (list === undefined) expected.set(text, [entry]);
@@ -99,6 +104,12 @@ export class History extends RecordHistory {
       () => `record ${lsn}: ${this.reference.remainingCommands} commands left`,
     );
     this.reference.endRecord();
+  }
+
+  #countEffect(command: Command, reply: string): void {
+    if (command.type === "adoptRules" && reply === "i:1") this.#effects.count("rules changed");
+    const isOnField = command.type === "add" && command.database === firstFieldDatabase;
+    if (isOnField && reply.startsWith("i:")) this.#effects.count("hash changed");
   }
 
   /** The replies to the reference machine's next command: one, or as many as the run has adds. */

@@ -13,19 +13,17 @@ export {
 } from "./key-value-store.ts";
 export { type CheckName, SimulationFailure } from "./failure.ts";
 export { Trace } from "./trace.ts";
-export { parseStoredSeeds, type StoredSeed } from "./stored-seeds.ts";
+export { parseStoredSeeds, storedSeedLine, type StoredSeed } from "./stored-seeds.ts";
 export { CellCoverage, type CellState } from "./cell/cell-state.ts";
-export {
-  type CellMutationCase,
-  cellMutationCases,
-  type MutationResult,
-  mutationTable,
-  runCellMutation,
-} from "./cell/mutations.ts";
+export { type CellMutationCase, cellMutationCases } from "./cell/mutations.ts";
+export { catchMutation, type MutationResult } from "./cell/catch-mutation.ts";
 export type { CellMutationSet } from "./cell/mutation-set.ts";
 export { NotLinearizableFailure } from "./cell/observations.ts";
 export { type CellResult, CellSimulation, type CellSimulationOptions } from "./cell/simulation.ts";
-export type { CellSwarm } from "./cell/swarm.ts";
+export { settingsOfSeed } from "./cell/draw-settings.ts";
+export { EffectSummary } from "./cell/features.ts";
+export type { Effect } from "./effects.ts";
+export { type CellSwarm, noFeatures } from "./cell/swarm.ts";
 export {
   type Decision,
   runTextbook,
@@ -33,7 +31,7 @@ export {
   type TextbookProtocol,
   type TextbookResult,
 } from "./commit/textbook.ts";
-export { findContradiction, type RegisterTransaction } from "./transactions/serializability.ts";
+export { findContradiction, type RegisterTransaction } from "./workloads/serializability.ts";
 export { checkAddAndGet, type CounterCheckOptions } from "./linearizability/add-and-get.ts";
 export { type Break, findBreak } from "./linearizability/beginnings.ts";
 export { checkBlindAdds } from "./linearizability/blind-adds.ts";

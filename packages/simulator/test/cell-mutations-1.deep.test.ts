@@ -1,4 +1,4 @@
-/** Deliberate bugs of a cell, part 1 of 2: the simulator must catch every one. */
+/** Deliberate bugs of a cell, part 1 of 4: the check that is named for each must catch it. */
 import { cellMutationTests } from "./cell-mutation-runs.ts";
 
 cellMutationTests(0);

@@ -12,8 +12,8 @@ const runTwice = 3;
 test.each(parseStoredSeeds(text).map((stored, index) => ({ ...stored, index })))(
   "$seed: $name",
   async ({ seed, swarm, index }) => {
-    const hash = await expectCellToHold(seed, swarm);
-    if (index < runTwice) expect(await expectCellToHold(seed, swarm)).toBe(hash);
+    const { traceHash } = await expectCellToHold(seed, swarm);
+    if (index < runTwice) expect((await expectCellToHold(seed, swarm)).traceHash).toBe(traceHash);
   },
 );
 

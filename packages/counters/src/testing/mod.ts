@@ -10,3 +10,4 @@ export { luaSnippets, printable, showing } from "./lua-snippets.ts";
 export { libraryFunctionNames, scriptOf } from "./scripts.ts";
 export { modelScripts } from "./model-scripts.ts";
 export { storedEntries, type StoredEntry, type StoredKey } from "./stored-entries.ts";
+export { sha1 } from "../scripts/sha1.ts";

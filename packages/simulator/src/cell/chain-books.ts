@@ -1,4 +1,5 @@
 /** The chains of all shards of a cell, and what they say together about the groups of the cell. */
+import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { AppendBook } from "./append-book.ts";
 import { ChainBook, type ChainBookOptions } from "./chain-book.ts";
@@ -7,6 +8,7 @@ import { PlacementBook } from "./placement-book.ts";
 
 export interface ChainBooksOptions extends Pick<ChainBookOptions, "bookOf"> {
   readonly shards: number;
+  readonly effects: Effects;
   /** Splits create more of them. */
   readonly isSplitting: boolean;
   /** There is another one. */
@@ -35,9 +37,9 @@ export class ChainBooks {
 
   constructor(options: ChainBooksOptions) {
     this.#options = options;
-    const { shards, bookOf, nodeUpTo } = options;
+    const { shards, bookOf, nodeUpTo, effects } = options;
     this.#chains = Array.from({ length: shards }, (_, shard) => this.#makeChain(shard));
-    this.placements = new PlacementBook(bookOf, (shard, node, group) => {
+    this.placements = new PlacementBook(effects, bookOf, (shard, node, group) => {
       const segment = this.of(shard).segments.find((each) => each.group === group);
       return nodeUpTo(node, shard) >= (segment?.base ?? 1) - 1;
     });
@@ -45,8 +47,10 @@ export class ChainBooks {
       if (key.startsWith(placementKeys)) this.placements.stored(Number(key.slice(placementKeys.length)), value);
       if (key === drainingKey) this.draining = new TextDecoder().decode(value).split(" ").filter(Boolean).map(Number);
       if (!key.startsWith(chainKeys)) return;
-      const shard = Number(key.slice(chainKeys.length));
-      this.of(shard).stored(version, value);
+      const chain = this.of(Number(key.slice(chainKeys.length)));
+      const segments = chain.segments.length;
+      chain.stored(version, value);
+      if (segments > 0 && chain.segments.length > segments) effects.count("log switched");
     });
   }
 

@@ -30,6 +30,10 @@ export interface ChaosOptions {
   readonly service: CellService | undefined;
   readonly mayDamage: (host: CellHost) => boolean;
   readonly isOn: () => boolean;
+  /** How many shards the cell has, with those that a split has begun to make. */
+  readonly shards: () => number;
+  /** The share of their requests that clients have made. */
+  readonly progress: () => number;
   /** The earliest of all logs; 0: one is empty. */
   readonly logTimeMs: () => number;
 }
@@ -44,8 +48,11 @@ const slowUsMax = 700_000;
 /** A switch takes some elections' time. */
 const switchUsMax = 1_000_000;
 const outageUsMax = 5_000_000;
-/** In one run: each shard costs events. */
-const splitsMax = 6;
+/**
+ * A run gets one more shard after each of these shares of its requests: so there are requests before and after each
+ * split.
+ */
+const splitsAfter = [0.1, 0.35, 0.6] as const;
 /**
  * The longest rest after trouble at a bad moment. Every step of an election or a switch is one: without rest the nodes would be
  * killed faster than they start, and the run would see nothing but starts.
@@ -77,7 +84,6 @@ export class Chaos {
   #sharedAtUs = 0;
   /** Until then bad moments pass. */
   #restsUntilUs = 0;
-  #splits = 0;
 
   constructor(options: ChaosOptions) {
     this.#options = options;
@@ -345,9 +351,9 @@ export class Chaos {
 
   /** Sometimes two at once; and sometimes the power goes at whoever began it, before long. */
   #switch(host: CellHost): void {
-    const { random, swarm, scheduler, isOn } = this.#options;
+    const { random, swarm, scheduler, isOn, shards } = this.#options;
     const draw = (): string => swarm.engines[random.below(swarm.engines.length)] as string;
-    const shard = swarm.shards === 1 ? 0 : random.below(swarm.shards);
+    const shard = shards() === 1 ? 0 : random.below(shards());
     host.reconfigure(draw(), shard);
     if (random.chance(1, 4)) this.#anyHost().reconfigure(draw(), shard);
     if (!random.chance(1, 4)) return;
@@ -363,7 +369,7 @@ export class Chaos {
   #place(host: CellHost): void {
     const { random, swarm, hosts } = this.#options;
     // Shard 0 is on every node.
-    const shard = 1 + random.below(Math.max(1, swarm.shards - 1));
+    const shard = 1 + random.below(Math.max(1, this.#options.shards() - 1));
     const count = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
     const present = hosts.filter(({ isRetired }) => !isRetired);
     const nodes = shuffled(present, random)
@@ -375,10 +381,9 @@ export class Chaos {
 
   /** Half of a shard's slots leave it, or one of them, or some in the middle. */
   #split(host: CellHost): void {
-    const { random, swarm } = this.#options;
-    if (this.#splits >= splitsMax) return;
-    this.#splits += 1;
-    const shard = random.below(swarm.shards + this.#splits);
+    const { random, swarm, shards, progress } = this.#options;
+    if (progress() < (splitsAfter[shards() - swarm.shards] ?? Infinity)) return;
+    const shard = random.below(shards());
     const choose = (slots: SlotSet): SlotSet => {
       const numbers = slots.ranges.flatMap(([first, last]) =>
         Array.from({ length: last - first + 1 }, (_, i) => first + i),
@@ -457,10 +462,10 @@ export class Chaos {
 
   /** The same operator: logs on one node's disk move to all, or the others would never have one to write to. */
   shareLogs(hosts: readonly CellHost[]): void {
-    const { scheduler, swarm } = this.#options;
+    const { scheduler, shards } = this.#options;
     if (scheduler.nowUs < this.#sharedAtUs + switchUsMax) return;
     this.#sharedAtUs = scheduler.nowUs;
-    for (const host of hosts) for (let shard = 0; shard < swarm.shards; shard++) host.reconfigure("raft", shard);
+    for (const host of hosts) for (let shard = 0; shard < shards(); shard++) host.reconfigure("raft", shard);
   }
 
   #letInto(leader: Leader, hosts: readonly CellHost[]): void {

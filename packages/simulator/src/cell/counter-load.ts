@@ -63,8 +63,8 @@ export class CounterLoad implements Load {
     this.#goesLeft = swarm.goes;
   }
 
-  get isOver(): boolean {
-    return this.#goesLeft <= 0;
+  get progress(): number {
+    return 1 - this.#goesLeft / this.#options.swarm.goes;
   }
 
   afterEvent(): void {

@@ -3,6 +3,7 @@
  * another and not always the new ones, take them out, and switch them off for ever. Each request may fail, and is repeated then.
  */
 import { QuipuError, type Random } from "@quipu/core";
+import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import type { CellHost } from "./host.ts";
@@ -16,6 +17,7 @@ export interface GrowthOptions {
   readonly scheduler: Scheduler;
   readonly hosts: readonly CellHost[];
   readonly standing: Standing;
+  readonly effects: Effects;
   /** The host that leads the cell and can be asked. */
   readonly leader: () => CellHost | undefined;
   readonly guard: (action: () => void) => void;
@@ -98,6 +100,7 @@ export class Growth {
       (isOut) => {
         if (!isAnswered() || !isOut) return;
         this.#leaving?.shift();
+        this.#options.effects.count("node left the cell");
         note(`node ${leaving.node} is out of the cell`);
         guard(() => this.#checkGone(leaving.node));
         scheduler.schedule(random.below(farewellUsMax), undefined, () => guard(() => leaving.leave()));

@@ -216,12 +216,14 @@ export class Healing {
       this.#step = "resolving";
       return;
     }
-    const { checkStates, load, note, swarm } = this.#options;
+    const { checkStates, load, note, swarm, histories } = this.#options;
     for (const host of this.#living) {
       if (swarm.nodes === 1) checkExpiry(host);
       checkStates(host);
-      load.checkStates(host.process?.machines ?? []);
     }
+    // No node needs to have all shards, and all replicas of a shard have just shown the same state.
+    const replicas = this.#living.map(({ process }) => process?.machines ?? []);
+    load.checkStates(histories.map((_, shard) => replicas.find((machines) => machines[shard] !== undefined)?.[shard]));
     this.#step = "stopping";
     note("all stop");
     for (const host of this.#living) host.stop();

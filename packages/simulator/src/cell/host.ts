@@ -260,7 +260,7 @@ export class CellHost {
       ...{ scheduler, life },
       random: split(),
       deliveryDelayUsMax: swarm.deliveryDelayUsMax,
-      faults: this.#loneDisk === undefined ? undefined : this.#engineFaults(life),
+      faults: this.#loneDisk === undefined ? undefined : this.#engineFaults(life, shard),
       chain: chains.of(shard),
       appends: chains.appends,
       stateUpTo: () => durablePosition(this.disks.store, shard),
@@ -270,7 +270,7 @@ export class CellHost {
     });
   }
 
-  #engineFaults(life: ProcessLife): EngineFaults {
+  #engineFaults(life: ProcessLife, shard: number): EngineFaults {
     const { scheduler, swarm, split, faulty } = this.#around;
     return new EngineFaults({
       rates: swarm,
@@ -280,7 +280,7 @@ export class CellHost {
       faulty: () => this.isFaulty && this.isReachable,
       met: (fault) => this.met(fault),
       lateness: this.#random,
-      lateLog: () => (faulty() && this.isReachable ? this.#logs[0] : undefined),
+      lateLog: () => (faulty() && this.isReachable ? this.#logs[shard] : undefined),
     });
   }
 

@@ -1,6 +1,7 @@
 /** What clients do to a cell, and what they know of it afterwards: the part of a run that differs from workload to workload. */
 import type { Random } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
+import type { Effects } from "../effects.ts";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import type { Trace } from "../trace.ts";
 import type { CellHost } from "./host.ts";
@@ -9,8 +10,8 @@ import type { CellSwarm } from "./swarm.ts";
 
 export interface Load {
   start(): void;
-  /** The clients have asked all that they wanted. */
-  readonly isOver: boolean;
+  /** The share of their requests that clients have made. From 1 on, they have asked all that they wanted. */
+  readonly progress: number;
   /** They know the outcome of everything that they can ask for again. */
   readonly isResolved: boolean;
   /** For people, when a run is stuck: who waits for what. */
@@ -23,7 +24,7 @@ export interface Load {
   checkRecovered(host: CellHost, shard: number): void;
   /** Nothing that clients began is under way in these states, one of each shard. */
   isQuiet(machines: readonly CounterMachine[]): boolean;
-  /** Nothing is under way: a node's states, one of each shard that it has, have what clients know. */
+  /** Nothing is under way: these states, one of each shard, have what clients know. */
   checkStates(machines: readonly (CounterMachine | undefined)[]): void;
   /** At the end of the run: there is an order of the requests that explains what clients saw. */
   checkOrder(): void;
@@ -38,6 +39,7 @@ export interface LoadOptions {
   readonly mutations: CellMutationSet;
   readonly scheduler: Scheduler;
   readonly trace: Trace;
+  readonly effects: Effects;
   readonly hosts: readonly CellHost[];
   readonly guard: (action: () => void) => void;
   /** New requests are wanted; or only those that must still be resolved; or none. */

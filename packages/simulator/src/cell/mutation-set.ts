@@ -9,6 +9,8 @@ export interface CellMutationSet extends CellMutations {
   readonly events?: EventMutation;
   /** Of the streams between nodes. */
   readonly link?: LinkMutation;
+  /** Linearizable reads do not wait for prepared transactions. */
+  readonly read?: "read-ignores-transactions";
 }
 
 /** Headers of frames carry no check, as in the first version of the stream. */

@@ -1,8 +1,12 @@
 /** Swarm settings that many deliberate bugs share: what has to happen for them to show (mutations.ts). */
-import type { CellSwarm } from "./swarm.ts";
+import type { CheckName } from "../failure.ts";
+import { type CellSwarm, noFeatures } from "./swarm.ts";
 
 /** Settings of the swarm without which a bug cannot show, so that no seed is wasted on others. */
 export type Favours = Partial<CellSwarm>;
+
+/** The check that must catch a mutation, and the settings that favour it. */
+export type Trap = readonly [check: CheckName, favours: Favours];
 
 export const kills: Favours = { kills: 600, chaosEveryUs: 100_000, restartUsMax: 300_000 };
 export const powerCuts: Favours = {
@@ -46,6 +50,7 @@ export const moves: Favours = {
   kills: 200,
   nodes: 5,
   founders: 5,
+  workloads: ["tallies"],
   shards: 2,
   placements: 3_000,
   chaosEveryUs: 100_000,
@@ -59,6 +64,7 @@ export const splits: Favours = {
   kills: 150,
   nodes: 3,
   founders: 3,
+  workloads: ["bank", "sale", "registers"],
   shards: 1,
   splits: 3_000,
   chaosEveryUs: 100_000,
@@ -73,6 +79,7 @@ export const splits: Favours = {
 };
 /** Three nodes become seven, and three again. */
 export const shrinks: Favours = {
+  workloads: ["tallies"],
   ...{ grows: true, nodes: 7, founders: 3, shards: 3, placements: 1_000, plans: false, minorityStaysDead: false },
   ...{ initialEngine: "raft", engines: ["raft"], tickMs: 50, thinkUs: 50_000, chaosMsMax: 12_000 },
 };
@@ -124,8 +131,8 @@ export const onlyChanges: Favours = {
   thinkUs: 5_000,
   goes: 300,
 };
-/** For mutations that need neither switches nor shards. */
-export const plain: Favours = { switches: 0, initialEngine: "raft", engines: ["raft"], shards: 1 };
+/** The base of all cases: a mutation names the features, switches and shards that it needs. */
+export const plain: Favours = { ...noFeatures, switches: 0, initialEngine: "raft", engines: ["raft"], shards: 1 };
 export const readers: Favours = {
   ...elections,
   tickMs: 10,

@@ -1,5 +1,5 @@
 /** What the simulation needs of a whole node ({@link WholeNode}). */
-import type { FollowedCell, CounterDoor, KeyEvents, OneShardDoor, ReplicaDoor } from "@quipu/cluster";
+import type { FollowedCell, CounterDoor, KeyEvents, ReplicaDoor } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
@@ -28,8 +28,6 @@ export interface NodeUnderTest {
   readonly events: KeyEvents;
   /** By shard; none before the logs are open, and of shards that have no replica here. */
   readonly machines: readonly (CounterMachine | undefined)[];
-  /** To its own replica, or to those of other nodes. Undefined before the logs are open. */
-  doorOf(shard: number): OneShardDoor | undefined;
   shardOf(key: Uint8Array): number;
   /** The log of the shard. */
   leads(shard: number): boolean;

@@ -12,7 +12,6 @@ export function drawPlacedSwarm(random: Random): Partial<CellSwarm> {
     nodes,
     founders: nodes,
     shards: pick(2, 3, 4),
-    placements: pick(300, 1_000, 3_000),
     chaosEveryUs: pick(50_000, 200_000),
     goes: pick(60, 150, 250),
     thinkUs: pick(5_000, 50_000),

@@ -3,6 +3,7 @@
  * placement that says that no other node is in the group tells the truth, for nodes delete their replicas because of it.
  */
 import { nodeOf } from "@quipu/consensus";
+import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { ConsensusBook } from "./book.ts";
 
@@ -15,15 +16,20 @@ export interface BookedPlacement {
 }
 
 export class PlacementBook {
+  readonly #effects: Effects;
   readonly #bookOf: (group: number) => ConsensusBook | undefined;
   /** Whether the node has the state from before that group's segment of the log in its store. */
   readonly #hasData: (shard: number, node: number, group: number) => boolean;
   readonly #placements = new Map<number, BookedPlacement>();
+  /** By shard: where it was settled last. */
+  readonly #settledNodes = new Map<number, string>();
 
   constructor(
+    effects: Effects,
     bookOf: (group: number) => ConsensusBook | undefined,
     hasData: (shard: number, node: number, group: number) => boolean,
   ) {
+    this.#effects = effects;
     this.#bookOf = bookOf;
     this.#hasData = hasData;
   }
@@ -82,5 +88,8 @@ export class PlacementBook {
     );
     const empty = placement.nodes.filter((node) => !this.#hasData(shard, node, group));
     check(empty.length === 0, "placement", () => `shard ${shard} is settled, and nodes ${empty.join()} have no data`);
+    const nodes = placement.nodes.toSorted((left, right) => left - right).join();
+    if (nodes !== this.#settledNodes.get(shard)) this.#effects.count("shard moved");
+    this.#settledNodes.set(shard, nodes);
   }
 }

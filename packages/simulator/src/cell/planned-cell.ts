@@ -54,21 +54,32 @@ export class CellEar {
 
 export interface PlannerSurroundings {
   readonly look: CellEar["look"];
-  readonly onStep: () => void;
+  /** The cell has committed a placement that the planner chose. */
+  readonly onChange: () => void;
 }
 
 /** Undefined where the nodes do not know the placements of shards. */
 export function planFor(
   node: CellNode,
-  { look, onStep }: PlannerSurroundings,
+  { look, onChange }: PlannerSurroundings,
   options: Pick<PlannerDriverOptions, "clock" | "random" | "onFatal">,
 ): PlannerDriver | undefined {
   const { placements } = node;
   if (placements === undefined) return undefined;
   return new PlannerDriver({
     ...options,
-    onStep,
-    placements,
+    placements: {
+      of: (shard) => placements.of(shard),
+      get replicas() {
+        return placements.replicas;
+      },
+      change: async (shard, change) => {
+        const before = JSON.stringify(placements.of(shard));
+        const changed = await placements.change(shard, change);
+        if (JSON.stringify(placements.of(shard)) !== before) onChange();
+        return changed;
+      },
+    },
     map: () => node.shards.map,
     isInCharge: () => {
       const view = node.metadataGroup?.inspect();

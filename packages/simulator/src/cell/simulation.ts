@@ -5,6 +5,7 @@
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalMutation } from "@quipu/log";
+import { Effects } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import { History } from "../history.ts";
 import { RecordHistory } from "../record-history.ts";
@@ -23,22 +24,18 @@ import { Healing } from "./healing.ts";
 import { CellHost } from "./host.ts";
 import { isSnapshotChunk } from "./frames.ts";
 import type { Load, LoadOptions } from "./load.ts";
-import { drawLoneSwarm } from "./lone-swarm.ts";
+import { drawSettings } from "./draw-settings.ts";
 import { metadataGroup } from "./metadata-book.ts";
 import type { CellMutationSet, LinkMutation } from "./mutation-set.ts";
 import { SimulatedNetwork } from "./network.ts";
 import { PaxosBook } from "./paxos-book.ts";
-import { LockLoad } from "./lock-load.ts";
-import { ScriptLoad } from "./script-load.ts";
-import { PlacedLoad } from "./placed-load.ts";
-import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
+import { MixedLoad } from "./mixed-load.ts";
 import { CellEar, type PlannerSurroundings } from "./planned-cell.ts";
 import { Promises } from "./promises.ts";
 import { CellService } from "./service.ts";
-import { losingSwarm, ServiceLoss } from "./service-loss.ts";
+import { ServiceLoss } from "./service-loss.ts";
 import { Standing } from "./standing.ts";
-import { type CellSwarm, drawCellSwarm } from "./swarm.ts";
-import { TransactionLoad } from "./transaction-load.ts";
+import type { CellSwarm } from "./swarm.ts";
 import { allMicrotasks } from "../microtasks.ts";
 
 export interface CellSimulationOptions {
@@ -48,10 +45,15 @@ export interface CellSimulationOptions {
   readonly coverage?: CellCoverage;
   /** Settings of the swarm to fix instead of drawing them. */
   readonly swarm?: Partial<CellSwarm>;
+  /** The states of the nodes are not compared with a replay of the log, so that other checks have to see a mutation. */
+  readonly isBlind?: boolean;
 }
 
 export interface CellResult {
   readonly seed: number;
+  /** All settings, drawn or fixed. */
+  readonly swarm: CellSwarm;
+  readonly effects: Effects;
   readonly failure: SimulationFailure | undefined;
   readonly traceHash: string;
   readonly virtualMs: number;
@@ -78,7 +80,7 @@ export class CellSimulation {
   readonly #scheduler: Scheduler;
   /** By shard. */
   readonly #histories: RecordHistory[];
-  /** Tests only: states are not looked at, so that the nodes have to see what is wrong with them. */
+  readonly #effects = new Effects();
   readonly #isBlind: boolean;
   readonly #groupBooks = new Map<number, ConsensusBook>();
   readonly #chains: ChainBooks;
@@ -100,27 +102,17 @@ export class CellSimulation {
     [this.#seed, this.#trace, this.#coverage] = [seed, trace, coverage];
     const random = new SeededRandom(options.seed);
     const split = (): Random => new SeededRandom(random.uint32());
-    const drawn = drawCellSwarm(split());
-    const swarm = {
-      ...drawn,
-      ...(options.swarm?.nodes === 1 ? drawLoneSwarm(split()) : {}),
-      ...((options.swarm?.placements ?? 0) > 0 ? drawPlacedSwarm(split()) : {}),
-      ...(options.swarm?.grows === true ? drawGrowingSwarm(split()) : {}),
-      ...(options.swarm?.losesBatches === true ? losingSwarm : {}),
-      ...options.swarm,
-    };
-    // Where only the number of nodes is given, more may have been drawn as founders.
-    this.#swarm = { ...swarm, founders: Math.min(swarm.founders, swarm.nodes) };
+    this.#swarm = drawSettings(seed, split, options.swarm ?? {});
     this.#random = split();
     this.#scheduler = new Scheduler(split());
     const history = this.#makeHistory();
     const { shards } = this.#swarm;
-    const { splits, locks, runsScripts } = this.#swarm;
-    const isCounted = shards === 1 && splits === 0 && !locks && !runsScripts;
+    const isCounted = this.#swarm.workloads.length === 0;
     this.#histories = isCounted ? [history] : Array.from({ length: shards }, () => this.#makeRecords());
-    this.#isBlind = options.mutations?.cell === "state-drifts-on-one-node";
+    this.#isBlind = options.isBlind ?? false;
     this.#chains = new ChainBooks({
       shards,
+      effects: this.#effects,
       isSplitting: this.#swarm.splits > 0,
       onShard: () => this.#histories.push(this.#makeRecords()),
       bookOf: (group) => this.#groupBooks.get(group),
@@ -135,7 +127,8 @@ export class CellSimulation {
     this.#service = this.#makeService(options.mutations?.external);
     this.#hosts = this.#makeHosts(options, split);
     this.#standing = new Standing(this.#hosts, this.#groupBooks, this.#chains);
-    this.#load = this.#makeLoad(this.#loadOptions(split, options.mutations ?? {}), isCounted ? history : undefined);
+    const loadOptions = this.#loadOptions(split, options.mutations ?? {});
+    this.#load = isCounted ? new CounterLoad(loadOptions, history) : new MixedLoad(loadOptions);
     this.#chaos = new Chaos({
       random: split(),
       swarm: this.#swarm,
@@ -148,14 +141,17 @@ export class CellSimulation {
       service: this.#service,
       mayDamage: (host) => this.#standing.mayDamage(host),
       isOn: () => this.#isFaulty,
+      shards: () => this.#histories.length,
+      progress: () => this.#load.progress,
       logTimeMs: () => Math.min(...this.#histories.map(({ logTimeMs }) => logTimeMs)),
     });
     this.#growth = new Growth({
-      random: new SeededRandom(this.#seed ^ growthSeed),
+      random: new SeededRandom((this.#seed ^ growthSeed) >>> 0),
       swarm: this.#swarm,
       scheduler: this.#scheduler,
       hosts: this.#hosts,
       standing: this.#standing,
+      effects: this.#effects,
       leader: () => this.#hosts.find((host) => host.isReachable && !host.isPaused && host.process?.isLeading),
       guard: (action) => this.#guard(action),
       note: (text) => this.#note(text),
@@ -176,6 +172,8 @@ export class CellSimulation {
     if (this.#failure !== undefined) this.#trace.add(`FAILED ${this.#failure.message}`);
     return {
       seed: this.#seed,
+      swarm: this.#swarm,
+      effects: this.#effects,
       failure: this.#failure,
       traceHash: this.#trace.hash(),
       virtualMs: this.#scheduler.nowUs / 1000,
@@ -209,7 +207,7 @@ export class CellSimulation {
     for (const host of this.#hosts) host.afterEvent(this.#scheduler.lastLife);
     if (!this.#isFaulty) return this.#healing.checkTime();
     this.#maybeCrash();
-    const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.isOver;
+    const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.progress >= 1;
     if (!isOver && this.#scheduler.nowUs <= this.#swarm.chaosMsMax * 1000) return;
     this.#isFaulty = false;
     this.#healing.begin();
@@ -303,7 +301,7 @@ export class CellSimulation {
   /** Its own chance: runs without it are what they would be if there were none. */
   #makeService(mutation: ExternalMutation | undefined): CellService | undefined {
     if (!this.#swarm.engines.includes("external")) return undefined;
-    const random = new SeededRandom(this.#seed ^ serviceSeed);
+    const random = new SeededRandom((this.#seed ^ serviceSeed) >>> 0);
     return new CellService({
       scheduler: this.#scheduler,
       split: () => new SeededRandom(random.uint32()),
@@ -322,7 +320,7 @@ export class CellSimulation {
   #startLoss(): void {
     if (!this.#swarm.losesBatches || this.#service === undefined) return;
     new ServiceLoss({
-      random: new SeededRandom(this.#seed ^ lossSeed),
+      random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
       scheduler: this.#scheduler,
       service: this.#service,
       hosts: this.#hosts,
@@ -330,7 +328,7 @@ export class CellSimulation {
       guard: (action) => this.#guard(action),
       note: (text) => this.#note(text),
       refused: () => {
-        this.#coverage.count("run ended as refused", "down");
+        this.#effects.count("lost batches refused");
         this.#healing.end();
       },
     }).start();
@@ -340,11 +338,11 @@ export class CellSimulation {
     const ear = new CellEar(() => this.#hosts);
     const planner: PlannerSurroundings = {
       look: (nowMs, shards, draining) => ear.look(nowMs, shards, draining),
-      onStep: () => this.#coverage.count("step of the planner", "leader"),
+      onChange: () => this.#effects.count("planner changed a placement"),
     };
     const roster = new CellRoster({
       scheduler: this.#scheduler,
-      random: new SeededRandom(this.#seed ^ rosterSeed),
+      random: new SeededRandom((this.#seed ^ rosterSeed) >>> 0),
       hosts: () => this.#hosts,
     });
     return Array.from({ length: this.#swarm.nodes }, (_, i) => {
@@ -379,12 +377,20 @@ export class CellSimulation {
   }
 
   #makeRecords(): RecordHistory {
-    return new RecordHistory({ ...this.#stamps, onSplit: (child, state) => this.#histories[child]?.begin(state) });
+    return new RecordHistory({
+      ...this.#stamps,
+      machine: { idempotencyRefusalRetentionMs: this.#swarm.refusalRetentionMs },
+      onSplit: (child, state) => {
+        this.#effects.count("shard split");
+        this.#histories[child]?.begin(state);
+      },
+    });
   }
 
   #makeHistory(): History {
     return new History({
       ...this.#stamps,
+      effects: this.#effects,
       clientsLeave: this.#swarm.nodes > 1,
       refusalRetentionMs: this.#swarm.refusalRetentionMs,
     });
@@ -393,14 +399,6 @@ export class CellSimulation {
   get #stamps(): { readonly latestStampMs: () => number } {
     const fastest = 1 + this.#swarm.driftPerThousand / 1000;
     return { latestStampMs: () => Math.max(...this.#hosts.map(({ wall }) => wall.latestStampMs(fastest))) };
-  }
-
-  /** `history`: of the only shard, whose clients count. */
-  #makeLoad(options: LoadOptions, history: History | undefined): Load {
-    if (history !== undefined) return new CounterLoad(options, history);
-    if (this.#swarm.locks) return new LockLoad(options);
-    if (this.#swarm.runsScripts) return new ScriptLoad(options);
-    return this.#swarm.placements > 0 ? new PlacedLoad(options) : new TransactionLoad(options);
   }
 
   #loadOptions(split: () => Random, mutations: CellMutationSet): LoadOptions {
@@ -412,6 +410,7 @@ export class CellSimulation {
       mutations,
       scheduler: this.#scheduler,
       trace: this.#trace,
+      effects: this.#effects,
       hosts: this.#hosts,
       guard: (action) => this.#guard(action),
       wanted: () => (this.#isFaulty ? "new" : this.#healing.step === "resolving" ? "unresolved" : "none"),

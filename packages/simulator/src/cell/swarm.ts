@@ -57,13 +57,11 @@ export interface ChaosRates {
 }
 
 export interface CellSwarm extends FaultRates, WorkloadShape, NetworkRates, ChaosRates, EngineFaultRates {
-  /** With several shards: backups are made and restored all the time. */
+  /** The workloads that clients mix. None: they count on one shard, and a model of all operations checks each reply. */
+  readonly workloads: readonly WorkloadName[];
+  /** With the bank: backups are made and restored all the time. */
   readonly backsUp: boolean;
-  /** Clients take locks, and write under them. */
-  readonly locks: boolean;
-  /** Clients call scripts and rate limiters, and others read the events of what these change. */
-  readonly runsScripts: boolean;
-  /** With several shards: another cell follows this one, and takes over, again and again. */
+  /** With the bank: a standby cell follows this one, and takes over, again and again. */
   readonly isFollowed: boolean;
   /** 1: a node that is alone, with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
@@ -141,7 +139,7 @@ export interface CellSwarm extends FaultRates, WorkloadShape, NetworkRates, Chao
   readonly isServiceHarsh: boolean;
   /** The service loses acknowledged batches in a failover. The run ends when all nodes refuse to go on ({@link ServiceLoss}). */
   readonly losesBatches: boolean;
-  /** Into how many shards the keys are divided. On one, clients count; on several, they make transactions over all of them. */
+  /** Into how many shards the keys are divided. More than one needs `workloads`. */
   readonly shards: number;
   /** Of transactions over shards. */
   readonly protocol: CommitProtocol;
@@ -156,6 +154,46 @@ export interface CellSwarm extends FaultRates, WorkloadShape, NetworkRates, Chao
  */
 export type SwitchEngine = "raft" | "multi-paxos" | "external" | "local";
 
+/** The files of ../workloads. */
+export type WorkloadName =
+  | "bank"
+  | "sale"
+  | "registers"
+  | "tallies"
+  | "locks"
+  | "scripts"
+  | "hashes"
+  | "quotas"
+  | "repeats";
+
+export type Features = Pick<
+  CellSwarm,
+  | "workloads"
+  | "placements"
+  | "splits"
+  | "backsUp"
+  | "isFollowed"
+  | "grows"
+  | "losesBatches"
+  | "changesRules"
+  | "usesHashes"
+>;
+
+/** Clients only count, on one shard. */
+export const noFeatures: Features & Pick<CellSwarm, "plans"> = {
+  workloads: [],
+  placements: 0,
+  splits: 0,
+  backsUp: false,
+  isFollowed: false,
+  plans: false,
+  grows: false,
+  losesBatches: false,
+  changesRules: false,
+  usesHashes: false,
+};
+
+/** Sizes and faults. {@link drawSettings} adds the features. */
 export function drawCellSwarm(random: Random): CellSwarm {
   const pick = <T>(...values: readonly T[]): T => values[random.below(values.length)] as T;
   /** On in `percent` of the seeds. */
@@ -181,22 +219,12 @@ export function drawCellSwarm(random: Random): CellSwarm {
     protocol: pick<CommitProtocol>("two", "two", "three"),
     accounts: pick(3, 6, 20),
     registers: pick(2, 4, 8),
+    ...noFeatures,
     ...sameForAllCells,
   };
 }
 
 const sameForAllCells = {
-  placements: 0,
-  splits: 0,
-  backsUp: false,
-  locks: false,
-  runsScripts: false,
-  isFollowed: false,
-  plans: false,
-  grows: false,
-  losesBatches: false,
-  changesRules: false,
-  usesHashes: false,
   hardStateBytesMax: 1_024,
   queuedItemsMax: 1_000_000,
   sliceMs: 0.05,

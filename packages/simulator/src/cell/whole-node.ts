@@ -10,7 +10,6 @@ import {
   MemberChanges,
   NodeBackupSource,
   ShardMoves,
-  type OneShardDoor,
   place,
   type PlannerDriver,
   prepareAlone,
@@ -178,10 +177,6 @@ export class WholeNode implements NodeUnderTest {
     return machines;
   }
 
-  doorOf(shard: number): OneShardDoor | undefined {
-    return this.#node?.openShards?.door(shard);
-  }
-
   serves(shard: number): boolean {
     const shards = this.#node?.openShards;
     return shards?.hasReplica(shard) === true && shards.find(shard)?.isServing === true;
@@ -197,11 +192,18 @@ export class WholeNode implements NodeUnderTest {
 
   async place(shard: number, nodes: readonly number[]): Promise<unknown> {
     const { clock, roster, swarm } = this.#options;
+    this.#requireShard(shard);
     // Operators ask the leader, which looks at which nodes there are.
     if (swarm.grows) return await this.#moves?.move(shard, nodes, clock.monotonicMs() + operationMsMax);
     const cellNodes = roster.nodes;
     const request = { nodes, cellNodes, reason: "chaos", nowMs: 0 };
     return await this.#node?.placements?.change(shard, (present) => place(present, request));
+  }
+
+  /** Servers refuse operations on a shard that they do not know, as one that a split is still making. */
+  #requireShard(shard: number): void {
+    if (shard < this.#options.swarm.shards || this.#node?.openShards?.map.shards.includes(shard) === true) return;
+    throw new QuipuError("INVALID_ARGUMENT", `there is no shard ${shard}`);
   }
 
   async split(shard: number, choose: (slots: SlotSet) => SlotSet): Promise<unknown> {
@@ -225,9 +227,10 @@ export class WholeNode implements NodeUnderTest {
     await this.#node?.checkpoint();
   }
 
-  reconfigure(engine: string, shard: number): Promise<unknown> {
+  async reconfigure(engine: string, shard: number): Promise<unknown> {
     invariant(this.#node !== undefined, "a node that does not serve is told to switch its log");
-    return this.#node.logOf(shard).log.reconfigure(engine);
+    this.#requireShard(shard);
+    return await this.#node.logOf(shard).log.reconfigure(engine);
   }
 
   describe(): string {

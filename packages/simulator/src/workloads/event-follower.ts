@@ -6,7 +6,8 @@ import { type EventReader, parsePositions, type ReadEvent } from "@quipu/cluster
 import { QuipuError, type Random } from "@quipu/core";
 import { check } from "../failure.ts";
 import { bytesOf, textOf } from "../text.ts";
-import type { CellHost } from "./host.ts";
+import type { CellHost } from "../cell/host.ts";
+import type { Effects } from "../effects.ts";
 
 const readUsMax = 40_000;
 const retryUsMax = 100_000;
@@ -16,6 +17,7 @@ const lateUsMax = 30_000_000;
 export interface EventFollowerOptions {
   readonly hosts: readonly CellHost[];
   readonly random: Random;
+  readonly effects: Effects;
   readonly prefix: string;
   readonly nowUs: () => number;
   readonly pause: (usMax: number) => Promise<void>;
@@ -34,9 +36,6 @@ export class EventFollower {
   /** Where to go on. */
   #position: string | undefined;
   #finalSinceUs: number | undefined;
-  /** For tests: what it has read, and how often it went to a node. */
-  events = 0;
-  moves = 0;
 
   constructor(options: EventFollowerOptions) {
     this.#options = options;
@@ -58,9 +57,7 @@ export class EventFollower {
     const query = { database: 0, key: bytesOf(this.#options.prefix), isPrefix: true } as const;
     try {
       // From the beginning of the log, so that no change is missed before the first position.
-      const reader = process?.events.open(query, parsePositions(this.#position ?? "0:0"));
-      this.moves += 1;
-      return reader;
+      return process?.events.open(query, parsePositions(this.#position ?? "0:0"));
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       return undefined;
@@ -85,7 +82,7 @@ export class EventFollower {
 
   #read({ event, resumeAt }: ReadEvent): void {
     if (event.type === "change") {
-      this.events += 1;
+      this.#options.effects.count("event read");
       const key = textOf(event.key);
       const value = Number(event.value ?? 0);
       const before = this.#seen.get(key) ?? { value: 0, position: 0 };

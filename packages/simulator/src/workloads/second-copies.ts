@@ -4,18 +4,20 @@
  */
 import type { RestoredMachine, StoredBackup } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
 import { SimulatedClock, WallClock } from "../clock.ts";
-import type { Asker } from "../transactions/asker.ts";
-import type { BankWorkload } from "../transactions/bank.ts";
-import { backUp, restored } from "./backups.ts";
-import type { LoadOptions } from "./load.ts";
-import { ReplicaCell } from "./replica-cell.ts";
+import type { Asker } from "./asker.ts";
+import type { BankWorkload } from "./bank.ts";
+import { backUp, restored } from "../cell/backups.ts";
+import type { LoadOptions } from "../cell/load.ts";
+import { ReplicaCell } from "../cell/replica-cell.ts";
+import { numberOf } from "./workload.ts";
 
 /** Between two backups, and two replica cells. */
 const pauseUs = 100_000;
 const backupUsMax = 3_000_000;
 const followUsMax = 2_000_000;
+/** Between two checks of a replica cell that follows. */
+const lookUsMax = 20_000;
 /** Any: runs without copies are what they would be if there were none. */
 const backupSeed = 0xbac1;
 const replicaSeed = 0xf011;
@@ -24,8 +26,6 @@ export interface SecondCopiesOptions extends LoadOptions {
   readonly asker: Asker;
   readonly bank: BankWorkload;
   readonly isOver: () => boolean;
-  /** Undefined: no shard has the account. */
-  readonly balanceIn: (shards: readonly CounterMachine[], key: Uint8Array) => number | undefined;
 }
 
 type CheckSum = ReturnType<BankWorkload["beginAudit"]>;
@@ -40,20 +40,20 @@ export class SecondCopies {
   /** One backup after another. */
   async backUp(): Promise<void> {
     const { bank, mutations, seed } = this.#options;
-    const random = new SeededRandom(seed ^ backupSeed);
+    const random = new SeededRandom((seed ^ backupSeed) >>> 0);
     while (await this.#goesOn()) {
       const checkSum = bank.beginAudit();
       const backup = await this.#backup(random);
       if (backup === undefined) continue;
       this.#check(await restored(backup, mutations.backup), checkSum, "a restored backup");
-      this.#options.trace.add("a backup was restored");
+      this.#options.effects.count("backup restored");
     }
   }
 
   /** One replica cell after another: each follows for a while, and takes over. */
   async follow(): Promise<void> {
-    const { bank, hosts, mutations, scheduler, seed, asker, guard, trace } = this.#options;
-    const random = new SeededRandom(seed ^ replicaSeed);
+    const { bank, hosts, mutations, scheduler, seed, asker, guard, effects } = this.#options;
+    const random = new SeededRandom((seed ^ replicaSeed) >>> 0);
     const clock = new SimulatedClock(scheduler, new WallClock(scheduler), { alive: true }, random, 1);
     const onBug = (error: unknown): void =>
       guard(() => {
@@ -65,7 +65,10 @@ export class SecondCopies {
       if (backup === undefined) continue;
       const mutation = mutations.backup;
       const replica = await ReplicaCell.start({ hosts, random, clock, backup, mutation }, onBug);
-      await asker.pause(followUsMax);
+      for (let looks = random.below(followUsMax / lookUsMax); looks > 0; looks--) {
+        await asker.pause(lookUsMax);
+        guard(() => replica.checkMoment());
+      }
       if (random.chance(1, 2)) await replica.cutOffDuring(asker.pause(followUsMax));
       guard(() => replica.checkMoment());
       const checkAll = bank.beginAudit();
@@ -74,15 +77,15 @@ export class SecondCopies {
         if (all === undefined) continue;
         this.#check(all, checkAll, "a cell that took over in order");
       } else this.#check(await replica.takeOver(), checkSum, "a cell that took over from a lost one");
-      trace.add("another cell took over");
+      effects.count("standby took over");
     }
   }
 
   async #goesOn(): Promise<boolean> {
-    const { asker, bank, wanted, isOver } = this.#options;
+    const { asker, bank, isOver } = this.#options;
     do await asker.pause(pauseUs);
-    while (!bank.isOpen && wanted() === "new" && !isOver());
-    return wanted() === "new" && !isOver();
+    while (!bank.isOpen && !isOver());
+    return !isOver();
   }
 
   /** Undefined: a node that was asked has died, say, and the answer never comes. */
@@ -93,9 +96,11 @@ export class SecondCopies {
   }
 
   #check(shards: readonly RestoredMachine[], checkSum: CheckSum, who: string): void {
-    const { bank, balanceIn, guard } = this.#options;
-    const machines = shards.map(({ machine }) => machine);
-    const balances = bank.accounts.map((key) => balanceIn(machines, key) ?? 0);
+    const { bank, guard } = this.#options;
+    // An account that is on two shards counts twice.
+    const balances = bank.accounts.map((key) =>
+      shards.reduce((sum, { machine }) => sum + numberOf(machine.read({ type: "get", database: 0, key })), 0),
+    );
     guard(() => checkSum(balances, who));
   }
 }

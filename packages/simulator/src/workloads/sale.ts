@@ -5,7 +5,16 @@
 import type { Operation, OutcomeValue } from "@quipu/counters";
 import { QuipuError, type Random } from "@quipu/core";
 import { check } from "../failure.ts";
+import type { Effects } from "../effects.ts";
 import type { Asker } from "./asker.ts";
+import {
+  itemsOf,
+  type MixedWorkload,
+  numberOf,
+  type ReadState,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
 
 const rows = 3;
 const seatsOfRow = 40;
@@ -17,22 +26,19 @@ type Hold = Extract<Operation, { readonly type: "hold" }>;
 /** Answers to a settle or release that come too late: the seats are with others, or the hold has ended. */
 const tooLate: ReadonlySet<string> = new Set(["OUT_OF_BOUNDS", "HOLD_ENDED"]);
 
-export class SaleWorkload {
+export class SaleWorkload implements MixedWorkload {
+  readonly #effects: Effects;
   readonly #asker: Asker;
   readonly #random: Random;
   readonly #rows: readonly Uint8Array[] = Array.from({ length: rows }, (_, row) => encoder.encode(`row${row}`));
   /** Seats that were surely sold, by row. */
   readonly #ledger: number[] = this.#rows.map(() => 0);
   #buyers = 0;
-  #isOpen = false;
 
-  constructor(asker: Asker, random: Random) {
+  constructor({ asker, random, effects }: WorkloadOptions) {
+    this.#effects = effects;
     this.#asker = asker;
     this.#random = random;
-  }
-
-  get isOpen(): boolean {
-    return this.#isOpen;
   }
 
   async open(): Promise<void> {
@@ -41,11 +47,9 @@ export class SaleWorkload {
         { type: "add", database: 0, key, delta: seatsOfRow },
         { type: "bound", database: 0, key, minimum: 0, maximum: seatsOfRow, force: false },
       ] as const;
-      const all = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
-      const outcome = await this.#asker.askUntilKnown(`row${row}`, all);
+      const outcome = await this.#asker.askUntilKnown(`row${row}`, transaction("all", operations));
       check(outcome.type === "array", "reply-differs", () => `a row was not opened: ${JSON.stringify(outcome)}`);
     }
-    this.#isOpen = true;
   }
 
   /** One buyer, or somebody who counts the seats. */
@@ -108,6 +112,7 @@ export class SaleWorkload {
       const row = this.#rows.indexOf(amount.key);
       this.#ledger[row] = (this.#ledger[row] as number) - Number(amount.delta);
     }
+    this.#effects.count("hold settled");
   }
 
   async #giveUp({ database, key }: Hold): Promise<void> {
@@ -126,10 +131,12 @@ export class SaleWorkload {
     check(sum === rows * seatsOfRow, "transaction-torn", () => `an audit found ${counts.join("+")} seats`);
   }
 
-  /** Nothing is held any more. `read`: value and available amount of a counter. */
-  check(read: (key: Uint8Array) => readonly [value: number, available: number]): void {
+  /** Nothing is held any more. */
+  checkState(read: ReadState): void {
+    const valueOf = (key: Uint8Array): number => numberOf(read({ type: "get", database: 0, key }));
     for (const [row, key] of this.#rows.entries()) {
-      const [value, available] = read(key);
+      const value = valueOf(key);
+      const available = numberOf(itemsOf(read({ type: "info", database: 0, key }))[6]);
       const left = seatsOfRow - (this.#ledger[row] as number);
       check(value >= left, "applied-too-often", () => `row ${row} has ${value} seats instead of ${left}`);
       check(value <= left, "acknowledged-lost", () => `row ${row} has ${value} seats instead of ${left}`);
@@ -137,9 +144,9 @@ export class SaleWorkload {
     }
     const total = this.#ledger.reduce((sum, count) => sum + count, 0);
     check(
-      read(sold)[0] === total,
+      valueOf(sold) === total,
       "transaction-torn",
-      () => `${read(sold)[0]} seats were counted as sold, not ${total}`,
+      () => `${valueOf(sold)} seats were counted as sold, not ${total}`,
     );
   }
 }

@@ -5,12 +5,15 @@
 import type { Command, OutcomeValue } from "@quipu/counters";
 import { QuipuError, type Random } from "@quipu/core";
 import { check } from "../failure.ts";
+import type { Effects } from "../effects.ts";
 import type { Asker } from "./asker.ts";
+import { type MixedWorkload, numberOf, type ReadState, transaction, type WorkloadOptions } from "./workload.ts";
 
 const openingBalance = 100;
 const encoder = new TextEncoder();
 
-export class BankWorkload {
+export class BankWorkload implements MixedWorkload {
+  readonly #effects: Effects;
   readonly #asker: Asker;
   readonly #random: Random;
   readonly #accounts: readonly Uint8Array[];
@@ -22,7 +25,8 @@ export class BankWorkload {
   #doubtful = 0;
   #isOpen = false;
 
-  constructor(asker: Asker, random: Random, accounts: number) {
+  constructor({ asker, random, effects }: WorkloadOptions, accounts: number) {
+    this.#effects = effects;
     this.#asker = asker;
     this.#random = random;
     this.#accounts = Array.from({ length: accounts }, (_, number) => encoder.encode(`account${number}`));
@@ -40,19 +44,13 @@ export class BankWorkload {
   }
 
   async open(): Promise<void> {
-    for (const [number, key] of this.#accounts.entries()) {
+    const open = async (key: Uint8Array, number: number): Promise<void> => {
       const amount = { type: "add", database: 0, key, delta: openingBalance } as const;
       const floor = { type: "bound", database: 0, key, minimum: 0, maximum: "keep", force: false } as const;
-      const command = {
-        type: "transaction",
-        watches: [],
-        conditions: [],
-        atomicity: "all",
-        operations: [amount, floor],
-      } as const;
-      const outcome = await this.#asker.askUntilKnown(`open${number}`, command);
+      const outcome = await this.#asker.askUntilKnown(`open${number}`, transaction("all", [amount, floor]));
       check(outcome.type === "array", "reply-differs", () => `an account was not opened: ${JSON.stringify(outcome)}`);
-    }
+    };
+    await Promise.all(this.#accounts.map(open));
     this.#isOpen = true;
   }
 
@@ -70,8 +68,7 @@ export class BankWorkload {
     const amount = 1 + this.#random.below(openingBalance);
     const add = (account: number, delta: number) =>
       ({ type: "add", database: 0, key: this.#accounts[account] as Uint8Array, delta }) as const;
-    const operations = [add(from, -amount), add(to, amount)];
-    const command = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
+    const command = transaction("all", [add(from, -amount), add(to, amount)]);
     const outcome = await this.#asker.askUntilKnown(`transfer${this.#transfers++}`, command);
     if (outcome.type === "error") {
       check(outcome.code === "OUT_OF_BOUNDS", "reply-differs", () => `a transfer answered ${outcome.code}`);
@@ -81,6 +78,7 @@ export class BankWorkload {
     for (const value of integersOf(outcome)) check(value >= 0, "bounds", () => `an account went to ${value}`);
     this.#ledger[from] = (this.#ledger[from] as number) - amount;
     this.#ledger[to] = (this.#ledger[to] as number) + amount;
+    this.#effects.count("transfer made");
   }
 
   /** A plain add: beside transactions, and in line behind audits. Its own outcome may stay unknown. */
@@ -117,10 +115,10 @@ export class BankWorkload {
   }
 
   /** When nothing is under way: each account holds what its transfers and sure deposits add up to. */
-  check(balances: readonly (number | undefined)[]): void {
+  checkState(read: ReadState): void {
     let surplus = 0;
     for (const [number, expected] of this.#ledger.entries()) {
-      const found = balances[number] ?? 0;
+      const found = numberOf(read({ type: "get", database: 0, key: this.#accounts[number] as Uint8Array }));
       check(found >= expected, "acknowledged-lost", () => `account ${number} holds ${found} instead of ${expected}`);
       surplus += found - expected;
     }

@@ -1,0 +1,51 @@
+/**
+ * Counts what really happened in simulated runs. An effect is counted when the cluster has committed it or a client has
+ * checked it, never when somebody only asked for it.
+ */
+
+export type Effect =
+  | "shard split"
+  | "shard moved"
+  | "planner changed a placement"
+  | "node left the cell"
+  | "log switched"
+  | "backup restored"
+  | "standby took over"
+  | "lost batches refused"
+  | "rules changed"
+  | "addition refused by a rule"
+  | "transaction over shards"
+  | "transfer made"
+  | "hold settled"
+  | "register written"
+  | "plain read beside transactions"
+  | "tally raised"
+  | "fenced write"
+  | "fenced write refused"
+  | "read by the next holder"
+  | "script called by its hash"
+  | "event read"
+  | "hash changed"
+  | "hash changed over shards"
+  | "script on a hash over shards"
+  | "failed script undone"
+  | "refused transaction undone"
+  | "request repeated"
+  | "request repeated after a split";
+
+export class Effects {
+  readonly #counts = new Map<Effect, number>();
+
+  count(effect: Effect): void {
+    this.#counts.set(effect, this.get(effect) + 1);
+  }
+
+  get(effect: Effect): number {
+    return this.#counts.get(effect) ?? 0;
+  }
+
+  /** One line: each effect that happened, and how often. */
+  get text(): string {
+    return [...this.#counts].map(([effect, count]) => `${effect}: ${count}`).join(", ") || "none";
+  }
+}

@@ -1,0 +1,206 @@
+/**
+ * How simulated clients ask: one request at a time, at some node, under an idempotency key if the answer matters; then it is asked again,
+ * anywhere, until it is known.
+ */
+import type { Caller, DoorRequest } from "@quipu/cluster";
+import {
+  type Command,
+  eachKey,
+  type OnceCommand,
+  operationsOf,
+  type OutcomeValue,
+  type ReadOperation,
+} from "@quipu/counters";
+import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
+import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import { describe } from "../cell/error-text.ts";
+import { check } from "../failure.ts";
+import type { CellHost } from "../cell/host.ts";
+import type { CellMutationSet } from "../cell/mutation-set.ts";
+import type { CellSwarm } from "../cell/swarm.ts";
+import type { Effects } from "../effects.ts";
+import { bytesOf, outcomeText } from "../text.ts";
+
+export type Answer = OutcomeValue | QuipuError;
+
+/** A request with an idempotency key, and its first reply. */
+export interface AnsweredRequest {
+  readonly name: string;
+  readonly command: OnceCommand["command"];
+  readonly outcome: OutcomeValue;
+  /** How many shards had been split when the reply came. */
+  readonly splits: number;
+}
+
+export interface AskerOptions {
+  readonly hosts: readonly CellHost[];
+  readonly swarm: CellSwarm;
+  readonly scheduler: Scheduler;
+  readonly wanted: () => "new" | "unresolved" | "none";
+  readonly afterGo: (host: CellHost) => void;
+  readonly guard: (action: () => void) => void;
+  readonly random: Random;
+  readonly effects: Effects;
+  readonly mutations: CellMutationSet;
+}
+
+const latencyUsMax = 300;
+/** Between two looks for a node that serves, or two attempts. */
+const retryUsMax = 50_000;
+/** Without faults a client waits at least so long for an answer: time for the slowest draw of disks and links. */
+const healedPatienceUs = 8_000_000;
+/** Longer than clocks are wrong: log time may begin an hour late, and then catch up. */
+const retentionMs = 86_400_000;
+
+export class Asker {
+  readonly #options: AskerOptions;
+  readonly #waiting = new Map<ProcessLife, Set<(error: QuipuError) => void>>();
+  /** By name: the last answer to each request whose outcome is not known yet. */
+  readonly #unknown = new Map<string, string>();
+  readonly answered: AnsweredRequest[] = [];
+
+  constructor(options: AskerOptions) {
+    this.#options = options;
+  }
+
+  /** The process behind these connections is gone. */
+  lost(life: ProcessLife): void {
+    const waiting = this.#waiting.get(life);
+    this.#waiting.delete(life);
+    for (const fail of waiting ?? []) fail(new QuipuError("CONNECTION_LOST", "the node died"));
+  }
+
+  /** For people, when a run is stuck. */
+  get waiting(): string {
+    return [...this.#unknown].map(([name, answer]) => `${name} got ${answer}`).join(", ");
+  }
+
+  /** Once, at any node. */
+  ask(command: Command): Promise<Answer> {
+    return this.#ask({ type: "write", command });
+  }
+
+  /** A linearizable read that does not go through the log; once, at any node. */
+  async read(operation: ReadOperation): Promise<Answer> {
+    const ignoring = { type: "readInOrder", operation, ifReserved: "ignore" } as const;
+    const answer = await this.#ask(this.#options.mutations.read === undefined ? { type: "read", operation } : ignoring);
+    return answer instanceof QuipuError || !isRetriable(answer) ? answer : new QuipuError("CONFLICT", "not read");
+  }
+
+  /** Until the outcome is known; the same request is done once. */
+  async askUntilKnown(name: string, command: OnceCommand["command"]): Promise<OutcomeValue> {
+    const { effects } = this.#options;
+    const isOverShards = this.isOverShards(command);
+    const outcome = await this.repeat({ name, command });
+    this.answered.push({ name, command, outcome, splits: effects.get("shard split") });
+    if (isOverShards && outcome.type === "array") effects.count("transaction over shards");
+    return outcome;
+  }
+
+  /** Sends a request with its idempotency key until a reply comes that another attempt would not change. */
+  async repeat({ name, command }: Pick<AnsweredRequest, "name" | "command">): Promise<OutcomeValue> {
+    const once: OnceCommand = { type: "once", id: bytesOf(name), retentionMs, bornAtMs: null, command };
+    for (;;) {
+      const answer = await this.ask(once);
+      const outcome = answer instanceof QuipuError ? refusalOf(answer) : answer;
+      if (outcome !== undefined && !isRetriable(outcome)) {
+        this.#unknown.delete(name);
+        return outcome;
+      }
+      this.#unknown.set(name, answer instanceof QuipuError ? answer.message : outcomeText(answer));
+      await this.pause(retryUsMax);
+    }
+  }
+
+  /** According to a node that serves; 0 if none does. */
+  shardOf(key: Uint8Array): number {
+    return this.#options.hosts.find(({ isReachable }) => isReachable)?.process?.shardOf(key) ?? 0;
+  }
+
+  /** Whether the command's keys are on several shards. Shards never merge, so they stay so. */
+  isOverShards(command: Command): boolean {
+    const shards = new Set<number>();
+    for (const operation of operationsOf(command)) eachKey(operation, (_, key) => void shards.add(this.shardOf(key)));
+    return shards.size > 1;
+  }
+
+  pause(usMax: number): Promise<void> {
+    const { scheduler, random } = this.#options;
+    return new Promise((resolve) => void scheduler.schedule(random.below(usMax) + 1, undefined, resolve));
+  }
+
+  async #ask(request: DoorRequest): Promise<Answer> {
+    const { random, hosts } = this.#options;
+    for (;;) {
+      const serving = hosts.filter(({ isReachable }) => isReachable);
+      const host = serving[random.below(Math.max(1, serving.length))];
+      if (host !== undefined) return await this.#send(host, request);
+      await this.pause(retryUsMax);
+    }
+  }
+
+  #send(host: CellHost, request: DoorRequest): Promise<Answer> {
+    const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
+    const { life } = host;
+    const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);
+    return new Promise((resolve) => {
+      let isOver = false;
+      const settle = (answer: Answer): void => {
+        // The node has caught an exception of its own.
+        if (answer instanceof InternalError) guard(() => check(false, "threw", () => describe(answer.cause)));
+        if (isOver) return;
+        isOver = true;
+        cancel();
+        this.#waiting.get(life)?.delete(settle);
+        resolve(answer);
+      };
+      const giveUp = (): void => {
+        host.met("client's patience ends");
+        settle(new QuipuError("CONNECTION_LOST", "no answer"));
+      };
+      const cancel = scheduler.schedule(patienceUs, undefined, giveUp);
+      const waiting = this.#waiting.get(life) ?? new Set();
+      this.#waiting.set(life, waiting.add(settle));
+      scheduler.schedule(random.below(latencyUsMax), life, () => {
+        const door = host.process?.clientDoor;
+        if (door === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
+        else door.submit(new OneRequest(settle), 0, request);
+        afterGo(host);
+      });
+    });
+  }
+}
+
+/** The error as a reply, if the node refuses the request itself and will do so again. */
+function refusalOf({ code }: QuipuError): OutcomeValue | undefined {
+  return code === "CROSS_SLOT" || code === "INVALID_ARGUMENT" ? { type: "error", code } : undefined;
+}
+
+/** Nothing was done, and nothing is remembered of it. */
+function isRetriable(answer: OutcomeValue): boolean {
+  return answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "CONFLICT");
+}
+
+class OneRequest implements Caller {
+  readonly #settle: (answer: Answer) => void;
+
+  constructor(settle: (answer: Answer) => void) {
+    this.#settle = settle;
+  }
+
+  deliverInteger(_tag: number, value: Int64): void {
+    this.#settle({ type: "integer", value });
+  }
+
+  deliver(_tag: number, outcome: OutcomeValue): void {
+    this.#settle(outcome);
+  }
+
+  fail(_tag: number, error: QuipuError): void {
+    this.#settle(error);
+  }
+
+  ride(): void {}
+
+  flush(): void {}
+}

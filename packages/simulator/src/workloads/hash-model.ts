@@ -1,0 +1,120 @@
+/** Draws commands and scripts on one hash, each with what it must do and answer according to a plain `Map`. */
+import type { Random } from "@quipu/core";
+import { fieldName, type KeyName, type Operation } from "@quipu/counters";
+import { bytesOf } from "../text.ts";
+import { named, scriptCall } from "./workload.ts";
+
+/** The content of the key. A hash without fields does not exist. */
+export interface HashModel {
+  readonly fields: Map<string, number>;
+  /** The key holds a number instead of a hash. */
+  isNumber: boolean;
+}
+
+export interface HashAction {
+  /** For messages. */
+  readonly text: string;
+  readonly operation: Operation;
+  /** Changes the model, and returns the reply as `outcomeText` writes it, or a pattern for that text. */
+  readonly apply: (model: HashModel) => string | RegExp;
+  readonly kind: "command" | "script" | "failing script";
+}
+
+const fieldsCount = 3;
+const wrongType = "e:WRONG_TYPE";
+const scriptError = /^b:"-/;
+/** The reply to an addition may lack additions of transactions that are decided and not finished. */
+const anyInteger = /^i:/;
+
+/** The reply to HGETALL. */
+export function contentOf({ fields, isNumber }: HashModel): string {
+  const sorted = [...fields].sort(([left], [right]) => (left < right ? -1 : 1));
+  return isNumber ? wrongType : `[${sorted.map(([field, value]) => `b:${field},i:${value}`).join()}]`;
+}
+
+export function readAll(key: string): Extract<Operation, { readonly type: "fields" }> {
+  return { type: "fields", ...named(key), what: "all" };
+}
+
+export function drawHashAction(random: Random, key: string): HashAction {
+  const kind = random.below(10);
+  return kind < 6 ? drawCommand(random, key) : drawScript(random, key, kind >= 8);
+}
+
+function drawCommand(random: Random, key: string): HashAction {
+  const [field, value] = [`f${random.below(fieldsCount)}`, 1 + random.below(50)];
+  const name: KeyName = fieldName(0, bytesOf(key), bytesOf(field));
+  const { database } = name;
+  const onKey = (text: string, operation: Operation, apply: HashAction["apply"]): HashAction => {
+    return { text, operation, apply, kind: "command" };
+  };
+  const onHash = (text: string, operation: Operation, apply: HashAction["apply"]): HashAction =>
+    onKey(text, operation, (model) => (model.isNumber ? wrongType : apply(model)));
+  const choice = random.below(12);
+  if (choice < 3) {
+    return onHash(`HINCRBY ${field} ${value}`, { type: "add", ...name, delta: value }, ({ fields }) => {
+      fields.set(field, (fields.get(field) ?? 0) + value);
+      return anyInteger;
+    });
+  }
+  if (choice < 6) {
+    const pairs = [{ key: name.key, value: bytesOf(String(value)) }];
+    return onHash(`HSET ${field} ${value}`, { type: "setFields", database, pairs }, ({ fields }) => {
+      const isNew = !fields.has(field);
+      fields.set(field, value);
+      return `i:${Number(isNew)}`;
+    });
+  }
+  if (choice < 7) {
+    const operation = { type: "delete", database, keys: [name.key] } as const;
+    return onHash(`HDEL ${field}`, operation, ({ fields }) => `i:${Number(fields.delete(field))}`);
+  }
+  if (choice < 8) return onKey("HGETALL", readAll(key), contentOf);
+  if (choice < 9) {
+    const how = { condition: "always", returnPrevious: false, expiry: { type: "clear" } } as const;
+    return onKey("SET 1", { type: "set", ...named(key), value: bytesOf("1"), ...how }, (model) => {
+      // Unlike in Redis, SET does not replace a hash.
+      if (model.fields.size > 0) return wrongType;
+      model.isNumber = true;
+      return "ok";
+    });
+  }
+  return onKey("DEL", { type: "delete", database: 0, keys: [bytesOf(key)] }, (model) => `i:${Number(clear(model))}`);
+}
+
+/** A script of one to three calls. One that fails must leave nothing of them. */
+function drawScript(random: Random, key: string, fails: boolean): HashAction {
+  const calls = Array.from({ length: 1 + random.below(3) }, (): readonly [string, string?, number?] => {
+    const [field, value] = [`f${random.below(fieldsCount)}`, 1 + random.below(3)];
+    const choices = [["HINCRBY", field, value], ["HSET", field, value], ["HDEL", field], ["DEL"]] as const;
+    return choices[random.below(choices.length)] ?? ["DEL"];
+  });
+  const lines = calls.map(([command, ...args]) => {
+    return `redis.call(${[`'${command}'`, "KEYS[1]", ...args.map((arg) => `'${arg}'`)].join()})`;
+  });
+  const text = [...lines, fails ? "error('half way')" : "return redis.call('HLEN',KEYS[1])"].join(" ");
+  const apply = (model: HashModel): string | RegExp => {
+    if (fails || (model.isNumber && calls[0]?.[0] !== "DEL")) return scriptError;
+    const { fields } = model;
+    for (const [command, field = "", value = 0] of calls) {
+      if (command === "DEL") clear(model);
+      else if (command === "HDEL") fields.delete(field);
+      else fields.set(field, value + (command === "HSET" ? 0 : (fields.get(field) ?? 0)));
+    }
+    return `b:${JSON.stringify(`:${fields.size}\r\n`)}`;
+  };
+  return {
+    text: `EVAL "${text}"`,
+    operation: scriptCall(text, [key]),
+    apply,
+    kind: fails ? "failing script" : "script",
+  };
+}
+
+/** Deletes the key, and returns whether it existed. */
+function clear(model: HashModel): boolean {
+  const existed = model.isNumber || model.fields.size > 0;
+  model.fields.clear();
+  model.isNumber = false;
+  return existed;
+}

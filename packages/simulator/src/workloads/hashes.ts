@@ -1,0 +1,155 @@
+/**
+ * Clients change hashes in transactions, with commands and with scripts, some of which fail half way.
+ *
+ * Each transaction also writes its name into a register that belongs to the hash and lies in another slot, and gets the
+ * name before. That gives the order of the transactions, and a model replays them in this order and compares the
+ * replies. Refused transactions are not replayed, so the next replies show whatever they have left behind.
+ */
+import { QuipuError } from "@quipu/core";
+import type { OutcomeValue, TransactionCommand } from "@quipu/counters";
+import { check } from "../failure.ts";
+import { outcomeText } from "../text.ts";
+import { contentOf, drawHashAction, type HashAction, type HashModel, readAll } from "./hash-model.ts";
+import {
+  itemsOf,
+  type MixedWorkload,
+  named,
+  type ReadState,
+  replace,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
+
+const hashesCount = 2;
+const actionsMax = 4;
+
+interface Committed {
+  readonly name: string;
+  readonly actions: readonly HashAction[];
+  readonly replies: readonly OutcomeValue[];
+}
+
+/** One hash, as its clients know it. */
+class ReplayedHash {
+  readonly key: string;
+  readonly register: string;
+  readonly #model: HashModel = { fields: new Map(), isNumber: false };
+  /** The reply to HGETALL after each transaction that was replayed. */
+  readonly contents: string[] = [contentOf(this.#model)];
+  /** Transactions that wait for the reply to their predecessor, by what they found in the register. */
+  readonly #waiting = new Map<string, Committed>();
+  #last = "nil";
+
+  constructor(number: number) {
+    this.key = `hash${number}`;
+    this.register = `last writer ${number}`;
+  }
+
+  /** `previous`: what the transaction found in the register. */
+  committed(previous: string, committed: Committed): void {
+    check(!this.#waiting.has(previous), "serializability", () => `two transactions on ${this.key} follow ${previous}`);
+    this.#waiting.set(previous, committed);
+    for (let next = this.#waiting.get(this.#last); next !== undefined; next = this.#waiting.get(this.#last)) {
+      this.#waiting.delete(this.#last);
+      this.#replay(next);
+    }
+  }
+
+  #replay({ name, actions, replies }: Committed): void {
+    const before = contentOf(this.#model);
+    for (const [at, action] of actions.entries()) {
+      const [expected, reply] = [action.apply(this.#model), outcomeText(replies[at] as OutcomeValue)];
+      check(typeof expected === "string" ? reply === expected : expected.test(reply), "hash", () => {
+        const all = actions.map(({ text }) => text).join("; ");
+        return `${this.key} was ${before}; command ${at + 1} of ${name} (${all}) answered ${reply}, not ${expected}`;
+      });
+    }
+    this.contents.push(contentOf(this.#model));
+    this.#last = `b:${name}`;
+  }
+
+  checkState(read: ReadState): void {
+    const lost = [...this.#waiting.keys()].join();
+    check(
+      lost === "",
+      "serializability",
+      () => `transactions on ${this.key} follow ${lost}, which is not the last one`,
+    );
+    const [found, expected] = [outcomeText(read(readAll(this.key))), contentOf(this.#model)];
+    check(found === expected, "hash", () => `${this.key} is ${found} at the end, not ${expected}`);
+  }
+}
+
+export class HashWorkload implements MixedWorkload {
+  readonly #options: WorkloadOptions;
+  readonly #hashes: readonly ReplayedHash[];
+  /** Plain reads. `from`: so many transactions were known to be done when the read began. */
+  readonly #reads: { readonly hash: ReplayedHash; readonly from: number; readonly reply: string }[] = [];
+  #requests = 0;
+
+  constructor(options: WorkloadOptions) {
+    this.#options = options;
+    // Other keys in each run: the hash is now on the shard that decides, and now on another one.
+    const first = options.random.below(1_000);
+    this.#hashes = Array.from({ length: hashesCount }, (_, number) => new ReplayedHash(first + number));
+  }
+
+  async step(): Promise<void> {
+    const { random } = this.#options;
+    const hash = this.#hashes[random.below(hashesCount)] as ReplayedHash;
+    const choice = random.below(10);
+    if (choice < 2) return await this.#read(hash);
+    const name = `h${this.#requests++}`;
+    const actions = Array.from({ length: 1 + random.below(actionsMax) }, () => drawHashAction(random, hash.key));
+    const command = transaction("each", [replace(hash.register, name), ...actions.map(({ operation }) => operation)]);
+    await (choice < 4 ? this.#refused(name, command) : this.#commit(name, command, hash, actions));
+  }
+
+  async #commit(name: string, command: TransactionCommand, hash: ReplayedHash, actions: HashAction[]): Promise<void> {
+    const { asker, effects } = this.#options;
+    const isOverShards = asker.isOverShards(command);
+    const outcome = await asker.askUntilKnown(name, command);
+    const [previous, ...replies] = itemsOf(outcome);
+    check(previous !== undefined && replies.length === actions.length, "reply-differs", () => {
+      return `${name} (${actions.map(({ text }) => text).join("; ")}) answered ${outcomeText(outcome)}`;
+    });
+    const before = hash.contents.at(-1);
+    hash.committed(outcomeText(previous), { name, actions, replies });
+    if (actions.some(({ kind }) => kind === "failing script")) effects.count("failed script undone");
+    if (hash.contents.at(-1) === before) return;
+    effects.count("hash changed");
+    if (isOverShards) effects.count("hash changed over shards");
+    if (isOverShards && actions.some(({ kind }) => kind === "script")) effects.count("script on a hash over shards");
+  }
+
+  /** The same transaction with a condition that does not hold, or with a last command that fails, on any shard. */
+  async #refused(name: string, command: TransactionCommand): Promise<void> {
+    const { asker, random, effects } = this.#options;
+    const absent = `absent ${name}`;
+    const failing = [replace(absent, "text"), { type: "add", ...named(absent), delta: 1 } as const];
+    const spoiled: TransactionCommand = random.chance(1, 2)
+      ? { ...command, conditions: [{ type: "exists", expected: true, ...named(absent) }] }
+      : transaction("all", [...command.operations, ...failing]);
+    const outcome = await asker.askUntilKnown(name, spoiled);
+    check(outcome.type === "error", "reply-differs", () => `${name} must fail, and answered ${outcomeText(outcome)}`);
+    effects.count("refused transaction undone");
+  }
+
+  async #read(hash: ReplayedHash): Promise<void> {
+    const from = hash.contents.length - 1;
+    const answer = await this.#options.asker.read(readAll(hash.key));
+    if (!(answer instanceof QuipuError)) this.#reads.push({ hash, from, reply: outcomeText(answer) });
+  }
+
+  checkState(read: ReadState): void {
+    for (const hash of this.#hashes) hash.checkState(read);
+  }
+
+  checkHistory(): void {
+    for (const { hash, from, reply } of this.#reads) {
+      const { key, contents } = hash;
+      const name = contents.includes(reply) ? "read-stale" : "hash";
+      check(contents.includes(reply, from), name, () => `${key} was read as ${reply} after it was ${contents[from]}`);
+    }
+  }
+}

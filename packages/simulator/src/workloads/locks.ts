@@ -1,0 +1,181 @@
+/**
+ * Clients that take turns. Each waits for a lock, writes its token into two registers, one of them on another shard
+ * perhaps, and gives the lock back; or is paused while it has the lock, and writes when it continues; or is never heard
+ * of again.
+ *
+ * Every write returns the token before it. So if somebody writes under a lock that others have got since, or two have
+ * it at once, or a lower token gets it after a higher one, a register shows it. Before it writes, a holder reads both
+ * with plain reads: if the write is accepted, it must replace what was read, or an update of the holder before is lost.
+ */
+import type { Condition, OutcomeValue } from "@quipu/counters";
+import { QuipuError, type Random } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { bytesOf } from "../text.ts";
+import { check } from "../failure.ts";
+import type { Effects } from "../effects.ts";
+import type { Asker } from "./asker.ts";
+import {
+  type MixedWorkload,
+  named,
+  numberOf,
+  type ReadState,
+  replace,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
+
+const lockCount = 2;
+/** Enough that a client is seldom paused for longer without meaning to. */
+const leaseMsMin = 200;
+
+interface Held {
+  readonly lock: number;
+  readonly token: number;
+}
+
+export class LockWorkload implements MixedWorkload {
+  readonly #effects: Effects;
+  readonly #asker: Asker;
+  readonly #random: Random;
+  readonly #isOver: () => boolean;
+  /** Tokens of each lock, whoever has got them. */
+  readonly #given: readonly Set<number>[] = Array.from({ length: lockCount }, () => new Set());
+  /** In all keys, so that they lie on other shards in each run. */
+  readonly #salt: number;
+  #requests = 0;
+
+  constructor({ asker, random, effects, isOver }: WorkloadOptions) {
+    this.#effects = effects;
+    this.#salt = random.below(1_000);
+    this.#asker = asker;
+    this.#random = random;
+    this.#isOver = isOver;
+  }
+
+  async step(): Promise<void> {
+    const leaseMs = leaseMsMin * (1 + this.#random.below(4));
+    const held = await this.#take(this.#random.below(lockCount), leaseMs);
+    if (held === undefined) return;
+    // Some are paused for longer than they have the lock.
+    if (this.#random.chance(1, 5)) await this.#asker.pause(4_000 * leaseMs);
+    for (let writes = this.#random.below(4); writes > 0; writes--) {
+      if (!(await this.#write(held))) return;
+    }
+    if (this.#random.chance(1, 2)) return await this.#leaveDuringWrite(held);
+    if (this.#random.chance(1, 2)) await this.#loseKnowingly(held);
+    if (this.#random.chance(3, 4))
+      await this.#asker.ask({ type: "unlock", ...this.#nameOf(held.lock), token: held.token });
+  }
+
+  async #take(lock: number, leaseMs: number): Promise<Held | undefined> {
+    const waitMs = this.#random.chance(1, 4) ? 0 : 5_000;
+    const delayMs = this.#random.chance(1, 2) ? 0 : leaseMs;
+    const terms = { leaseMs, waitMs, delayMs, permits: 1, owner: null } as const;
+    const name = `lock${this.#requests++}`;
+    const outcome = await this.#asker.askUntilKnown(name, { type: "lock", ...this.#nameOf(lock), ...terms });
+    if (outcome.type === "nil") return undefined;
+    const token = numberOf(outcome.type === "array" ? outcome.items[0] : outcome);
+    const given = this.#given[lock] as Set<number>;
+    check(!given.has(token), "lock", () => `${name} has token ${token}, which another request for lock ${lock} has`);
+    given.add(token);
+    const isHeld = outcome.type !== "array" || (await this.#wait({ lock, token }));
+    return isHeld ? { lock, token } : undefined;
+  }
+
+  /** Whoever is asked knows the place in line. */
+  async #wait({ lock, token }: Held): Promise<boolean> {
+    for (;;) {
+      const answer = await this.#asker.ask({ type: "awaitLock", ...this.#nameOf(lock), token });
+      if (!(answer instanceof QuipuError)) {
+        if (answer.type === "nil") return false;
+        if (answer.type === "integer" && answer.value === 1) return true;
+      }
+      // At the end of the run, nobody waits for an owner that is never heard of again.
+      if (this.#isOver()) {
+        await this.#asker.ask({ type: "unlock", ...this.#nameOf(lock), token });
+        return false;
+      }
+      // Without a pause, a client of a cell without a majority would ask all the time.
+      await this.#asker.pause(20_000);
+    }
+  }
+
+  /** False: the lock is lost. */
+  async #write({ lock, token }: Held): Promise<boolean> {
+    const fence: Condition = { type: "locked", ...this.#nameOf(lock), value: token };
+    const registers = this.#registersOf(lock);
+    const reads = await Promise.all(registers.map((key) => this.#asker.read({ type: "get", ...named(key) })));
+    const writes = transaction(
+      "all",
+      registers.map((register) => replace(register, token)),
+    );
+    const outcome = await this.#asker.askUntilKnown(`write${this.#requests++}`, { ...writes, conditions: [fence] });
+    if (isFenced(outcome)) {
+      this.#effects.count("fenced write refused");
+      return false;
+    }
+    const before = outcome.type === "array" ? outcome.items.map(numberOf) : [];
+    check(before.length === 2, "reply-differs", () => `a fenced write answered ${JSON.stringify(outcome)}`);
+    check(
+      before.every((last) => last <= token),
+      "lock",
+      () => `token ${token} of lock ${lock} wrote after token ${Math.max(...before)}`,
+    );
+    check(before[0] === before[1], "transaction-torn", () => `lock ${lock}: the registers had ${before.join(" and ")}`);
+    this.#effects.count("fenced write");
+    const [replaced = 0] = before;
+    for (const read of reads) {
+      if (read instanceof QuipuError) continue;
+      const seen = numberOf(read);
+      check(seen === replaced, "lock", () => `token ${token} of lock ${lock} read ${seen}, and replaced ${replaced}`);
+      if (replaced > 0 && replaced < token) this.#effects.count("read by the next holder");
+    }
+    return true;
+  }
+
+  /** Gives the lock back, perhaps through another node, before it knows the outcome of its last write. */
+  async #leaveDuringWrite(held: Held): Promise<void> {
+    const leave = async (): Promise<void> => {
+      await this.#asker.pause(this.#random.chance(1, 2) ? 10_000 : 100_000);
+      await this.#asker.ask({ type: "unlock", ...this.#nameOf(held.lock), token: held.token });
+    };
+    await Promise.all([this.#write(held), leave()]);
+  }
+
+  /** Once the lease is known to be over, no write may succeed, also if nobody else has the lock yet. */
+  async #loseKnowingly(held: Held): Promise<void> {
+    await this.#asker.pause(3_000 * leaseMsMin);
+    const renewed = await this.#asker.ask({
+      type: "renewLock",
+      ...this.#nameOf(held.lock),
+      token: held.token,
+      leaseMs: 1,
+    });
+    if (renewed instanceof QuipuError || !isFenced(renewed)) return;
+    const isAccepted = await this.#write(held);
+    check(!isAccepted, "lock", () => `token ${held.token} wrote after it had lost lock ${held.lock}`);
+  }
+
+  checkState(read: ReadState): void {
+    for (let lock = 0; lock < lockCount; lock++) {
+      const [first, second] = this.#registersOf(lock).map((key) => numberOf(read({ type: "get", ...named(key) })));
+      check(first === second, "transaction-torn", () => `lock ${lock}: the registers have ${first} and ${second}`);
+    }
+  }
+
+  /** The two of each lock, which are always written together. */
+  #registersOf(lock: number): readonly [string, string] {
+    return [`first${lock} ${this.#salt}`, `second${lock} ${this.#salt}`];
+  }
+
+  /** Lock 0 is in the slot that decides its transactions, where nothing stays claimed after the decision. */
+  #nameOf(lock: number): ReturnType<typeof named> {
+    const [first, second] = this.#registersOf(lock);
+    const anchor = keySlot(bytesOf(first)) < keySlot(bytesOf(second)) ? first : second;
+    return named(lock === 0 ? `lock {${anchor}}` : `lock${lock} ${this.#salt}`);
+  }
+}
+
+function isFenced(outcome: OutcomeValue): boolean {
+  return outcome.type === "error" && outcome.code === "FENCED";
+}

@@ -1,0 +1,124 @@
+/**
+ * Clients call a script by its hash and take tokens of rate limiters, and others read the events of what the script
+ * changes ({@link EventFollower}).
+ *
+ * A script that was loaded once must be known for ever, on each node and in each shard. At the end each counter is the
+ * number of its calls, and each limiter has let through exactly as many requests as it has tokens.
+ */
+import { QuipuError } from "@quipu/core";
+import type { OutcomeValue } from "@quipu/counters";
+import type { CellHost } from "../cell/host.ts";
+import { check } from "../failure.ts";
+import { outcomeText, textOf } from "../text.ts";
+import { EventFollower } from "./event-follower.ts";
+import { Tally } from "./tallies.ts";
+import {
+  itemsOf,
+  type MixedWorkload,
+  named,
+  type ReadState,
+  scriptCall,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
+
+const counterPrefix = "counter ";
+const retryUsMax = 50_000;
+
+const tokens = 5;
+/** So long that no clock in a run brings one back. */
+const tokenSeconds = 100_000_000;
+/** Then there is a new limiter. */
+const requestsPerLimiter = 12;
+
+const increment = "return redis.call('INCR', KEYS[1])";
+
+interface Limiter {
+  begun: number;
+  admitted: number;
+}
+
+export class ScriptWorkload implements MixedWorkload {
+  readonly #options: WorkloadOptions;
+  readonly #counters: readonly Tally[];
+  readonly #limiters: Limiter[] = [];
+  #requests = 0;
+
+  constructor(options: WorkloadOptions, counters: number) {
+    this.#options = options;
+    this.#counters = Array.from({ length: counters }, (_, number) => new Tally(`${counterPrefix}${number}`));
+  }
+
+  async open(): Promise<void> {
+    const { asker } = this.#options;
+    const { hash, source } = scriptCall(increment, []);
+    for (;;) {
+      const answer = await asker.ask({ type: "loadScript", database: null, script: { hash, source } });
+      if (!(answer instanceof QuipuError) && answer.type === "ok") return;
+      await asker.pause(retryUsMax);
+    }
+  }
+
+  /** Reads events until it has seen the last value of each counter. */
+  follow(hosts: readonly CellHost[]): Promise<void> {
+    const { asker, isOver } = this.#options;
+    const isFinal = (): boolean => isOver() && this.#counters.every((each) => each.begun === each.acknowledged);
+    const values = (): ReadonlyMap<string, number> =>
+      new Map(this.#counters.filter(({ begun }) => begun > 0).map(({ key, begun }) => [key, begun]));
+    return new EventFollower({
+      ...{ ...this.#options, hosts, prefix: counterPrefix },
+      pause: (usMax) => asker.pause(usMax),
+      last: () => (isFinal() ? values() : undefined),
+    }).run();
+  }
+
+  step(): Promise<void> {
+    return this.#options.random.chance(1, 4) ? this.#takeToken() : this.#call();
+  }
+
+  /** One call, or several as one transaction. */
+  async #call(): Promise<void> {
+    const { asker, random } = this.#options;
+    const draw = (): Tally => this.#counters[random.below(this.#counters.length)] as Tally;
+    const counters = [...new Set(Array.from({ length: 1 + random.below(3) }, draw))];
+    for (const counter of counters) counter.begun += 1;
+    const calls = counters.map(({ key }) => ({ ...scriptCall(increment, [key]), source: null }));
+    const outcome = await asker.askUntilKnown(`call${this.#requests++}`, transaction("all", calls));
+    for (const [at, counter] of counters.entries()) this.#called(counter, itemsOf(outcome)[at] ?? outcome);
+  }
+
+  #called(counter: Tally, outcome: OutcomeValue): void {
+    const reply = outcome.type === "bytes" ? textOf(outcome.value) : outcomeText(outcome);
+    check(
+      !/NO_?SCRIPT/.test(reply),
+      "script-forgotten",
+      () => `the script for ${counter.key} was loaded, and is unknown`,
+    );
+    const value = Number(/^:(\d+)\r\n$/.exec(reply)?.[1]);
+    check(value > 0, "reply-differs", () => `a script on ${counter.key} answered ${reply}`);
+    counter.raisedTo(value);
+    this.#options.effects.count("script called by its hash");
+  }
+
+  async #takeToken(): Promise<void> {
+    if ((this.#limiters.at(-1)?.begun ?? Infinity) >= requestsPerLimiter)
+      this.#limiters.push({ begun: 0, admitted: 0 });
+    const number = this.#limiters.length - 1;
+    const limiter = this.#limiters[number] as Limiter;
+    limiter.begun += 1;
+    const rate = { maxBurst: tokens - 1, count: 1, periodSeconds: tokenSeconds, quantity: 1 } as const;
+    const take = { type: "throttle", ...named(`limiter ${number}`), ...rate } as const;
+    const outcome = await this.#options.asker.askUntilKnown(`take${this.#requests++}`, take);
+    const [isLimited] = itemsOf(outcome);
+    check(isLimited?.type === "integer", "reply-differs", () => `a limiter answered ${outcomeText(outcome)}`);
+    if (isLimited.value === 0) limiter.admitted += 1;
+  }
+
+  checkState(read: ReadState): void {
+    for (const counter of this.#counters) counter.checkState(read);
+    for (const [number, { begun, admitted }] of this.#limiters.entries()) {
+      const expected = Math.min(tokens, begun);
+      check(admitted === expected, "bounds", () => `limiter ${number} let ${admitted} of ${begun} requests through`);
+    }
+  }
+}

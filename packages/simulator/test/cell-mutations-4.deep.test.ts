@@ -1,0 +1,4 @@
+/** Deliberate bugs of a cell, part 4 of 4: the check that is named for each must catch it. */
+import { cellMutationTests } from "./cell-mutation-runs.ts";
+
+cellMutationTests(3);

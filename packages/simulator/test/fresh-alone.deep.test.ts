@@ -1,0 +1,20 @@
+/** Nodes that are alone on fresh seeds, with whatever features the seeds draw. */
+import { test } from "vitest";
+import { expectFreshSeedsToHold } from "./cell-runs.ts";
+
+test("no check fails, and faults meet the node while it starts, serves and writes a checkpoint", async () => {
+  await expectFreshSeedsToHold({
+    name: "alone",
+    seeds: 100,
+    swarm: { nodes: 1 },
+    faults: [
+      ["crash at an event", "starting"],
+      ["crash at an event", "leader"],
+      ["crash at an event", "checkpointing"],
+      ["append's answer lost", "leader"],
+      ["EIO on sync", "leader"],
+      ["damage refused", "starting"],
+      ["switch to local: done", "leader"],
+    ],
+  });
+});

@@ -1,7 +1,0 @@
-/** Rules that change while clients write, and quotas whose windows end, through crashes, lost messages and new leaders. */
-import { test } from "vitest";
-import { expectCellToHold } from "./cell-runs.ts";
-
-test.each([20_101, 20_102, 20_103, 20_104, 20_105, 20_106])("a node that is alone, seed %i", async (seed) => {
-  await expectCellToHold(seed, { nodes: 1, changesRules: true });
-});

@@ -1,0 +1,37 @@
+/** The settings that seeds draw, and those that stored seeds fix. */
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
+import { isPossible } from "../src/cell/features.ts";
+import { cellMutationCases, parseStoredSeeds, settingsOfSeed } from "../src/mod.ts";
+
+const drawn = Array.from({ length: 2_000 }, (_, seed) => settingsOfSeed(seed));
+const testdata = (name: string): string => readFileSync(new URL(`../testdata/${name}`, import.meta.url), "utf8");
+
+test.each(Object.entries(isPossible))("at least one seed in thirty allows: %s", (_, allows) => {
+  expect(drawn.filter(allows).length).toBeGreaterThan(drawn.length / 30);
+});
+
+test("every two features meet in some seed, except that a service loses batches only where logs stay", () => {
+  const effects = Object.entries(isPossible);
+  const apart = effects.flatMap(([name, allows], at) => {
+    const others = effects.slice(at + 1).filter(([, also]) => !drawn.some((swarm) => allows(swarm) && also(swarm)));
+    return others.map(([other]) => `${name} / ${other}`);
+  });
+  expect(apart).toEqual([
+    "shard moved / lost batches refused",
+    "planner changed a placement / lost batches refused",
+    "node left the cell / lost batches refused",
+    "log switched / lost batches refused",
+  ]);
+});
+
+test("stored seeds fix every setting, so that they stay the same runs when seeds draw something else", () => {
+  for (const { seed, name, swarm } of parseStoredSeeds(testdata("cell-seeds.txt"))) {
+    expect(settingsOfSeed(seed, swarm), `add the new setting to "${name}" in cell-seeds.txt`).toEqual(swarm);
+  }
+});
+
+test("every mutation has a stored seed", () => {
+  const stored = Object.keys(JSON.parse(testdata("mutation-seeds.json")) as object);
+  expect(stored, "run: npm run sim -- --mutations --update").toEqual(cellMutationCases.map(({ name }) => name));
+});

@@ -1,0 +1,10 @@
+/** Short runs of a node that is alone, on fresh seeds: a model checks every reply, also under rules and on hashes. */
+import { freshSeed } from "@quipu/processes/testing";
+import { test } from "vitest";
+import { noFeatures } from "../src/mod.ts";
+import { expectCellToHold } from "./cell-runs.ts";
+
+test.each([{}, { changesRules: true }, { usesHashes: true }])("no check fails with %o", async (features) => {
+  const seed = freshSeed(`short alone ${Object.keys(features).join()}`);
+  await expectCellToHold(seed, { ...noFeatures, ...features, nodes: 1, goes: 80 });
+});
