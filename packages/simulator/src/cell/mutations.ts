@@ -395,7 +395,10 @@ const backedUp: Favours = {
 };
 
 const backups: Readonly<Record<BackupMutation, Trap>> = {
-  "backup-reads-logs-once": ["transaction-torn", { ...backedUp, wallJumps: 2_000, protocol: "two" }],
+  "backup-reads-logs-once": [
+    "transaction-torn",
+    { ...backedUp, clients: 10, accounts: 20, latencyUs: 50, ioLatencyUsMax: 5_000, transfers: 2_000, protocol: "two" },
+  ],
   "restore-forgets-late-finishes": ["transaction-torn", backedUp],
   "restore-without-logs": ["transaction-torn", backedUp],
   "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
@@ -448,7 +451,18 @@ const lateFinishes: Favours = {
 
 const reads: Readonly<Record<string, Trap>> = {
   "half a transaction is seen": ["serializability", { ...lateFinishes, workloads: ["registers"] }],
-  "an update under a lock is lost": ["lock", lateFinishes],
+  "an update under a lock is lost": [
+    "lock",
+    {
+      ...lateFinishes,
+      shards: 4,
+      pauses: 0,
+      kills: 1_500,
+      restartUsMax: 50_000,
+      ioLatencyUsMax: 30_000,
+      electionTicks: 5,
+    },
+  ],
 };
 
 /** Clients that call scripts, and readers of events that go from node to node. */

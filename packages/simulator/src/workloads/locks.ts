@@ -25,6 +25,8 @@ import {
 } from "./workload.ts";
 
 const lockCount = 2;
+/** A write stores its token times this, plus a number of its own, so that every write changes the registers. */
+const tokenFactor = 1_000_000;
 /** Enough that a client is seldom paused for longer without meaning to. */
 const leaseMsMin = 200;
 
@@ -104,12 +106,13 @@ export class LockWorkload implements MixedWorkload {
   async #write({ lock, token }: Held): Promise<boolean> {
     const fence: Condition = { type: "locked", ...this.#nameOf(lock), value: token };
     const registers = this.#registersOf(lock);
+    const number = this.#requests++;
     const reads = await Promise.all(registers.map((key) => this.#asker.read({ type: "get", ...named(key) })));
     const writes = transaction(
       "all",
-      registers.map((register) => replace(register, token)),
+      registers.map((register) => replace(register, token * tokenFactor + number)),
     );
-    const outcome = await this.#asker.askUntilKnown(`write${this.#requests++}`, { ...writes, conditions: [fence] });
+    const outcome = await this.#asker.askUntilKnown(`write${number}`, { ...writes, conditions: [fence] });
     if (isFenced(outcome)) {
       this.#effects.count("fenced write refused");
       return false;
@@ -117,9 +120,9 @@ export class LockWorkload implements MixedWorkload {
     const before = outcome.type === "array" ? outcome.items.map(numberOf) : [];
     check(before.length === 2, "reply-differs", () => `a fenced write answered ${JSON.stringify(outcome)}`);
     check(
-      before.every((last) => last <= token),
+      before.every((last) => last < (token + 1) * tokenFactor),
       "lock",
-      () => `token ${token} of lock ${lock} wrote after token ${Math.max(...before)}`,
+      () => `token ${token} of lock ${lock} wrote after token ${Math.floor(Math.max(...before) / tokenFactor)}`,
     );
     check(before[0] === before[1], "transaction-torn", () => `lock ${lock}: the registers had ${before.join(" and ")}`);
     this.#effects.count("fenced write");
@@ -128,7 +131,7 @@ export class LockWorkload implements MixedWorkload {
       if (read instanceof QuipuError) continue;
       const seen = numberOf(read);
       check(seen === replaced, "lock", () => `token ${token} of lock ${lock} read ${seen}, and replaced ${replaced}`);
-      if (replaced > 0 && replaced < token) this.#effects.count("read by the next holder");
+      if (replaced > 0 && replaced < token * tokenFactor) this.#effects.count("read by the next holder");
     }
     return true;
   }
