@@ -1,7 +1,7 @@
 /** Loads the chain of a virtual log from its metadata store, or creates it. */
 import { invariant, lsn, QuipuError } from "@quipu/core";
 import type { Chain, MetadataStore, Register } from "../loglet.ts";
-import { decodeChain, encodeChain, foundedChain } from "./chain.ts";
+import { decodeChain, encodeChain, foundedChain, isNamed } from "./chain.ts";
 import type { VirtualLogOptions } from "./options.ts";
 
 /** Undefined: the log has not been founded yet. */
@@ -19,9 +19,10 @@ export async function found(options: VirtualLogOptions): Promise<Chain> {
   const first = founding ?? { engine: initialEngine, parameters: await engine.prepare() };
   const chain = foundedChain(lsn(1), first);
   if (await metadata.compareAndSet(key, 0, encodeChain(chain))) return chain;
-  if (founding === undefined) await engine.discard(first.parameters);
   const stored = await load(options);
   invariant(stored !== undefined, `the chain ${key} is missing`);
+  // A metadata store may report its own change as another writer's. So check the chain itself.
+  if (founding === undefined && !isNamed(stored, first)) await engine.discard(first.parameters);
   return stored;
 }
 

@@ -395,9 +395,10 @@ const backedUp: Favours = {
 };
 
 const backups: Readonly<Record<BackupMutation, Trap>> = {
+  // The node with the fastest clock sets the cut, and then writes nothing for a while.
   "backup-reads-logs-once": [
     "transaction-torn",
-    { ...backedUp, clients: 10, accounts: 20, latencyUs: 50, ioLatencyUsMax: 5_000, transfers: 2_000, protocol: "two" },
+    { ...backedUp, latencyUs: 50, pauses: 2_000, pauseUsMax: 1_000_000, patienceUs: 300_000 },
   ],
   "restore-forgets-late-finishes": ["transaction-torn", backedUp],
   "restore-without-logs": ["transaction-torn", backedUp],
