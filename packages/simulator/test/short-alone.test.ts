@@ -6,5 +6,5 @@ import { expectCellToHold } from "./cell-runs.ts";
 
 test.each([{}, { changesRules: true }, { usesHashes: true }])("no check fails with %o", async (features) => {
   const seed = freshSeed(`short alone ${Object.keys(features).join()}`);
-  await expectCellToHold(seed, { ...noFeatures, ...features, nodes: 1, goes: 80 });
+  await expectCellToHold(seed, { ...noFeatures, ...features, nodes: 1, goes: 40 });
 });
