@@ -452,18 +452,6 @@ const lateFinishes: Favours = {
 
 const reads: Readonly<Record<string, Trap>> = {
   "half a transaction is seen": ["serializability", { ...lateFinishes, workloads: ["registers"] }],
-  "an update under a lock is lost": [
-    "lock",
-    {
-      ...lateFinishes,
-      shards: 4,
-      pauses: 0,
-      kills: 1_500,
-      restartUsMax: 50_000,
-      ioLatencyUsMax: 30_000,
-      electionTicks: 5,
-    },
-  ],
 };
 
 /** Clients that call scripts, and readers of events that go from node to node. */
