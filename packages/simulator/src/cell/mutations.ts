@@ -395,10 +395,9 @@ const backedUp: Favours = {
 };
 
 const backups: Readonly<Record<BackupMutation, Trap>> = {
-  // The node with the fastest clock sets the cut, and then writes nothing for a while.
   "backup-reads-logs-once": [
     "transaction-torn",
-    { ...backedUp, latencyUs: 50, pauses: 2_000, pauseUsMax: 1_000_000, patienceUs: 300_000 },
+    { ...backedUp, clients: 10, driftPerThousand: 50, wallJumps: 200, protocol: "three" },
   ],
   "restore-forgets-late-finishes": ["transaction-torn", backedUp],
   "restore-without-logs": ["transaction-torn", backedUp],
