@@ -17,6 +17,7 @@ import { generate } from "../packages/server/test/fuzz/generator.ts";
 import { startRedisPeer } from "../packages/server/test/fuzz/redis-peer.ts";
 import { runScenario } from "../packages/server/test/fuzz/run.ts";
 import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
+import { startWatchdog } from "../packages/server/test/fuzz/watchdog.ts";
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
@@ -46,6 +47,7 @@ const coverage = new Coverage();
 const seedsByKind = new Map<string, number[]>();
 const endMs = performance.now() + minutes * 60_000;
 let seed = firstSeed;
+startWatchdog(() => `a request of seed ${seed}`);
 try {
   do {
     const scenario = generate(seed);
