@@ -135,6 +135,15 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
+    subject: "Refused",
+    text: "A `Q.BATCH` cannot settle or release a hold whose id and counters are on several shards. The SDK sends these commands alone.",
+    example: [command("Q.HOLD cart 60000 ADD a 1 ADD b 1"), { type: "list", words: ["Q.BATCH", session, "1", "1"], parts: commands("Q.RELEASE cart") }],
+    changesState: true,
+    matches: (difference) =>
+      is(difference, "q.settle q.release") && difference.around.map(headOf).includes("q.batch") && fails(difference.reply, /^TRYAGAIN/),
+  },
+  {
+    from: "shards",
     matches: (difference) => !is(difference, "hscan") && differInChoiceOfKeys(difference),
     subject: "Other replies",
     text: "`KEYS` and `SCAN` return the keys in another order, `SCAN` with other cursors, and `RANDOMKEY` chooses another key.",

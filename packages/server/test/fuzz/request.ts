@@ -157,7 +157,7 @@ export function headOf(request: Request): string {
 /** The request, and all requests inside it. */
 export const treeOf = (request: Request): readonly Request[] => [request, ...partsOf(request).flatMap(treeOf)];
 
-/** A line for redis-cli. Only a run of more than 200 equal characters cannot be pasted: it is shown as `<65535 times k>`. */
+/** A line for redis-cli. Only words near the limits cannot be pasted: they are shown as `<65535 times a>`. */
 export function printed(words: Words): string {
   const escape = (character: string): string =>
     /["\\]/.test(character) ? `\\${character}` : `\\x${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
@@ -167,10 +167,5 @@ export function printed(words: Words): string {
 }
 
 export function abridged(text: string): string {
-  let short = "";
-  for (let start = 0, end = 0; start < text.length; start = end) {
-    while (text[end] === text[start]) end += 1;
-    short += end - start > 200 ? `<${end - start} times ${text[start]}>` : text.slice(start, end);
-  }
-  return short;
+  return text.length <= 200 ? text : text.replaceAll(/a{201,}/g, (run) => `<${run.length} times a>`);
 }

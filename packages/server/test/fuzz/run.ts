@@ -129,6 +129,8 @@ class CheckedNode {
       if (mayWait) throw new EndOfScenario();
       throw new Failure("answered", `no reply on ${this.#name}`);
     }
+    const internal = replies.map(shown).find((text) => text.includes("an internal error"));
+    if (internal !== undefined) throw new Failure("throws", `${this.#name}: ${internal.slice(0, 200)}`);
     if (client.endsWith("visitor")) {
       const answered = requests.map((request, at) => ({ request, reply: replies[at], around: [] }));
       for (const { request, reply } of answered)

@@ -44,6 +44,8 @@ function* simplerSteps(step: Step): Generator<Step> {
 
 /** Each try starts two nodes, so the search is limited. */
 const triesMax = 600;
+/** Steps of all tries together. */
+const stepsMax = 4_000;
 
 /** Returns the run of the smallest scenario that was found to fail in the same way. */
 export async function shrink(
@@ -53,8 +55,11 @@ export async function shrink(
 ): Promise<FailedRun> {
   let best = { steps: scenario.steps.slice(0, failed.steps), failed };
   let tries = 0;
+  let stepsRun = 0;
   const fails = async (steps: readonly Step[]): Promise<boolean> => {
-    if ((tries += 1) > triesMax) return false;
+    tries += 1;
+    stepsRun += steps.length;
+    if (tries > triesMax || stepsRun > stepsMax) return false;
     // A failure before the restarts at the end does not need them.
     const hasEnding = failed.steps > scenario.steps.length;
     const run = await runScenario({ ...scenario, steps }, { ...options, hasEnding });
