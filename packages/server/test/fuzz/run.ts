@@ -186,7 +186,10 @@ class CheckedNode {
     const first = this.#firstReplies.get(name);
     const { nowMs } = this.node;
     if (first === undefined || first.untilMs <= nowMs) {
-      const isRefused = isError(reply) || reply.type === "_";
+      // A command with a condition, such as Q.CAS, is refused without an error. These have none.
+      const isRefused = !innermost(request, reply).some(
+        (part) => /^(h?incr(by)?|decr(by)?|append|[hm]set)$/.test(headOf(part.request)) && !isError(part.reply),
+      );
       // Errors from before the log are not stored. Those of the data are.
       const isStored = !isError(reply) || /^(OUTOFBOUNDS|WRONGTYPE|CONFLICT|ONLYUP|HELD)/.test(reply.text);
       if (isStored)
