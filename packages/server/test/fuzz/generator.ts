@@ -47,7 +47,8 @@ function changesConnection({ name, group, flags }: CommandEntry): boolean {
 /** Redis has these too, and their replies are about the data, not about the server. */
 function isComparable({ name, group, since }: CommandEntry): boolean {
   const isAboutData = ["string", "hash", "generic", "scripting", "transactions"].includes(group);
-  const isInRedis = group !== "quipu" && since <= "7.0.0" && !name.endsWith("|help");
+  // In Redis, WAIT would wait for replicas.
+  const isInRedis = group !== "quipu" && name !== "wait" && since <= "7.0.0" && !name.endsWith("|help");
   return isInRedis && (isAboutData || ["ping", "echo", "select", "dbsize", "flushdb", "flushall"].includes(name));
 }
 

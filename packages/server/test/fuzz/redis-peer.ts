@@ -32,7 +32,8 @@ class RedisConnection {
 
   async send(lines: readonly Words[]): Promise<readonly Reply[]> {
     this.socket.write(encode(lines));
-    while (this.#inbox.replies.length < lines.length) await once(this.socket, "data");
+    const signal = AbortSignal.timeout(60_000);
+    while (this.#inbox.replies.length < lines.length) await once(this.socket, "data", { signal });
     return this.#inbox.replies.splice(0);
   }
 }
