@@ -292,13 +292,12 @@ class Generator {
     }
     if (dice < 21 && !this.#isForRedis) {
       const command = this.#plain(this.#named(this.#pick(["q.lock", "q.hold", "q.hold", "q.rule|set"])));
-      const wrapper = this.#pick([undefined, "q.once", "q.fence"]);
-      const isWrapped = wrapper !== undefined && headOf(command) !== "q.rule|set";
-      return [
-        this.#send([
-          isWrapped ? { type: "wrapper", words: this.#words(this.#named(wrapper)), inner: command } : command,
-        ]),
-      ];
+      if (headOf(command) === "q.rule|set" || this.#random.chance(1, 3)) return [this.#send([command])];
+      const outer = this.#pick(this.#all.filter((entry) => isWrapper(entry) || isList(entry)));
+      const words = this.#words(outer);
+      if (isWrapper(outer)) return [this.#send([{ type: "wrapper", words, inner: command }])];
+      const parts = outer.name === "q.batch" ? this.#inOneSlot([command]) : [command];
+      return [this.#send([{ type: "list", words, parts }])];
     }
     if (dice < 42) return [this.#nextOfTable()];
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];

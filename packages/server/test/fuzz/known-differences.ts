@@ -137,10 +137,15 @@ const fromShards: readonly KnownDifference[] = [
     from: "shards",
     subject: "Refused",
     text: "A `Q.BATCH` cannot settle or release a hold whose id and counters are on several shards. The SDK sends these commands alone.",
-    example: [command("Q.HOLD cart 60000 ADD a 1 ADD b 1"), { type: "list", words: ["Q.BATCH", session, "1", "1"], parts: commands("Q.RELEASE cart") }],
+    example: [
+      command("Q.HOLD cart 60000 ADD a 1 ADD b 1"),
+      { type: "list", words: ["Q.BATCH", session, "1", "1"], parts: commands("Q.RELEASE cart") },
+    ],
     changesState: true,
     matches: (difference) =>
-      is(difference, "q.settle q.release") && difference.around.map(headOf).includes("q.batch") && fails(difference.reply, /^TRYAGAIN/),
+      is(difference, "q.settle q.release") &&
+      difference.around.map(headOf).includes("q.batch") &&
+      fails(difference.reply, /^TRYAGAIN/),
   },
   {
     from: "shards",
@@ -152,23 +157,6 @@ const fromShards: readonly KnownDifference[] = [
     from: "shards",
     subject: "Other replies",
     text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several.",
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "Each shard counts its own fencing tokens. A token is higher than the earlier ones of its lock, but says nothing about other locks.",
-    example: commands("Q.LOCK a 1000", "Q.LOCK b 1000"),
-    matches: (difference) => {
-      const { reply, expected } = difference;
-      const isToken = (each: Reply): boolean => each.type === reply.type && (each.items[0] ?? each).type === ":";
-      if (is(difference, "q.lock")) return isToken(reply) && isToken(expected);
-      const withoutTokens = (list: Reply): Reply => ({ ...list, items: list.items.map((lock) => without(lock, 1)) });
-      return (
-        is(difference, "q.locks") &&
-        bothSucceed(difference) &&
-        sorted(withoutTokens(reply)) === sorted(withoutTokens(expected))
-      );
-    },
   },
   {
     from: "shards",
@@ -244,9 +232,13 @@ const errors = about("Errors", [
   {
     text: "A key has at most 65,535 bytes, the key of a hash and a field together 65,529, and a value 1 MiB. There are [more limits](resp.md#limits).",
     changesState: true,
-    matches: ({ request, reply }) => {
+    matches: (difference) => {
+      const { request, reply, expected } = difference;
+      const isTooLong = request.type === "script" || Number(expected.text) > defaultLimits.valueBytesMax;
+      if (has(difference, "append") && isTooLong && fails(reply, /^ERR The value is longer/)) return true;
       const words = treeOf(request).flatMap((part) => (part.type === "plain" ? part.words : []));
       const [longest = 0, second = 0] = words.map(({ length }) => length).toSorted((left, right) => right - left);
+      if (longest > defaultLimits.keyBytesMax && fails(reply, /key that is not in KEYS/)) return true;
       return (
         longest + second > defaultLimits.keyBytesMax - fieldNameBytes && fails(reply, /longer than|exceeds maximum/)
       );

@@ -99,7 +99,7 @@ const replyMsMax = 2_000;
 
 /** The start of a node fills a file of its log with zeroes, so the files are no larger than the requests need. */
 function logSettings(requestBytesMax: number): CellNodeSettings {
-  const bytesMax = 16 * 1_024 + 3 * requestBytesMax;
+  const bytesMax = 16 * 1_024 + Math.min(12 * requestBytesMax, 3 * requestBytesMax + 2 ** 20);
   const frameBytesMax = bytesMax + 16 * 1_024;
   return {
     wal: { segmentBytes: 2 ** Math.ceil(Math.log2(2 * frameBytesMax)), frameBytesMax, groupsMax: 20 },

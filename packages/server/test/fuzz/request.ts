@@ -89,7 +89,7 @@ export function keyPlaces(words: Words): readonly number[] {
 
 export const keysOf = (words: Words): Words => keyPlaces(words).map((at) => words[at] as string);
 
-/** Nodes give different fencing tokens, so a request names the lock, and each node gets the last token that it gave for it. */
+/** The generator cannot know a fencing token. So a request names the lock, and gets its last token when it is sent. */
 export const tokenOf = (lock: string): string => `${tokenMark}${lock}`;
 const tokenMark = "token of ";
 

@@ -1,4 +1,5 @@
 /** Runs a scenario on a node with one shard, on a node with several, and on Redis, and checks every step. */
+import { QuipuError } from "@quipu/core";
 import { CounterMachine, type CounterMutation } from "@quipu/counters";
 import type { StoredEntry, StoredKey } from "@quipu/counters/testing";
 import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
@@ -108,6 +109,7 @@ class CheckedNode {
   /** The first reply to each request with an idempotency key. */
   readonly #firstReplies = new Map<string, { reply: Reply; untilMs: number }>();
   readonly #databases = new Map<string, string>();
+  readonly #protocols = new Map<string, string>();
   /** The keys that each client watches. They are a part of its next MULTI. */
   readonly #watched = new Map<string, Words>();
 
@@ -173,6 +175,7 @@ class CheckedNode {
     if (headOf(request) === "watch")
       this.#watched.set(client, [...(this.#watched.get(client) ?? []), ...request.words]);
     if (headOf(request) === "unwatch") this.#watched.delete(client);
+    if (headOf(request) === "hello") this.#protocols.set(client, argument);
     if (headOf(request) === "select") this.#databases.set(client, argument);
   }
 
@@ -182,7 +185,13 @@ class CheckedNode {
     const watched = lines.length > 1 ? this.#watched.get(client) : undefined;
     if (watched !== undefined) this.#watched.delete(client);
     if (head !== "q.once" && head !== "q.batch") return false;
-    const name = JSON.stringify([client, this.#databases.get(client) ?? "0", watched, lines]);
+    const name = JSON.stringify([
+      client,
+      this.#databases.get(client) ?? "0",
+      this.#protocols.get(client),
+      watched,
+      lines,
+    ]);
     const first = this.#firstReplies.get(name);
     const { nowMs } = this.node;
     if (first === undefined || first.untilMs <= nowMs) {
@@ -233,6 +242,7 @@ class CheckedNode {
     if (node.nowMs !== beforeMs) throw new Failure("answered", `the start of ${this.#name} takes time`);
     const changed = changedEntries(before, node.entries, "w");
     this.#databases.clear();
+    this.#protocols.clear();
     this.#watched.clear();
     if (changed.length === 0) return;
     const summary = `table ${changed[0]?.table} on ${this.#name} differs after ${hasCheckpoint ? "a checkpoint is loaded" : "a replay"}`;
@@ -414,6 +424,7 @@ function unknownDifference(other: "shards" | "redis", { request, reply, expected
 
 function asFailure(error: unknown): Failure {
   if (error instanceof Failure) return error;
+  if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return new Failure("stored", error.message);
   const [summary = "", ...stack] = (error instanceof Error ? (error.stack ?? error.message) : String(error)).split(
     "\n",
   );

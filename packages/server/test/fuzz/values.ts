@@ -115,8 +115,7 @@ export class Values {
     const { name, type } = argument;
     const isOdd = this.#random.chance(1, this.#oddEvery);
     if (type === "key" || name === "counter") return this.#key(command, before, isOdd);
-    // Any small number could be a valid token on one node and not on the other.
-    if (name === "token") return isOdd ? this.pick(words("0 -1 x 888888")) : tokenOf(this.#lockBefore(before));
+    if (name === "token") return isOdd ? this.pick(words("0 -1 x 1 888888")) : tokenOf(this.#lockBefore(before));
     if (this.#isForRedis && name.endsWith("seconds")) return this.#timeForRedis(name, isOdd);
     if (isOdd) return this.#odd(argument);
     if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";

@@ -1,0 +1,74 @@
+/** The checks of the generated test see deliberate bugs, its failures are shrunk, and its list of differences is true. */
+import { readFileSync } from "node:fs";
+import type { CounterMutation } from "@quipu/counters";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { differencesPage, differencesPageUrl } from "./fuzz/differences-page.ts";
+import type { Check } from "./fuzz/failure.ts";
+import { generate } from "./fuzz/generator.ts";
+import { type KnownDifference, knownDifferences } from "./fuzz/known-differences.ts";
+import { type RedisPeer, startRedisPeer } from "./fuzz/redis-peer.ts";
+import { plain, type Request, type Scenario, sha1Of, type Step } from "./fuzz/request.ts";
+import { runScenario } from "./fuzz/run.ts";
+import { shrink } from "./fuzz/shrink.ts";
+import { hasRedis } from "./has-redis.ts";
+
+const sending = (request: Request): Step => ({ type: "send", client: "admin", requests: [request] });
+const send = (line: string): Step => sending(plain(...line.split(" ")));
+const scenarioOf = (...steps: readonly Step[]): Scenario => ({ shards: 1, isForRedis: false, steps });
+
+test("a seed gives the same scenario every time", () => {
+  expect(generate(5)).toEqual(generate(5));
+});
+
+test.each<[Check, CounterMutation, readonly Step[]]>([
+  ["repeated", "once-entry-not-stored", [send("Q.ONCE 1 INCR a"), send("Q.ONCE 1 INCR a")]],
+  ["stored", "snapshot-without-holds", [send("Q.HOLD cart 60000 ADD a 1")]],
+  [
+    "shards",
+    "split-forgets-scripts",
+    [
+      sending(plain("SCRIPT", "LOAD", "return 1")),
+      { type: "split", key: "a" },
+      send(`EVALSHA ${sha1Of("return 1")} 1 a`),
+    ],
+  ],
+])("the check %s sees the bug %s", async (check, mutation, steps) => {
+  expect((await runScenario(scenarioOf(...steps), { mutation }))?.failure.check).toBe(check);
+});
+
+test("a failure is shrunk to the commands that it needs", async () => {
+  const once = sending({ type: "wrapper", words: ["Q.ONCE", "1"], inner: plain("INCR", "a") });
+  const scenario = scenarioOf(send("SET b x"), once, send("MSET b 1 c 2"), send("GET a"), once, send("GET b"));
+  const options = { mutation: "once-entry-not-stored" } as const;
+  const failed = await runScenario(scenario, options);
+  const shrunk = failed && (await shrink(scenario, failed, options));
+  expect(shrunk?.transcript).toEqual(["# quipu dev --shards 1", "Q.ONCE 1 INCR a", "Q.ONCE 1 INCR a"]);
+});
+
+test("a new reader of events gets no gap from a split before it", async () => {
+  expect(
+    (await runScenario(scenarioOf({ type: "split", key: "c" }, send("Q.EVENTS b PREFIX"))))?.failure,
+  ).toBeUndefined();
+});
+
+test("docs/differences.md is current (npm run fuzz -- --write-page)", () => {
+  expect(readFileSync(differencesPageUrl, "utf8")).toBe(differencesPage());
+});
+
+describe.skipIf(!hasRedis())("known differences (skipped where redis-server 7.0 is not installed)", () => {
+  let redis: RedisPeer | undefined;
+  beforeAll(async () => void (redis = await startRedisPeer()));
+  afterAll(() => redis?.stop());
+
+  const rows = knownDifferences.filter(({ example }) => example !== undefined);
+  test.each(rows)("its example shows: $text", async (row) => {
+    let isShown = false;
+    const matches: KnownDifference["matches"] = (difference, context) =>
+      (isShown = row.matches?.(difference, context) ?? true);
+    const isForRedis = row.from === "redis";
+    const scenario = { shards: isForRedis ? 1 : 4, isForRedis, steps: (row.example ?? []).map(sending) };
+    const known = [{ ...row, matches, changesState: row.changesState ?? row.matches === undefined }];
+    expect((await runScenario(scenario, { redis, known, hasEnding: false }))?.failure).toBeUndefined();
+    expect(isShown).toBe(true);
+  });
+});
