@@ -205,6 +205,8 @@ class CheckedNode {
         this.#firstReplies.set(name, { reply, untilMs: nowMs + retentionMs[isRefused ? "refusal" : "reply"] });
       return false;
     }
+    // A request that waits for a lock asks whether its token still holds it.
+    if (reply.type === "_" && lines.some((words) => words.includes("Q.LOCK") && words.includes("WAIT"))) return false;
     const results = (each: Reply): Reply => withoutDetails(head === "q.batch" ? (each.items[2] ?? each) : each);
     if (!areEqual(results(first.reply), results(reply))) {
       const details = [`first: ${shown(first.reply)}`, `then:  ${shown(reply)}`];
