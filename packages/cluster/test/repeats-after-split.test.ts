@@ -153,3 +153,23 @@ test("a described change with a condition on another shard has the reply that on
   expect(await ask(command, 3, describes)).toMatch(/^0:\[\[3\] \[3 .*\] 1\]$/);
   transactions.close();
 });
+
+test.each([{}, { describes: true }])("a repeat under a lock on the shard of its keys: %o", async (terms) => {
+  const { shards, transactions, ask } = await world();
+  shards.split(0, slotOf("far"));
+  await shards.clock.settle();
+  const fenced = async (lock: string, number: number): Promise<TransactionCommand> => {
+    const name = { database, key: bytes(lock) };
+    const how = { leaseMs: 60_000, waitMs: 0, permits: 1, delayMs: 0, owner: null };
+    const token = Number((await ask({ type: "lock", ...name, ...how }, number)).slice("0:".length));
+    const remove = { type: "delete", database, keys: [bytes("a"), bytes("b")] } as const;
+    return { ...multi(add("a"), add("b"), remove), conditions: [{ type: "locked", ...name, value: token }] };
+  };
+  const [far, near] = [await fenced("far", 1), await fenced("near", 2)];
+  const first = await ask(far, 3, terms);
+  expect(first).toContain("[1 1 2]");
+  // The first repeat waits until the reply is stored.
+  const repeated = await ask(far, 3, terms);
+  expect(await ask(near, 3, terms)).toBe(repeated);
+  transactions.close();
+});

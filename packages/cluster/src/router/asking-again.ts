@@ -10,6 +10,7 @@ import { SentBack } from "../sent-back.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
 import { isWhole, onlyShard, type Request, reachOf } from "./reach.ts";
+import { isFencedOnce } from "./requests.ts";
 import { joinSession, sessionShares, type Share } from "./shares.ts";
 import { spread } from "./whole-operations.ts";
 
@@ -56,8 +57,9 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       return true;
     }
     const only = onlyShard(reachOf(map(), command));
-    if (only !== undefined) ask([{ shard: only, request: command }], ([answer]) => outcomeOf(answer), answered);
-    else if (command.type === "session") {
+    if (only !== undefined && !isFencedOnce(command)) {
+      ask([{ shard: only, request: command }], ([answer]) => outcomeOf(answer), answered);
+    } else if (command.type === "session") {
       const shares = sessionShares(map(), command);
       if (shares === undefined) return false;
       ask(shares, (answers) => joinShares(shares, answers), answered);

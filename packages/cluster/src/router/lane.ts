@@ -6,12 +6,15 @@
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
  */
 import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OnceCommand, OutcomeValue } from "@quipu/counters";
 import type { SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest, OneShardDoor } from "../caller.ts";
 import type { TakenBack } from "../taken-back.ts";
+import { Copier } from "../transactions/flat-transaction.ts";
+import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
 import { Crossings, slotNone } from "./crossings.ts";
 import { OpenReads } from "./open-reads.ts";
+import { isFencedOnce } from "./requests.ts";
 
 export interface LaneOwner {
   /** The slot of the request whose reply is being delivered. */
@@ -23,6 +26,8 @@ export interface LaneOwner {
   flushLater(lane: Lane): void;
   /** See {@link Router.sendAgain}. */
   sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void;
+  /** Gives the request at `place` to the coordinator. */
+  coordinate(lane: Lane, place: number, command: OnceCommand): void;
 }
 
 const ride = Symbol("ride");
@@ -53,6 +58,8 @@ export class Lane implements Caller {
   #crossings: Crossings | undefined;
   /** Set from the first read in order on. */
   #openReads: OpenReads | undefined;
+  /** Copies of the requests that a shard may answer with stored outcomes ({@link isFencedOnce}), by place. */
+  #fenced: Map<number, OnceCommand> | undefined;
   /** Commands behind one that is sent alone, in their order. */
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
   /** Those that are sent alone, by place. More than one only if shards are split again meanwhile. Undefined: it has been sent. */
@@ -125,6 +132,9 @@ export class Lane implements Caller {
       if (request.ifReserved === undefined)
         (this.#openReads ??= new OpenReads()).add(place, this.user, door, slot, request.operation);
     } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
+    if (request.type === "write" && isFencedOnce(request.command)) {
+      (this.#fenced ??= new Map()).set(place, new Copier().copy(request.command));
+    }
     door.submit(this, place, request);
   }
 
@@ -220,11 +230,15 @@ export class Lane implements Caller {
   }
 
   deliver(place: number, outcome: OutcomeValue): void {
+    const fenced = this.#fenced?.get(place);
+    this.#fenced?.delete(place);
+    if (fenced !== undefined && hasStoredOutcomes(outcome)) return this.#owner.coordinate(this, place, fenced);
     this.#answer(place, this.#openReads?.end(place) ?? outcome);
   }
 
   fail(place: number, error: QuipuError): void {
     this.#openReads?.end(place);
+    this.#fenced?.delete(place);
     this.#answer(place, error);
   }
 

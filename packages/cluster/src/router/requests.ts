@@ -23,6 +23,15 @@ export function commandOf(request: Exclude<DoorRequest<Lsn>, { readonly type: "r
 }
 
 /**
+ * True for a request with an idempotency key and a lock. It may repeat one that had a lock on another shard, because locks
+ * are not part of the fingerprint. A coordinator has stored the outcomes then, and only a coordinator can make the reply.
+ */
+export function isFencedOnce(command: Command): command is OnceCommand {
+  if (command.type !== "once" || command.command.type !== "transaction") return false;
+  return command.command.conditions.some(({ type }) => type === "locked");
+}
+
+/**
  * Additions commute. A client that retries under an idempotency key does not rely on the order of its connection, so
  * such transactions do not wait for each other. Without a key they do, because each reply has to include the additions
  * before it.

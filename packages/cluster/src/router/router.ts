@@ -15,6 +15,7 @@ import {
   type DatabaseOperation,
   isRead,
   isStep,
+  type OnceCommand,
   operationsOf,
   type OutcomeValue,
   type ReadOperation,
@@ -295,6 +296,10 @@ export class Router implements CounterDoor, LaneOwner {
       this.#unflushed = [];
       for (const each of lanes) each.flushNow();
     });
+  }
+
+  coordinate(lane: Lane, place: number, command: OnceCommand): void {
+    this.#run(lane, place, command, () => undefined);
   }
 
   /** What was on its way to a shard that was split. The map is the new one by now; `slots`: those of the old one. */

@@ -90,6 +90,11 @@ export function storedOutcomes(reply: OutcomeValue): readonly OutcomeValue[] | u
   return first?.type === "error" && first.code === "CONNECTION_LOST" ? outcomes : undefined;
 }
 
+/** True if a shard has answered a repeated request with such outcomes, with or without a description. */
+export function hasStoredOutcomes(reply: OutcomeValue): boolean {
+  return [reply, ...itemsOf(reply).slice(0, 1)].some((each) => storedOutcomes(each) !== undefined);
+}
+
 const ok: OutcomeValue = { type: "ok" };
 const nil: OutcomeValue = { type: "nil" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
