@@ -1,6 +1,6 @@
 /** A hash: counters under one key, which are deleted together and expire together. Each is as exact as a counter of its own. */
 import { checkKey } from "./arguments.ts";
-import { type ChangeOptions, digitsOf, sendChange } from "./commands.ts";
+import { type ChangeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import {
   add,
@@ -64,7 +64,8 @@ export class Hash {
 
   /** All fields with their values at one moment. */
   getAll(): Promise<ReadonlyMap<string, bigint>> {
-    return this.#send(getAllFields, ["HGETALL", this.key]);
+    // In a batch it would share its steps with other calls, and could fail because of them.
+    return sendAlone(this.#dispatcher, getAllFields, ["HGETALL", this.key]);
   }
 
   set(field: string, value: bigint | number, options: ChangeOptions = {}): Promise<void> {

@@ -32,7 +32,8 @@ export function globMatches(pattern: Uint8Array, text: Uint8Array, budget?: Budg
     }
     if (patternAt < pattern.length && pattern[patternAt] === codeStar) {
       starPattern = ++patternAt;
-      starText = textAt;
+      // A star at the end matches the rest, which then costs no steps.
+      starText = textAt = patternAt === pattern.length ? text.length : textAt;
       continue;
     }
     const isInside = patternAt < pattern.length;

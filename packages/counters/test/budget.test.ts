@@ -110,6 +110,53 @@ describe("steps follow the work", () => {
     expect(itemsOf(feed.machine.read({ type: "keys", database: 0, pattern: bytesOf("*a") }))).toHaveLength(1);
   });
 
+  test("a script pays for the key of a hash with each field", () => {
+    const source = "local t = {} for i = 1, 100 do t[i] = 'f' end return redis.call('HDEL', KEYS[1], unpack(t))";
+    const run = (key: string): Operation => ({ type: "runScript", ...scriptOf(source, [key]) });
+    const [short, long] = feedOf(100_000).apply([run("k"), run("k".repeat(10_000))], 1);
+    expect([short?.type, long]).toEqual(["bytes", refused]);
+  });
+
+  test("HVALS pays for the names by which it sorts", () => {
+    const feed = feedOf(100_000);
+    feed.apply([script("for i = 1, 5 do redis.call('HSET', KEYS[1], ('f'):rep(50000) .. i, 1) end")], 1);
+    const values = { type: "fields", ...on("k"), what: "values" } as const;
+    const outcomes = itemsOf(feed.apply([transaction(times(100, values))], 2)[0]);
+    expect([itemsOf(outcomes[0]).length, outcomes.at(-1)]).toEqual([5, refused]);
+  });
+
+  test("a star at the end of a pattern takes no steps for the rest of a key", () => {
+    const feed = feedOf(13_000);
+    const add = (index: number): Operation => ({ type: "add", ...on(`user:${index}`.padEnd(30, "x")), delta: 1 });
+    feed.apply(
+      Array.from({ length: 1_000 }, (_, index) => add(index)),
+      1,
+    );
+    expect(itemsOf(feed.machine.read({ type: "keys", database: 0, pattern: bytesOf("user:*") }))).toHaveLength(1_000);
+  });
+
+  test.each<Operation>([
+    { type: "extend", ...on("h"), lifetimeMs: 9_999 },
+    { type: "release", ...on("h"), parts: 0 },
+    { type: "settle", ...on("h"), amounts: null, counters: [], places: [], parts: 0 },
+  ])("$type pays for a large hold, and not for a small one", (operation) => {
+    const outcomeWith = (keyBytes: number): OutcomeValue | undefined => {
+      const amounts = [{ key: new Uint8Array(keyBytes), delta: -1 }];
+      const hold: Operation = {
+        type: "hold",
+        ...on("h"),
+        lifetimeMs: 999,
+        owner: null,
+        upTo: false,
+        amounts,
+        spread: null,
+      };
+      return feedOf(1).apply([hold, operation], 1)[1];
+    };
+    expect(outcomeWith(100)?.type).not.toBe("error");
+    expect(outcomeWith(10_000)).toEqual(refused);
+  });
+
   test("usual decimals take none", () => {
     const add = { type: "addDecimal", ...on("d"), increment: bytesOf("123456.789e-3") } as const;
     expect(itemsOf(feedOf(1).apply([transaction(times(5, add))], 1)[0])).not.toContainEqual(refused);

@@ -73,6 +73,16 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(await page.getAll()).toEqual(new Map());
   });
 
+  test("calls of getAll that are made together do not share a budget of steps", async () => {
+    const client = await open(shards);
+    await client.run(["HSET", "page", ...Array.from({ length: 2_000 }, (_, index) => [`${index}`, "1"]).flat()]);
+    const page = client.hash("page");
+    const added = page.add("new");
+    const all = await Promise.all(Array.from({ length: 60 }, () => page.getAll()));
+    await added;
+    expect(new Set(all.map(({ size }) => size))).toEqual(new Set([2_001]));
+  });
+
   test("bounds, expiry, limits and names", async () => {
     const client = await open(shards);
     const seats = client.counter("seats");

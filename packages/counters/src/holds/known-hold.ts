@@ -11,6 +11,17 @@ export function findHold(state: State, database: number, name: Uint8Array): numb
   return id >= 0 && state.holds.endIfDue(id, state) ? id : -1;
 }
 
+/** Holds with a few counters have no more content than this, and take no steps. */
+const smallContentBytesMax = 256;
+/** Steps for the counters of a hold, besides those for long keys. A full batch of the SDK has enough for each of its holds. */
+const counterStepsMax = 600;
+
+/** Call this before a command goes through the counters of a hold that it does not name. Throws OutOfSteps. */
+export function spendOnHold({ holds, budget }: State, id: number): void {
+  const bytes = holds.contentBytes(id);
+  if (bytes > smallContentBytesMax) budget.spend(Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5));
+}
+
 /** A transaction over shards no longer claims this name. If it was the id of a hold whose time is over, that ends now. */
 export function endHoldIfDue(state: State, { database, key }: KeyName): void {
   if (state.holds.size > 0) findHold(state, database, key);

@@ -14,7 +14,7 @@ import type { State } from "../state.ts";
 import { compareBytes } from "../store-key.ts";
 import type { Settle } from "./commands.ts";
 import { type Amount, type HeldAmount, holdExpired, holdOpen, holdSettled, partsOf } from "./hold.ts";
-import { endedHold, findHold, forbiddenHold, spreadHold, unknownHold } from "./known-hold.ts";
+import { endedHold, findHold, forbiddenHold, spendOnHold, spreadHold, unknownHold } from "./known-hold.ts";
 import { areDistinct } from "./open-hold.ts";
 import { refusalOfAmount } from "./refusal.ts";
 import { mayChangeAll } from "./writable.ts";
@@ -33,6 +33,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   if (id < 0) return unknownHold(name);
   const before = holds.state(id);
   if (before !== holdOpen && before !== holdExpired) return endedHold(state, id);
+  spendOnHold(state, id);
   if (!mayChangeAll(state, id, operation)) return forbiddenHold(name);
   const { amounts: held, spread } = holds.content(id);
   if (partsOf(spread) !== parts) return spreadHold(name);

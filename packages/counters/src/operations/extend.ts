@@ -1,7 +1,7 @@
 /** Q.EXTEND: integer, when the hold ends now (Unix time in ms) | error. Never shortens it, so a retry is harmless. */
 import { endIn } from "../holds/hold-ends.ts";
 import { holdOpen } from "../holds/hold.ts";
-import { endedHold, findHold, forbiddenHold, unknownHold } from "../holds/known-hold.ts";
+import { endedHold, findHold, forbiddenHold, spendOnHold, unknownHold } from "../holds/known-hold.ts";
 import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
 import type { KeyName } from "../keys.ts";
 import { failure, integer } from "../outcomes.ts";
@@ -40,6 +40,7 @@ export const extend: WriteKind<Extend> = {
     const id = findHold(state, database, key);
     if (id < 0) return unknownHold(key);
     if (holds.state(id) !== holdOpen) return endedHold(state, id);
+    spendOnHold(state, id);
     if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
     holds.extend(id, wanted);
     return integer(holds.endsAtMs(id));

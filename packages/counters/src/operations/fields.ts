@@ -58,7 +58,10 @@ export const fields: ReadKind<Fields> = {
     if (count * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
     state.budget.spend(count * (lookSteps + listSteps));
     const ids = counters.fields.lists.idsOf(counters.fields.listOf(hash));
-    if (sizeOf(counters, ids, fieldStartOf(key.length), what) > bytesMax) return failure("VALUE_TOO_LARGE");
+    const start = fieldStartOf(key.length);
+    // Also for HVALS, which sorts by the names.
+    state.budget.spend(ids.reduce((steps, id) => steps + ((counters.keyLength(id) - start) >> 6), 0));
+    if (sizeOf(counters, ids, start, what) > bytesMax) return failure("VALUE_TOO_LARGE");
     const sorted = new SortedFields(counters, ids, key.length);
     const items: OutcomeValue[] = [];
     for (let index = 0; index < sorted.length; index++) {

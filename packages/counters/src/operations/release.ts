@@ -3,7 +3,7 @@
  * number of counters that got something back | error.
  */
 import { holdExpired, holdReleased, partsOf } from "../holds/hold.ts";
-import { endedHold, findHold, forbiddenHold, spreadHold, unknownHold } from "../holds/known-hold.ts";
+import { endedHold, findHold, forbiddenHold, spendOnHold, spreadHold, unknownHold } from "../holds/known-hold.ts";
 import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
 import type { KeyName } from "../keys.ts";
 import { integer } from "../outcomes.ts";
@@ -40,6 +40,7 @@ export const release: WriteKind<Release> = {
     if (id < 0) return unknownHold(key);
     const isOpen = holds.isOpen(id);
     if (!isOpen && holds.state(id) !== holdExpired) return endedHold(state, id);
+    spendOnHold(state, id);
     if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
     const { amounts, spread } = holds.content(id);
     if (partsOf(spread) !== parts) return spreadHold(key);

@@ -63,7 +63,10 @@ function valueOf(outcome: OutcomeValue, shape: Shape): Value {
 
 function call(context: CallContext, args: Values, runtime: Runtime): Value {
   if (args.length === 0) throw new CallError("ERR Please specify at least one argument for this redis lib call");
-  const words = new Words(args.map((word) => wordOf(word, runtime)));
+  const words = new Words(
+    args.map((word) => wordOf(word, runtime)),
+    runtime,
+  );
   if (words.name === "ping" && words.count > 2) throw new CallError("ERR wrong number of arguments for 'ping' command");
   const wordsMax = words.name === "echo" ? 2 : words.name === "time" ? 1 : Infinity;
   if (words.count > wordsMax || (words.name === "echo" && words.count < wordsMax)) throw wrongCount();

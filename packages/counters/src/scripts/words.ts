@@ -1,5 +1,6 @@
 /** The words of a command that a script calls. */
 import { type Int64, int64Parse, redisErrorText } from "@quipu/core";
+import type { Runtime } from "../lua/runtime.ts";
 
 /** The call fails; `text` is what Redis says. */
 export class CallError extends Error {
@@ -23,9 +24,11 @@ export function wrongCount(): CallError {
 export class Words {
   readonly name: string;
   readonly #words: readonly string[];
+  readonly #runtime: Runtime;
 
   /** A character is a byte. */
-  constructor(words: readonly string[]) {
+  constructor(words: readonly string[], runtime: Runtime) {
+    this.#runtime = runtime;
     this.#words = words;
     this.name = (words[0] ?? "").toLowerCase();
   }
@@ -41,7 +44,9 @@ export class Words {
     return bytes;
   }
 
+  /** Spends steps each time, because a command on a hash uses its key once for each field. Throws OutOfSteps. */
   key(at: number): Uint8Array {
+    this.#runtime.walkString(this.text(at).length);
     return this.bytes(at);
   }
 

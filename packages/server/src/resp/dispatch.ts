@@ -7,6 +7,7 @@ import { suggestion } from "../config/suggest.ts";
 import { type CommandArguments, nameAt } from "./command-arguments.ts";
 import type { CommandRow } from "./command-statistics.ts";
 import { hasArity, hasFlag } from "./command.ts";
+import { repeatedKeyBytes } from "./commands/hashes.ts";
 import type { CommandEntry, RespConnection } from "./connection-face.ts";
 import { commandTable, findCommand } from "./command-table.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
@@ -188,13 +189,14 @@ function enqueue(connection: RespConnection, entry: CommandEntry, args: CommandA
   if (connection.pendingReads > 0) return false;
   const { transaction } = connection;
   const { queuedCommandsMax, queuedBytesMax } = connection.door.limits;
-  if (transaction.queued.length >= queuedCommandsMax || transaction.queuedBytes + bytesOf(args) > queuedBytesMax) {
+  const bytes = bytesOf(args) + repeatedKeyBytes(entry.name, args);
+  if (transaction.queued.length >= queuedCommandsMax || transaction.queuedBytes + bytes > queuedBytesMax) {
     throw new Refusal(
       `OVERLOADED a transaction holds at most ${queuedCommandsMax} commands and ${queuedBytesMax} bytes`,
     );
   }
   if (!transaction.isBroken) {
-    transaction.queue(entry, args);
+    transaction.queue(entry, args, bytes);
     connection.door.memory.grew(heldBytesOf(args));
   }
   connection.replyLocally((reply) => reply.simpleString("QUEUED"));

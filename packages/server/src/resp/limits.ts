@@ -59,6 +59,12 @@ export const patternBytesMax = 256;
 /** Words of one command, and of all commands of a MULTI. Each key takes about a microsecond, in which others wait. */
 export const requestWordsMax = 131_072;
 
+/**
+ * The name of a field contains the key of its hash, so a command with many fields repeats that key. This limits the
+ * size of the repetitions: a request of one megabyte could otherwise take eight gigabytes.
+ */
+export const repeatedKeyBytesMax: number = 8 * mebibyte;
+
 /** Operations of one Q.BATCH. The SDK never sends more. */
 export const batchOperationsMax = 1_024;
 

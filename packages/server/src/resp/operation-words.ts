@@ -11,7 +11,7 @@ import type { Operation } from "@quipu/counters";
 import { type CommandArguments, nameAt } from "./command-arguments.ts";
 import { hasArity, hasFlag, keyIndexes } from "./command.ts";
 import { counterCommands } from "./commands/counters.ts";
-import { hashCommands } from "./commands/hashes.ts";
+import { hashCommands, refuseTooManyFields, repeatedKeyBytes } from "./commands/hashes.ts";
 import { holdCommands } from "./commands/holds.ts";
 import { expiryCommands } from "./commands/expiry.ts";
 import { keyCommands } from "./commands/keys.ts";
@@ -120,6 +120,7 @@ export class OperationList {
   readonly replies: PlannedReply[] = [];
   readonly #context: PlanContext;
   readonly #owner: string;
+  #repeatedKeyBytes = 0;
 
   /** `owner`: for error messages. */
   constructor(database: number, owner: "batch" | "transaction") {
@@ -139,6 +140,8 @@ export class OperationList {
         `ERR operation ${place} of the ${this.#owner} is not a command on keys, or some of its arguments are missing`,
       );
     }
+    this.#repeatedKeyBytes += repeatedKeyBytes(found.entry.name, found.words);
+    refuseTooManyFields(this.#repeatedKeyBytes);
     const plan = planEntry(found.entry, found.words, this.#context);
     if (this.#owner === "transaction" && hasFlag(found.entry, "no_multi")) {
       throw new Refusal(

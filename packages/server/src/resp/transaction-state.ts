@@ -65,9 +65,10 @@ export class TransactionState<Entry> {
     this.plan = undefined;
   }
 
-  queue(entry: Entry, args: CommandArguments): void {
+  /** `bytes`: about the size of the command in the log. */
+  queue(entry: Entry, args: CommandArguments, bytes: number): void {
     this.queued.push({ entry, args });
-    this.queuedBytes += bytesOf(args);
+    this.queuedBytes += bytes;
     this.queuedWords += args.length;
     this.#queuedHeldBytes += heldBytesOf(args);
   }

@@ -7,7 +7,7 @@ import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operat
 import { type CommandArguments, expiryCleared, int64At, integerAt, keyAt, valueAt } from "../command-arguments.ts";
 import { keywordAt, requireOptionValue } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
-import { keyBytesMax, scanCountMax } from "../limits.ts";
+import { keyBytesMax, repeatedKeyBytesMax, scanCountMax } from "../limits.ts";
 import { operationRows } from "../operation-command.ts";
 import type { Plan, PlanContext } from "../plan.ts";
 import type { Show } from "../planned-reply.ts";
@@ -33,10 +33,33 @@ function fieldAt(args: CommandArguments, { database }: PlanContext, index: numbe
   return fieldName(database, key, field);
 }
 
+/** Commands that take any number of fields, with the number of words for each. */
+const wordsPerField: ReadonlyMap<string, number> = new Map([
+  ["hdel", 1],
+  ["hmget", 1],
+  ["hmset", 2],
+  ["hset", 2],
+]);
+
+/** By how many bytes the operation is longer than its command, because each further field repeats the key. */
+export function repeatedKeyBytes(name: string, args: CommandArguments): number {
+  const words = wordsPerField.get(name);
+  return words === undefined ? 0 : (args[1] as Uint8Array).length * (Math.ceil((args.length - 2) / words) - 1);
+}
+
+/** `bytes`: the {@link repeatedKeyBytes} of a request. */
+export function refuseTooManyFields(bytes: number): void {
+  if (bytes <= repeatedKeyBytesMax) return;
+  throw new Refusal(
+    `ERR the length of the key times the number of fields is above ${repeatedKeyBytesMax}; send fewer fields at once`,
+  );
+}
+
 function fieldsFrom(
   args: CommandArguments,
   context: PlanContext,
 ): Pick<Extract<Operation, { type: "delete" }>, "database" | "keys"> {
+  refuseTooManyFields(repeatedKeyBytes("hmget", args));
   const names = args.slice(2).map((_, offset) => fieldAt(args, context, 2 + offset));
   return { database: (names[0] as KeyName).database, keys: names.map(({ key }) => key) };
 }
@@ -49,6 +72,7 @@ function planAdd(args: CommandArguments, context: PlanContext): Plan {
 function planSet(command: "hset" | "hmset") {
   return (args: CommandArguments, context: PlanContext): Plan => {
     if (args.length % 2 === 1) throw new Refusal(wrongArity(command));
+    refuseTooManyFields(repeatedKeyBytes(command, args));
     const { database } = fieldAt(args, context, 2);
     const pairs: { key: Uint8Array; value: Uint8Array }[] = [];
     for (let index = 2; index < args.length; index += 2) {
