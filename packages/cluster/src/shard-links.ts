@@ -14,14 +14,18 @@ export class ShardLinks {
     this.#hub = hub;
   }
 
-  /** The link of the shard with this number. */
+  /** The link of the shard with this number. It can also send to its own node. */
   of(shard: number): SnapshotLink {
     const hub = this.#hub;
     return {
       member: hub.member,
       peers: () => hub.peers(),
       near: () => hub.near(),
-      send: (to, message) => hub.send(to, message),
+      send: (to, message) => {
+        if (to !== hub.member) return hub.send(to, message);
+        // The hub has no connection to its own node. Like any message, this one arrives after `send` has returned.
+        void Promise.resolve().then(() => this.#handlers.get(`${message.type} ${shard}`)?.(to, message));
+      },
       handle: (type, handler) => {
         this.#handlers.set(`${type} ${shard}`, handler as Handler);
         if (this.#types.has(type)) return;

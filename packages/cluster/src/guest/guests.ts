@@ -46,7 +46,11 @@ export class Guests {
       gate,
       limits: settings?.guest,
       identity: () => home.nextIdentity(),
-      hosts: () => link.peers(),
+      hosts: () => {
+        const others = link.peers();
+        // The only replica may have moved to this node while a record was in doubt. The guest has to end that record first.
+        return others.length === 0 && shards()?.find(shard)?.isServing === true ? [link.member] : others;
+      },
       epoch: () => shards()?.map.epochOf(shard) ?? firstEpoch,
       onSentBack: (epoch, takenBack) => shards()?.returned(shard, epoch, takenBack),
       // Every node has a replica of the first shard, and log time follows the clocks of the cell in all shards.

@@ -100,7 +100,7 @@ export class HostLink {
   get candidates(): readonly MemberId[] {
     const { hosts, link } = this.#options;
     const peers = new Set(link.peers());
-    return hosts().filter((host) => peers.has(host));
+    return hosts().filter((host) => peers.has(host) || host === link.member);
   }
 
   ask(request: GuestRequest, replyMsMax: number = this.#options.limits.replyMsMax): Promise<Answered> {
