@@ -58,6 +58,11 @@ export interface AttemptOptions {
    * Returns a reason to stop.
    */
   readonly objection: (outcomes: readonly (OutcomeValue | undefined)[]) => No | undefined;
+  /** Returns the branches that receive renamed keys, with the values that the other branches have reported in `outcomes`. */
+  readonly withValues: (
+    targets: readonly Branch[],
+    outcomes: readonly (OutcomeValue | undefined)[],
+  ) => readonly Branch[];
 }
 
 export class Attempt {
@@ -89,7 +94,23 @@ export class Attempt {
    * refusal that is already known.
    */
   async prepare(branches: readonly Branch[], before?: No): Promise<No | undefined> {
-    const no = await new Promise<No | undefined>((resolve) => {
+    const targets = branches.filter(isRenameTarget);
+    let no = await this.#votesOf(
+      branches.filter((branch) => !targets.includes(branch)),
+      before,
+    );
+    // The keys to rename are reserved now, so their values stay as the votes have shown them.
+    if (targets.length > 0 && !endsAtOnce(no)) {
+      no = await this.#votesOf(this.options.withValues(targets, this.#outcomes), no);
+    }
+    const isGivenUp = this.isGivenUp ? ({ type: "again", because: "loss" } as const) : undefined;
+    const outcome = no ?? isGivenUp ?? this.options.objection(this.#outcomes);
+    if (outcome !== undefined) this.abort();
+    return outcome;
+  }
+
+  #votesOf(branches: readonly Branch[], before: No | undefined): Promise<No | undefined> {
+    return new Promise((resolve) => {
       let outstanding = branches.length;
       if (outstanding === 0) resolve(undefined);
       let worst = before;
@@ -98,17 +119,10 @@ export class Attempt {
         void this.#prepareOne(branch).then((vote) => {
           outstanding -= 1;
           if (vote !== undefined) worst = worst === undefined ? vote : weightier(worst, vote);
-          // Of several refusals one counts, so all votes are needed. Any other failure ends the attempt at once.
-          if (outstanding === 0 || (vote !== undefined && vote.type !== "refused" && vote.type !== "changed")) {
-            resolve(worst);
-          }
+          if (outstanding === 0 || endsAtOnce(vote)) resolve(worst);
         });
       }
     });
-    const isGivenUp = this.isGivenUp ? ({ type: "again", because: "loss" } as const) : undefined;
-    const outcome = no ?? isGivenUp ?? this.options.objection(this.#outcomes);
-    if (outcome !== undefined) this.abort();
-    return outcome;
   }
 
   async #prepareOne(branch: Branch): Promise<No | undefined> {
@@ -199,6 +213,15 @@ export class Attempt {
     this.abort();
     return this.#result();
   }
+}
+
+function isRenameTarget({ work }: Branch): boolean {
+  return work.operations.some(({ type }) => type === "putEntry");
+}
+
+/** Of several refusals one counts, so all votes are needed. Any other failure ends the attempt at once. */
+function endsAtOnce(vote: No | undefined): boolean {
+  return vote !== undefined && vote.type !== "refused" && vote.type !== "changed";
 }
 
 /**

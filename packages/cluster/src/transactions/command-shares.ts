@@ -118,6 +118,12 @@ export function hasSameShares(operation: Operation, assumed: Probed, probed: Pro
   return isEqual(operationsFor(assumed), operationsFor(probed));
 }
 
+/** True if both lists have the same operations, apart from what they put under the new names of renamed keys. */
+export function differInValuesOnly(left: readonly Operation[], right: readonly Operation[]): boolean {
+  const withoutValue = (each: Operation): unknown => (each.type === "putEntry" ? [each.database, each.key] : each);
+  return isEqual(left.map(withoutValue), right.map(withoutValue));
+}
+
 /** Compares plain data with everything in it. */
 function isEqual(left: unknown, right: unknown): boolean {
   if (left === right) return true;

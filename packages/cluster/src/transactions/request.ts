@@ -15,6 +15,7 @@ import { keySlot } from "@quipu/routing";
 import { Attempt, type AttemptResult, type No } from "./attempt.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { hasAssumptions, revise } from "./assumptions.ts";
+import { differInValuesOnly } from "./command-shares.ts";
 import { askHold, isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { branchesOf } from "./branches.ts";
@@ -166,7 +167,8 @@ export class Request {
       untilMs: this.untilMs,
       once,
       user: this.#options.user,
-      objection: (outcomes) => (isJoint ? this.#objection(flat, outcomes) : undefined),
+      objection: (outcomes) => (isJoint ? this.#objection(outcomes) : undefined),
+      withValues: (targets, outcomes) => this.#withValues(targets, outcomes),
     });
     const { isReadOnly } = this.#attempt;
     const result =
@@ -178,8 +180,23 @@ export class Request {
     return isReadOnly && isLate && result.type === "done" ? { type: "again", because: "late" } : result;
   }
 
-  #objection(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
-    const { assumptions, no } = revise(flat, outcomes);
+  /** Without this, a RENAME of a counter that changes all the time would find another value in each attempt. */
+  #withValues(targets: readonly Branch[], outcomes: readonly (OutcomeValue | undefined)[]): readonly Branch[] {
+    const { commands, operations } = this.#flat;
+    const next = flatten(this.#command, this.#options.limits, (index, place) => {
+      const { probed, withheld } = commands[index]?.assumption ?? nothingAssumed;
+      return { probed: probed.map((assumed, at) => outcomes[place + at] ?? assumed), withheld };
+    });
+    if (!differInValuesOnly(operations, next.operations)) return targets;
+    this.#flat = next;
+    return targets.map(({ work, ...branch }) => ({
+      ...branch,
+      work: { ...work, operations: work.places.map((place) => next.operations[place] as Operation) },
+    }));
+  }
+
+  #objection(outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
+    const { assumptions, no } = revise(this.#flat, outcomes);
     this.#revised = assumptions;
     return no;
   }

@@ -10,6 +10,7 @@ import type {
 } from "@quipu/counters";
 import { commandText } from "@quipu/counters/testing";
 import { effort } from "@quipu/processes/testing";
+import { keySlot } from "@quipu/routing";
 import { describe as suite, expect, test } from "vitest";
 import { Coordinator } from "../../src/mod.ts";
 import { describe, RecordingCaller } from "../recording-caller.ts";
@@ -102,6 +103,23 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     };
     const multi = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
     expect(await world.run(multi)).toBe("[ok 1 1 9]");
+  });
+
+  test("RENAME moves a counter that others add to all the time, and loses no addition", async () => {
+    const world = new World(protocol);
+    const { shards } = world;
+    const key = bytes("a");
+    const door = shards.door.bind(shards);
+    let added = 0;
+    shards.door = (shard) => {
+      const command = { type: "add", database: 0, key, delta: 1 } as const;
+      door(shards.map.shardOf(keySlot(key))).submit(new RecordingCaller(), added++, { type: "write", command });
+      return door(shard);
+    };
+    expect(await world.run({ type: "rename", database: 0, key, target: bytes("b"), ifAbsent: false })).toBe("ok");
+    shards.door = door;
+    const values = await world.run({ type: "getMany", database: 0, keys: [key, bytes("b")] });
+    expect(values.match(/\d+/g)?.reduce((sum, value) => sum + Number(value), 0)).toBe(added);
   });
 
   test("MSET in a MULTI sets all of its keys or none, and the other commands still run", async () => {
