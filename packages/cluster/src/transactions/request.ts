@@ -18,7 +18,7 @@ import { hasAssumptions, revise } from "./assumptions.ts";
 import { differInValuesOnly } from "./command-shares.ts";
 import { askHold, isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
-import { branchesOf } from "./branches.ts";
+import { type Branch, branchesOf } from "./branches.ts";
 import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes } from "./reply-plan.ts";
 import { type Assumption, Copier, type FlatTransaction, flatten, nothingAssumed } from "./flat-transaction.ts";
 import { threePhase } from "./three-phase.ts";
