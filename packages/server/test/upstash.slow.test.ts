@@ -100,6 +100,14 @@ test("commands as JSON, as a path, and several at once", async () => {
   expect(await ask("/get/a")).toMatchObject({ text: '{"result":"3"}' });
 });
 
+test("the deepest reply of a script is answered", async () => {
+  const { ask } = await open();
+  const command = ["EVAL", "local t = {} t[1] = t return t", "0"];
+  const text = `{"result":${"[".repeat(100)}"ERR reached lua stack limit"${"]".repeat(100)}}`;
+  expect(await ask("/", JSON.stringify(command))).toEqual({ status: 200, text });
+  expect(await ask("/multi-exec", JSON.stringify([command]))).toEqual({ status: 200, text: `[${text}]` });
+});
+
 test("what it refuses changes nothing, and says why in `error`", async () => {
   const { ask, url } = await open();
   const refused: readonly (readonly [path: string, body: string, why: string])[] = [

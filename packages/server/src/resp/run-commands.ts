@@ -1,6 +1,6 @@
 /** Runs commands for a client that has no connection to the Redis port: on one within this process, which it has for itself. */
 import { QuipuError } from "@quipu/core";
-import { type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
+import { type ReplyLimits, replyLimits, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { InProcessSocket } from "../embedded/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
 import type { CommandArguments } from "./command-arguments.ts";
@@ -8,6 +8,8 @@ import type { RespDoor } from "./door.ts";
 
 /** Replies of one request together. They are all in memory before the client gets them. */
 const repliesBytesMax = 16 * 1024 * 1024;
+/** The reply of a script nests up to 100 deep, and that of EXEC is around it. */
+const limits: ReplyLimits = { ...replyLimits, depthMax: 128 };
 
 export interface Conversation {
   readonly door: Pick<RespDoor, "accept">;
@@ -26,7 +28,7 @@ export function runCommands(
 ): Promise<readonly ReplyValue[]> {
   return new Promise((resolve, reject) => {
     const replies: ReplyValue[] = [];
-    const parser = new RespReplyParser();
+    const parser = new RespReplyParser(limits);
     let replyBytes = 0;
     const socket = new InProcessSocket({
       opened: () => undefined,
@@ -35,6 +37,8 @@ export function runCommands(
         if (replyBytes > repliesBytesMax) return void socket.destroy();
         parser.feed(bytes);
         while (parser.next() === "reply") replies.push(parser.value);
+        // The parser cannot go on, so no more replies would come.
+        if (parser.errorText !== undefined) return void socket.destroy();
         if (replies.length < commands.length) return;
         resolve(replies);
         socket.destroy();
