@@ -156,6 +156,11 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "In a transaction over several shards, `RENAME` of a key that others change all the time can get `TRYAGAIN` after 10 seconds, and nothing is changed. Give both names the same hash tag.",
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several.",
   },
   {
