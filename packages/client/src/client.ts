@@ -231,7 +231,7 @@ export class Client {
     return await listRules(this.#dispatcherOf(""), prefix);
   }
 
-  /** Reads the values of several counters at one moment; 0n for those that do not exist. */
+  /** Reads the values of up to 16,384 counters at one moment; 0n for those that do not exist. */
   async getMany(keys: readonly string[]): Promise<readonly bigint[]> {
     const [first] = keys;
     if (first === undefined) return [];

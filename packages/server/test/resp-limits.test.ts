@@ -67,14 +67,38 @@ test("the commands of a transaction share its steps, and those that need none ar
   expect(replies).toMatch(/\*601\r\n(\*0\r\n){400,}(-ERR The request takes more than 1000000 steps.*\r\n)+:1\r\n$/);
 });
 
-test("a command, or a transaction as a whole, has a limited number of words", async () => {
+/** A command whose last `count` words are the same. */
+function long(start: readonly string[], count: number): string {
+  const words = [...start, ...Array<string>(count).fill("a")];
+  return `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}`;
+}
+
+test.each([
+  { limit: "has at most 131072 words", start: ["EVAL", "return 0", "0"], max: 131_069 },
+  { limit: "names at most 16384 keys", start: ["EXISTS"], max: 16_384 },
+])("a command, or a transaction as a whole, $limit", async ({ limit, start, max }) => {
   const { client } = await openTestDoor();
   const caller = await client();
-  const exists = (keys: number): string => `*${keys + 1}\r\n$6\r\nEXISTS\r\n${"$1\r\na\r\n".repeat(keys)}`;
-  const refusal = "-ERR a command or a transaction has at most 131072 words; send fewer keys at once\r\n";
-  caller.send(`${exists(131_072)}MULTI\r\n${exists(70_000)}${exists(70_000)}DISCARD\r\n${exists(70_000)}`);
+  const refusal = `-ERR a command or a transaction ${limit}; send fewer keys at once\r\n`;
+  const part = long(start, Math.ceil(max * 0.6));
+  caller.send(`${long(start, max + 1)}MULTI\r\n${part}${part}DISCARD\r\n${part}`);
   const replies = `${refusal}+OK\r\n+QUEUED\r\n${refusal}+OK\r\n:0\r\n`;
   expect(await caller.take(replies)).toBe(replies);
+});
+
+test("keys and fields also count inside other commands", async () => {
+  const { client } = await openTestDoor();
+  const caller = await client();
+  caller.send(`${long(["Q.ONCE", "id", "DEL"], 16_385)}${long(["Q.ONCE", "id", "HDEL", "h"], 16_386)}PING\r\n`);
+  expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR .* 16384 keys.*\r\n-ERR .* 16384 fields/);
+});
+
+test("the SCRIPT LOADs of a MULTI share the steps of one request", async () => {
+  const { client } = await openTestDoor();
+  const caller = await client();
+  const load = `SCRIPT LOAD --${"x".repeat(50_000)}\r\n`;
+  const replies = await caller.ask(`MULTI\r\n${load}${load}INCR a\r\nEXEC`);
+  expect(replies).toMatch(/\*3\r\n\$40\r\n\w+\r\n-ERR The request takes more than .*\r\n:1\r\n$/);
 });
 
 test("the key of a hash counts once for each field, alone and in a transaction", async () => {
@@ -82,11 +106,13 @@ test("the key of a hash counts once for each field, alone and in a transaction",
   const caller = await client();
   const key = "k".repeat(50_000);
   for (const command of ["HMGET", "HDEL", "HSET", "HMSET", "Q.ONCE id HDEL"]) {
-    expect(await caller.ask(`${command} ${key}${" f".repeat(400)}`)).toMatch(/^-ERR the length of the key times/);
+    expect(await caller.ask(`${command} ${key}${" f".repeat(400)}`)).toMatch(
+      /^-ERR a request names at most 16384 fields/,
+    );
   }
   const words = ["Q.TRANSACTION", ...[1, 2].flatMap(() => ["*102", "HDEL", key, ...Array<string>(100).fill("f")])];
   caller.send(`*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}PING\r\n`);
-  expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR the length of the key times/);
+  expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR a request names at most 16384 fields/);
   const remove = `HDEL ${key}${" f".repeat(150)}\r\n`;
   const replies = await caller.ask(`MULTI\r\n${remove.repeat(3)}DISCARD`);
   expect(replies).toMatch(/^\+OK\r\n(\+QUEUED\r\n){2}-OVERLOADED a transaction holds at most/);

@@ -20,7 +20,7 @@ export interface Branch {
 
 interface OpenBranch {
   slot: number;
-  readonly slots: number[];
+  readonly slots: Set<number>;
   isReadOnly: boolean;
   readonly watches: Watch[];
   readonly conditions: Condition[];
@@ -40,11 +40,11 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     const shard = map.shardOf(slot);
     const known = byShard.get(shard);
     if (known !== undefined) {
-      if (!known.slots.includes(slot)) known.slots.push(slot);
+      known.slots.add(slot);
       return known;
     }
     const work = { watches: [], conditions: [], operations: [], places: [] };
-    const branch = { slot, slots: [slot], isReadOnly: true, conditionPlaces: [], ...work };
+    const branch = { slot, slots: new Set([slot]), isReadOnly: true, conditionPlaces: [], ...work };
     byShard.set(shard, branch);
     return branch;
   };
@@ -78,7 +78,7 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
   );
   return branches.map(({ slot, slots, isReadOnly, conditionPlaces, ...work }) => ({
     slot,
-    slots: slots.length === 1 ? slots : [slot, ...slots.filter((other) => other !== slot)],
+    slots: slots.size === 1 ? [...slots] : [slot, ...[...slots].filter((other) => other !== slot)],
     isReadOnly,
     conditionPlaces,
     work: { ...work, atomicity: flat.atomicity },

@@ -109,6 +109,8 @@ export function flatten(
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index, operations.length, probes.length);
     const shares = sharesOf(operation, assumption.probed);
+    // The command does not name the counters of a hold.
+    if (operation.type === "settle" || operation.type === "release") keys += shares.operations.length;
     for (const probe of probes) operations.push(probe);
     for (const [at, each] of shares.operations.entries()) {
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);

@@ -4,7 +4,8 @@ import { findText } from "./find-text.ts";
 import { format } from "./format.ts";
 import { Matcher } from "./pattern.ts";
 import { stringOf } from "./runtime.ts";
-import { bytesOfString, isTrue, stringOfBytes, typeName } from "./value.ts";
+import { stringOfBytes } from "../keys.ts";
+import { bytesOfString, isTrue, typeName } from "./value.ts";
 import type { Value } from "./table.ts";
 
 type Values = readonly Value[];

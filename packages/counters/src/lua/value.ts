@@ -47,13 +47,3 @@ export function bytesOfString(text: string): Uint8Array {
   for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
   return bytes;
 }
-
-/** Bytes as a string of Lua. */
-export function stringOfBytes(bytes: Uint8Array): string {
-  // String.fromCharCode takes only some ten thousand arguments.
-  const chunk = 4_096;
-  if (bytes.length <= chunk) return String.fromCharCode.apply(null, bytes as unknown as number[]);
-  let text = "";
-  for (let at = 0; at < bytes.length; at += chunk) text += stringOfBytes(bytes.subarray(at, at + chunk));
-  return text;
-}

@@ -6,12 +6,12 @@ import { redirectWhereNotServed } from "./cluster/redirection.ts";
 import { suggestion } from "../config/suggest.ts";
 import { type CommandArguments, nameAt } from "./command-arguments.ts";
 import type { CommandRow } from "./command-statistics.ts";
-import { hasArity, hasFlag } from "./command.ts";
+import { hasArity, hasFlag, keyIndexes } from "./command.ts";
 import { repeatedKeyBytes } from "./commands/hashes.ts";
 import type { CommandEntry, RespConnection } from "./connection-face.ts";
 import { commandTable, findCommand } from "./command-table.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
-import { requestWordsMax } from "./limits.ts";
+import { requestKeysMax, requestWordsMax } from "./limits.ts";
 import { replyWhenLocked } from "./lock-reply.ts";
 import { planContextOf } from "./plan.ts";
 import { Refusal, unknownCommandText, unknownSubcommandText, wrongArity } from "./refusal.ts";
@@ -118,6 +118,7 @@ function check(
   if (connection.transaction.queuedWords + args.length > requestWordsMax && !runsInsideMulti(entry)) {
     throw new Refusal(`ERR a command or a transaction has at most ${requestWordsMax} words; send fewer keys at once`);
   }
+  if (args.length > requestKeysMax) refuseTooManyKeys(keyIndexes(entry, args).length);
   const { user } = connection.client;
   if (user === undefined) {
     if (!hasFlag(entry, "no_auth")) throw new Refusal("NOAUTH Authentication required.");
@@ -132,6 +133,11 @@ function check(
   redirectWhereNotServed(connection, entry, args);
   refuseWhileLoading(connection, entry);
   return entry;
+}
+
+function refuseTooManyKeys(count: number): void {
+  if (count <= requestKeysMax) return;
+  throw new Refusal(`ERR a command or a transaction names at most ${requestKeysMax} keys; send fewer keys at once`);
 }
 
 const allowedAmongMessages: ReadonlySet<string> = new Set(["ping", "quit", "reset"]);
@@ -195,8 +201,10 @@ function enqueue(connection: RespConnection, entry: CommandEntry, args: CommandA
       `OVERLOADED a transaction holds at most ${queuedCommandsMax} commands and ${queuedBytesMax} bytes`,
     );
   }
+  const keys = keyIndexes(entry, args).length;
+  refuseTooManyKeys(transaction.queuedKeys + keys);
   if (!transaction.isBroken) {
-    transaction.queue(entry, args, bytes);
+    transaction.queue(entry, args, bytes, keys);
     connection.door.memory.grew(heldBytesOf(args));
   }
   connection.replyLocally((reply) => reply.simpleString("QUEUED"));

@@ -56,14 +56,22 @@ export const valueBytesMax: number = mebibyte;
  */
 export const patternBytesMax = 256;
 
-/** Words of one command, and of all commands of a MULTI. Each key takes about a microsecond, in which others wait. */
+/** Words of one command, and of all commands of a MULTI. */
 export const requestWordsMax = 131_072;
+
+/**
+ * Keys of one command, and of all commands of a MULTI. Others wait about 3 µs for each, and 10 µs in a transaction over
+ * shards. One shard has the same limit, so that a split does not change what is accepted.
+ */
+export const requestKeysMax = 16_384;
 
 /**
  * The name of a field contains the key of its hash, so a command with many fields repeats that key. This limits the
  * size of the repetitions: a request of one megabyte could otherwise take eight gigabytes.
  */
 export const repeatedKeyBytesMax: number = 8 * mebibyte;
+/** A shorter key counts as this long, so a request has no more fields than it may have keys. */
+export const repeatedKeyBytesMin: number = repeatedKeyBytesMax / requestKeysMax;
 
 /** Operations of one Q.BATCH. The SDK never sends more. */
 export const batchOperationsMax = 1_024;
@@ -114,3 +122,6 @@ export const connectionScriptBytesMax: number = mebibyte;
 
 /** Texts that the EVALSHAs of one MULTI carry to the shards. Further ones need a script that the shards have stored. */
 export const carriedScriptBytesMax: number = 256 * kibibyte;
+
+/** Texts that the SCRIPT LOADs of one MULTI compile: as much as the steps of one request pay for. */
+export const loadedScriptBytesMax: number = 80 * kibibyte;

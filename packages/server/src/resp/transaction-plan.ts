@@ -3,10 +3,11 @@
  * (INFO, COMMAND DOCS). There may be thousands, so it works some milliseconds at a time, and other connections have
  * their turns in between.
  */
+import { redisErrorText } from "@quipu/core";
 import type { Operation } from "@quipu/counters";
 import { RespWriter } from "@quipu/protocol";
 import type { CommandEntry, RespConnection } from "./connection-face.ts";
-import { carriedScriptBytesMax } from "./limits.ts";
+import { carriedScriptBytesMax, loadedScriptBytesMax } from "./limits.ts";
 import { planContextOf, type ReplyContext } from "./plan.ts";
 import { contextOf, type PlannedReply, plannedReplyOf } from "./planned-reply.ts";
 import { Refusal } from "./refusal.ts";
@@ -30,6 +31,7 @@ export function planTransaction(connection: RespConnection): boolean {
     databaseBefore: client.database,
     replyBytes: 0,
     scriptBytes: 0,
+    loadedScriptBytes: 0,
     flushesScripts: false,
   };
   // If the connection is closed because of its memory, its transaction ends too.
@@ -64,6 +66,10 @@ function planCommand(
       transactionPlan.flushesScripts ||= operation.type === "loadScript" && operation.script === null;
       const isOnScripts = operation.type === "loadScript" || operation.type === "knownScripts";
       if (isOnScripts && show !== undefined && !transactionPlan.flushesScripts) {
+        if (operation.type === "loadScript") transactionPlan.loadedScriptBytes += operation.script?.source.length ?? 0;
+        if (operation.type === "loadScript" && transactionPlan.loadedScriptBytes > loadedScriptBytesMax) {
+          throw new Refusal(redisErrorText("TOO_MANY_STEPS"));
+        }
         return sendAhead(connection, operation, contextOf(show));
       }
       const isByHash = entry.name.startsWith("evalsha");

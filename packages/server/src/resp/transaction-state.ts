@@ -21,6 +21,8 @@ export interface TransactionPlan {
   replyBytes: number;
   /** Length of the texts that its EVALSHAs carry. */
   scriptBytes: number;
+  /** Length of the texts of its SCRIPT LOADs. */
+  loadedScriptBytes: number;
   /** True after a SCRIPT FLUSH among its commands. */
   flushesScripts: boolean;
 }
@@ -33,6 +35,7 @@ export class TransactionState<Entry> {
   queued: QueuedCommand<Entry>[] = [];
   queuedBytes = 0;
   queuedWords = 0;
+  queuedKeys = 0;
   #queuedHeldBytes = 0;
   watches: Watch[] = [];
   /** Number of keys whose versions WATCH does not know yet. EXEC waits for them. */
@@ -61,15 +64,17 @@ export class TransactionState<Entry> {
     this.queued = [];
     this.queuedBytes = 0;
     this.queuedWords = 0;
+    this.queuedKeys = 0;
     this.#queuedHeldBytes = 0;
     this.plan = undefined;
   }
 
   /** `bytes`: about the size of the command in the log. */
-  queue(entry: Entry, args: CommandArguments, bytes: number): void {
+  queue(entry: Entry, args: CommandArguments, bytes: number, keys: number): void {
     this.queued.push({ entry, args });
     this.queuedBytes += bytes;
     this.queuedWords += args.length;
+    this.queuedKeys += keys;
     this.#queuedHeldBytes += heldBytesOf(args);
   }
 

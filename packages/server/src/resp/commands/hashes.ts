@@ -7,7 +7,7 @@ import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operat
 import { type CommandArguments, expiryCleared, int64At, integerAt, keyAt, valueAt } from "../command-arguments.ts";
 import { keywordAt, requireOptionValue } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
-import { keyBytesMax, repeatedKeyBytesMax, scanCountMax } from "../limits.ts";
+import { keyBytesMax, repeatedKeyBytesMax, repeatedKeyBytesMin, requestKeysMax, scanCountMax } from "../limits.ts";
 import { operationRows } from "../operation-command.ts";
 import type { Plan, PlanContext } from "../plan.ts";
 import type { Show } from "../planned-reply.ts";
@@ -41,18 +41,18 @@ const wordsPerField: ReadonlyMap<string, number> = new Map([
   ["hset", 2],
 ]);
 
-/** By how many bytes the operation is longer than its command, because each further field repeats the key. */
+/** The bytes that count for the further fields of a command, because each of them repeats the key. */
 export function repeatedKeyBytes(name: string, args: CommandArguments): number {
   const words = wordsPerField.get(name);
-  return words === undefined ? 0 : (args[1] as Uint8Array).length * (Math.ceil((args.length - 2) / words) - 1);
+  if (words === undefined) return 0;
+  return Math.max((args[1] as Uint8Array).length, repeatedKeyBytesMin) * (Math.ceil((args.length - 2) / words) - 1);
 }
 
 /** `bytes`: the {@link repeatedKeyBytes} of a request. */
 export function refuseTooManyFields(bytes: number): void {
   if (bytes <= repeatedKeyBytesMax) return;
-  throw new Refusal(
-    `ERR the length of the key times the number of fields is above ${repeatedKeyBytesMax}; send fewer fields at once`,
-  );
+  const limit = `${requestKeysMax} fields, and fewer if their key has more than ${repeatedKeyBytesMin} bytes`;
+  throw new Refusal(`ERR a request names at most ${limit}; send fewer fields at once`);
 }
 
 function fieldsFrom(
