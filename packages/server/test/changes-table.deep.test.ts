@@ -40,6 +40,7 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
   const address = (): string => `postgresql://postgres@127.0.0.1:${postgres.ports[0]}/postgres`;
 
   const start = async (endpoint = server.url, database = address()): Promise<void> => {
+    await follower?.stop("SIGKILL");
     const words = ["changes", database, "--prefix", "stock:", "--create", "--endpoint", endpoint];
     follower = new ServerProcess({ name: "quipu changes", program: quipuCommand, arguments: words });
     await follower.untilReady(() => follower?.stdout.includes("is ready") === true, waitMsMax);

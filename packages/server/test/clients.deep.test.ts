@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { copyFileSync, existsSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
-import { transform } from "esbuild";
+import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ChildServer } from "../src/local-cell/child-server.ts";
 import { testCertificates } from "./certificates.ts";
@@ -44,6 +44,7 @@ beforeAll(async () => {
   environment = { PATH: process.env["PATH"] ?? "", QUIPU_TOKEN: token };
 });
 afterAll(() => server.killNow());
+afterAll(() => stopEsbuild());
 
 async function runExample(language: string, source: string): Promise<string> {
   const here = source

@@ -3,7 +3,7 @@ import { execFile, type ExecFileOptions } from "node:child_process";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
-import { transform } from "esbuild";
+import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { ChildServer } from "../src/local-cell/child-server.ts";
 import { temporaryDirectory } from "./temporary.ts";
@@ -35,6 +35,7 @@ beforeAll(async () => {
   });
 }, 300_000);
 afterAll(() => server.killNow());
+afterAll(() => stopEsbuild());
 
 /** The fenced blocks of one language in a README of the repository. */
 function examples(file: string, language: string): readonly string[] {
