@@ -3,6 +3,7 @@
  * made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that it hides no other fault.
  */
 import { defaultLimits, fieldNameBytes } from "@quipu/counters";
+import { keySlot } from "@quipu/routing";
 import type { Difference } from "./comparison.ts";
 import { areEqual, isAggregate, isError, type Reply, shown } from "./reply.ts";
 import {
@@ -25,6 +26,8 @@ export interface Context {
   shardOf(this: void, key: string): number;
   /** The key was a hash before the step, or the step has a command that can make it one. */
   mayBeHash(this: void, key: string): boolean;
+  /** Time since the scenario began. */
+  elapsedMs(this: void): number;
 }
 
 export interface KnownDifference {
@@ -65,6 +68,7 @@ const has = (difference: Difference, names: string): boolean => named(difference
 const is = ({ request }: Difference, names: string): boolean => names.split(" ").includes(headOf(request));
 const fails = (reply: Reply, text: RegExp): boolean => isError(reply) && text.test(reply.text);
 const isOverShards = (keys: Words, { shardOf }: Context): boolean => new Set(keys.map(shardOf)).size > 1;
+const slotOf = (key: string): number => keySlot(Buffer.from(key, "latin1"));
 const bothSucceed = ({ reply, expected }: Difference): boolean => !isError(reply) && !isError(expected);
 
 /** The items of an array, in groups of `size`, in an order that does not depend on the given one. */
@@ -191,6 +195,16 @@ const fromShards: readonly KnownDifference[] = [
         is(difference, "q.holds") && bothSucceed(difference) && holds(difference.reply) === holds(difference.expected)
       );
     },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "The id of an expired hold stays in use for an hour. If its counters are on other shards, that hour begins when they have come back: up to a second later, or after a downtime.",
+    changesState: true,
+    matches: (difference, context) =>
+      fails(difference.reply, /^HOLDENDED/) &&
+      context.elapsedMs() > defaultLimits.holdRetentionMs &&
+      named(difference, "q.hold").some((words) => new Set(keysOf(words).map(slotOf)).size > 1),
   },
   {
     from: "shards",
@@ -338,6 +352,14 @@ const hashes = about("Hashes", [
       has(difference, "hincrbyfloat") &&
       fails(difference.reply, /^WRONGTYPE/) &&
       fails(difference.expected, /^ERR value is (not a valid float|NaN or Infinity)/),
+  },
+  {
+    text: "`HSCAN` refuses invalid options even if the key is no hash.",
+    example: commands("HSCAN absent 0 COUNT 0"),
+    matches: (difference) =>
+      is(difference, "hscan") &&
+      fails(difference.reply, /^ERR (syntax|value is not an integer)/) &&
+      (fails(difference.expected, /^WRONGTYPE/) || shown(difference.expected) === '["0", []]'),
   },
   {
     text: "`HSCAN` has the option `NOVALUES` of Redis 7.4.",

@@ -62,12 +62,10 @@ class SteppedClock implements Clock {
     this.turns.push(callback);
   }
 
-  /** The first timer of those with a delay up to `delayMsMax`. */
-  next(delayMsMax = Infinity): Timer | undefined {
+  /** The timer that is due first. */
+  next(): Timer | undefined {
     let first: Timer | undefined;
-    for (const timer of this.timers) {
-      if (timer.delayMs <= delayMsMax && timer.atMs < (first?.atMs ?? Infinity)) first = timer;
-    }
+    for (const timer of this.timers) if (timer.atMs < (first?.atMs ?? Infinity)) first = timer;
     return first;
   }
 }
@@ -294,7 +292,8 @@ export class MemoryNode {
     const deadlineMs = clock.nowMs + withinMs;
     await this.#settle();
     for (let round = 0; !isDone(); round++) {
-      const early = round < earlyMax ? clock.next(shortTimerMs) : undefined;
+      // The oldest comes first, or a timer that sets itself again would keep the others from running.
+      const early = round < earlyMax ? [...clock.timers].find(({ delayMs }) => delayMs <= shortTimerMs) : undefined;
       if (early === undefined) {
         const atMs = clock.next()?.atMs ?? Infinity;
         if (atMs > deadlineMs) return false;

@@ -282,6 +282,7 @@ class Run {
   readonly #context: Context = {
     shardOf: (key) => this.#sharded.node.shardOf(key),
     mayBeHash: (key) => this.#hashes.has(key),
+    elapsedMs: () => this.#single.node.nowMs - startMs,
   };
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {

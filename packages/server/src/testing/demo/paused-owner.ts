@@ -80,7 +80,7 @@ interface Work {
 }
 
 function work(name: Name, { port, kind, say }: Scene, resources: DemoResources): Work {
-  const script = path.join(import.meta.dirname, "worker.ts");
+  const script = path.join(import.meta.dirname, `worker${path.extname(import.meta.filename)}`);
   const runtime = ["--conditions=@quipu/source", "--import", "tsx", script];
   const words = [String(port), kind, String(payments[name]), String(leaseMs)];
   const child = spawn(process.execPath, [...runtime, ...words], { stdio: ["ignore", "pipe", "inherit"] });
