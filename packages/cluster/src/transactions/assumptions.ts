@@ -37,7 +37,8 @@ export function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue |
     const { operation, assumption } = flat.commands[index] as FlatTransaction["commands"][number];
     const own = outcomes.slice(from, from + plan.count);
     const probed = own.slice(0, plan.probes) as Probed;
-    const isAsAssumed = plan.probes === 0 || hasSameShares(operation, assumption.probed, probed);
+    const isAsAssumed =
+      plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
     const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
     const isPartly = refusal !== undefined && isWholeOrNothing(plan);
     // Without the others there would be room for it: each attempt would undo what the last one found.

@@ -53,6 +53,7 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     const [slot = flat.anchorSlot, ...others] = slotsOf(operation);
     const branch = branchAt(slot);
     const isScript = operation.type === "runScript" || operation.type === "readScript";
+    if (operation.type === "rename") for (const other of others) branchAt(other);
     if (isScript && others.some((other) => branchAt(other) !== branch)) {
       throw new QuipuError("CROSS_SLOT", "the keys of a script are on different shards; give them the same {hash tag}");
     }

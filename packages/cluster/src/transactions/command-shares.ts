@@ -1,5 +1,5 @@
 /**
- * Divides one command of a client into operations that each have their keys in one slot.
+ * Divides one command of a client into operations that each have their keys on one shard.
  *
  * What some commands do on one shard depends on what another shard has: RENAME, MSETNX, Q.SETTLE and Q.RELEASE. Their
  * shares begin with *probes*, operations that change nothing and return those facts. The other operations are those
@@ -41,8 +41,8 @@ export function probesOf(operation: Operation): readonly Operation[] {
   ];
 }
 
-/** The operations that follow the probes, and how the reply is made. */
-export function sharesOf(operation: Operation, probed: Probed): Shares {
+/** The operations that follow the probes, and how the reply is made. `isOnOneShard`: the keys that the command names. */
+export function sharesOf(operation: Operation, probed: Probed, isOnOneShard: boolean): Shares {
   const whole = { operations: [operation], reply: { type: "same" } } as const;
   switch (operation.type) {
     case "hold":
@@ -59,7 +59,7 @@ export function sharesOf(operation: Operation, probed: Probed): Shares {
     case "setMany":
       return slotsOf(operation).length === 1 ? whole : shareSetMany(operation, probed);
     case "rename":
-      return slotsOf(operation).length === 1 ? whole : shareRename(operation, probed);
+      return slotsOf(operation).length === 1 ? whole : shareRename(operation, probed, isOnOneShard);
     default:
       return whole;
   }
@@ -80,13 +80,16 @@ function shareSetMany({ database, pairs, ifNoneExists }: Variant<"setMany">, pro
   return { operations: pairs.map(({ key, value }) => ({ type: "set", database, key, value, ...how })), reply };
 }
 
-function shareRename({ database, key, target, ifAbsent }: Variant<"rename">, probed: Probed): Shares {
+function shareRename(operation: Variant<"rename">, probed: Probed, isOnOneShard: boolean): Shares {
+  const { database, key, target, ifAbsent } = operation;
   const reply = { type: "rename", ifAbsent } as const;
   const [, ofTarget, description] = probed;
   const isTaken = ifAbsent && ofTarget?.type === "integer";
   if (description?.type !== "array" || isTaken || refusalOfRename(probed) !== undefined) {
     return { operations: [], reply };
   }
+  // The shard moves the value itself. Two operations here too, so that stored outcomes have the same places after a split.
+  if (isOnOneShard) return { operations: [{ type: "typeOf", database, key }, operation], reply };
   const [value, , , , expiry, minimum, maximum] = itemsOf(description);
   const entry = {
     value: value?.type === "bytes" ? value.value : (integerOf(value) ?? 0),
@@ -108,11 +111,11 @@ function integerOf(outcome: OutcomeValue | undefined): Int64 | null {
 }
 
 /** True if the operations that were made for `assumed` are right for `probed`, too. */
-export function hasSameShares(operation: Operation, assumed: Probed, probed: Probed): boolean {
+export function hasSameShares(operation: Operation, assumed: Probed, probed: Probed, isOnOneShard: boolean): boolean {
   // After `SET a 1 EX 9`, the key ends a moment later in each attempt. The end of any of them is right.
   const ignoresEnd = operation.type === "rename" && isEqual(assumed[3], probed[3]);
   const operationsFor = (outcomes: Probed): readonly Operation[] =>
-    sharesOf(operation, outcomes).operations.map((each) =>
+    sharesOf(operation, outcomes, isOnOneShard).operations.map((each) =>
       ignoresEnd && each.type === "putEntry" ? { ...each, expiresAtMs: 0 } : each,
     );
   return isEqual(operationsFor(assumed), operationsFor(probed));

@@ -22,6 +22,8 @@ export interface Assumption {
   readonly probed: Probed;
   /** For each operation after the probes, true if it is not to be done. Empty: all are done. */
   readonly withheld: readonly boolean[];
+  /** True if the keys that the command names are on one shard in this attempt. */
+  readonly isOnOneShard?: boolean;
 }
 
 export const nothingAssumed: Assumption = { probed: [], withheld: [] };
@@ -108,7 +110,7 @@ export function flatten(
     if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index, operations.length, probes.length);
-    const shares = sharesOf(operation, assumption.probed);
+    const shares = sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
     // The command does not name the counters of a hold.
     if (operation.type === "settle" || operation.type === "release") keys += shares.operations.length;
     for (const probe of probes) operations.push(probe);

@@ -15,7 +15,7 @@ import { keySlot } from "@quipu/routing";
 import { Attempt, type AttemptResult, type No } from "./attempt.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { hasAssumptions, revise } from "./assumptions.ts";
-import { differInValuesOnly } from "./command-shares.ts";
+import { differInValuesOnly, slotsOf } from "./command-shares.ts";
 import { askHold, isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { type Branch, branchesOf } from "./branches.ts";
@@ -143,10 +143,7 @@ export class Request {
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
       this.#revised = [{ probed: [head], withheld: [] }];
     }
-    const revised = this.#revised;
-    if (revised !== undefined) this.#flat = flatten(this.#command, limits, (index) => revised[index] ?? nothingAssumed);
-    this.#revised = undefined;
-    const flat = this.#flat;
+    const flat = this.#flattenAgain();
     const isJoint = (this.#isJoint ||= hasAssumptions(flat));
     // With two phases, the anchor would show its outcomes only when it decides.
     const protocol = isJoint ? "three" : this.#options.protocol;
@@ -180,12 +177,25 @@ export class Request {
     return isReadOnly && isLate && result.type === "done" ? { type: "again", because: "late" } : result;
   }
 
+  /** Makes the operations for the next attempt, of what the last one has shown and the present shards. */
+  #flattenAgain(): FlatTransaction {
+    const { limits, steps } = this.#options;
+    const [revised, { commands }] = [this.#revised, this.#flat];
+    if (revised === undefined && commands.every(({ assumption }) => assumption === nothingAssumed)) return this.#flat;
+    this.#revised = undefined;
+    return (this.#flat = flatten(this.#command, limits, (index) => {
+      const { operation, assumption } = commands[index] as FlatTransaction["commands"][number];
+      const shards = new Set(slotsOf(operation).map((slot) => steps.shardOf(slot)));
+      return { ...(revised?.[index] ?? assumption), isOnOneShard: shards.size === 1 };
+    }));
+  }
+
   /** Without this, a RENAME of a counter that changes all the time would find another value in each attempt. */
   #withValues(targets: readonly Branch[], outcomes: readonly (OutcomeValue | undefined)[]): readonly Branch[] {
     const { commands, operations } = this.#flat;
     const next = flatten(this.#command, this.#options.limits, (index, place) => {
-      const { probed, withheld } = commands[index]?.assumption ?? nothingAssumed;
-      return { probed: probed.map((assumed, at) => outcomes[place + at] ?? assumed), withheld };
+      const assumption = commands[index]?.assumption ?? nothingAssumed;
+      return { ...assumption, probed: assumption.probed.map((assumed, at) => outcomes[place + at] ?? assumed) };
     });
     if (!differInValuesOnly(operations, next.operations)) return targets;
     this.#flat = next;

@@ -105,7 +105,8 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     expect(await world.run(multi)).toBe("[ok 1 1 9]");
   });
 
-  test("RENAME moves a counter that others add to all the time, and loses no addition", async () => {
+  // `a` and `e` are different slots of one shard.
+  test.each(["b", "e"])("RENAME to %s moves a counter that others add to all the time", async (name) => {
     const world = new World(protocol);
     const { shards } = world;
     const key = bytes("a");
@@ -116,9 +117,16 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
       door(shards.map.shardOf(keySlot(key))).submit(new RecordingCaller(), added++, { type: "write", command });
       return door(shard);
     };
-    expect(await world.run({ type: "rename", database: 0, key, target: bytes("b"), ifAbsent: false })).toBe("ok");
+    const target = bytes(name);
+    expect(shards.map.shardOf(keySlot(target)) === shards.map.shardOf(keySlot(key))).toBe(name === "e");
+    const operations: Operation[] = [
+      { type: "rename", database: 0, key, target, ifAbsent: false },
+      { type: "add", database: 0, key: bytes("c"), delta: 1 },
+    ];
+    const multi = { type: "transaction", watches: [], conditions: [], atomicity: "each", operations } as const;
+    expect(await world.run(multi)).toBe("[ok 1]");
     shards.door = door;
-    const values = await world.run({ type: "getMany", database: 0, keys: [key, bytes("b")] });
+    const values = await world.run({ type: "getMany", database: 0, keys: [key, target] });
     expect(values.match(/\d+/g)?.reduce((sum, value) => sum + Number(value), 0)).toBe(added);
   });
 

@@ -160,7 +160,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "In a transaction over several shards, `RENAME` of a key that others change all the time can get `TRYAGAIN` after 10 seconds, and nothing is changed. Give both names the same hash tag.",
+    text: "A transaction with several `RENAME`s between shards can get `TRYAGAIN` after 10 seconds if others change their keys all the time, or if hundreds of them form a chain. Nothing is changed then. Give both names the same hash tag.",
   },
   {
     from: "shards",
