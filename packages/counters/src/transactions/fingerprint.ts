@@ -16,18 +16,19 @@ const noLock = { type: "locked", database: 0, key: new Uint8Array(0), value: 0 }
 
 /** True if the fingerprint is not that of the command's bytes. */
 export function hasIgnoredParts(command: OnceCommand["command"]): boolean {
-  return isFenced(command) || operationsOf(command).some((operation) => withoutSource(operation) !== operation);
+  return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
 }
 
-/** EVAL and EVALSHA of one script are the same request. */
-function withoutSource(operation: Operation): Operation {
+/** EVAL and EVALSHA of one script are the same request. So are two RANDOMKEYs, whatever the node has drawn for them. */
+function asAsked(operation: Operation): Operation {
+  if (operation.type === "randomKey") return { ...operation, choice: 0 };
   const isScript = operation.type === "runScript" || operation.type === "readScript";
   return isScript && operation.source !== null ? { ...operation, source: null } : operation;
 }
 
-function withoutSources(command: OnceCommand["command"]): OnceCommand["command"] {
-  if (command.type !== "transaction") return withoutSource(command);
-  return { ...command, operations: command.operations.map(withoutSource) };
+function commandAsAsked(command: OnceCommand["command"]): OnceCommand["command"] {
+  if (command.type !== "transaction") return asAsked(command);
+  return { ...command, operations: command.operations.map(asAsked) };
 }
 
 function isFenced(command: OnceCommand["command"]): boolean {
@@ -48,7 +49,7 @@ function withoutLocks(command: OnceCommand["command"]): OnceCommand["command"] {
 /** Equals what the state machine computes for the command inside a `once`, unless it is a single addition. */
 export function fingerprintOf(command: OnceCommand["command"]): TransactionOnce["fingerprint"] {
   const writer = new ByteWriter();
-  writeCommand(writer, withoutSources(withoutLocks(command)));
+  writeCommand(writer, commandAsAsked(withoutLocks(command)));
   const hash = new ContentHash();
   hash.start(fingerprintKind);
   hash.bytes(writer.bytes());

@@ -171,6 +171,7 @@ class Generator {
   #script(name: string): Script {
     if (name.includes("SHA") && this.#scripts.length > 0) {
       const earlier = this.#pick(this.#scripts);
+      if (this.#isForRedis && earlier.ending.includes("RETURNED")) return { ...earlier, name };
       return { ...earlier, name, parts: this.#inOneSlot(earlier.parts, this.#pick(this.#values.keys)) };
     }
     // Most scripts keep to one type of keys, and to what they may call. Otherwise few would get past their first calls.
@@ -186,7 +187,13 @@ class Generator {
       ? undefined
       : this.#pick(groups.includes("hash") ? this.#values.hashes : this.#values.counters);
     const call = this.#random.chance(1, 3) ? "pcall" : "call";
-    const script: Script = { type: "script", name, call, parts: this.#inOneSlot(parts, first), ending: this.#ending() };
+    const ending = this.#ending();
+    // Without the replies of its calls, we could not tell a known difference from Redis from a fault.
+    const isPlain = ({ words }: PlainCommand): boolean =>
+      /^(INCR|DECRBY|DEL|HDEL|HINCRBY|HSET)$/.test(words[0] ?? "") && words.join().length < 1_000;
+    const placed = this.#inOneSlot(parts, first);
+    const kept = this.#isForRedis && ending.includes("RETURNED") ? placed.filter(isPlain) : placed;
+    const script: Script = { type: "script", name, call, parts: kept, ending };
     this.#scripts.push(script);
     this.#values.scripts.push(compile(script).source);
     return script;

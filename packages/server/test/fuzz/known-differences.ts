@@ -209,6 +209,26 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "If several counters break a new rule, the error gives their number, and names other ones or has them in another order.",
+    example: commands("SET a x", "SET b x", "SET c x", "Q.RULE SET  MAX 100"),
+    matches: ({ reply, expected }) => {
+      const [start] = /^\w+ \d+ counters break the rule: /.exec(expected.text) ?? [];
+      return start !== undefined && isError(reply) && reply.text.startsWith(start);
+    },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "If several counters refuse a hold, the error may be that of another one of them.",
+    example: commands("Q.RULE SET  MIN 0", "Q.HOLD a 60000 ADD b -1 ADD a -1"),
+    matches: (difference) =>
+      is(difference, "q.hold") &&
+      [difference.reply, difference.expected].every((reply) => fails(reply, /^(OUTOFBOUNDS|ONLYUP|WRONGTYPE|ERR)/)) &&
+      named(difference, "q.hold").some((words) => new Set(keysOf(words).slice(1).map(slotOf)).size > 1),
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "Of a refusal under `Q.ONCE`, Quipu stores the first word but not the details, such as which hold is unknown. With one shard only a repeated request gets the general text; with several the first one may get it too.",
     example: commands("Q.ONCE 1 Q.FENCE a 5 INCR b"),
     matches: ({ request, around, reply, expected }) => {
@@ -386,7 +406,7 @@ const expiry = about("Keys and expiry", [
     example: commands("SCAN -1"),
     matches: (difference) =>
       fails(difference.reply, /^ERR invalid cursor/) &&
-      named(difference, "scan hscan").some((words) => words.slice(1, 3).some((word) => /^[-+ ]|^$/.test(word))),
+      named(difference, "scan hscan").some((words) => words.slice(1, 3).some((word) => /^[-+ \0]|^$/.test(word))),
   },
   {
     text: "Invalid expiry times are errors even if the key does not exist. So are times above 2^52 ms, and below -2^52.",

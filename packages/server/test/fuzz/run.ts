@@ -147,7 +147,10 @@ class CheckedNode {
       const reply = replies[(end += own.length) - 1] as Reply;
       const isRepeated = this.#checkRepetition(client, request, own, reply);
       const parts = innermost(request, reply);
-      mustBeUnchanged &&= isRepeated || parts.every(hasChangedNothing);
+      // A known difference: only some shards refuse a batch that has the number of another one.
+      const isHalfRefused =
+        node.machines.length > 1 && headOf(request) === "q.batch" && /^IDEMPOTENCYMISMATCH/.test(reply.text);
+      mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
       hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
       for (const part of parts) this.#note(client, part);
       this.#coverage?.countReply(request, reply, client, node);
