@@ -62,7 +62,7 @@ export class Lane implements Caller {
   #fenced: Map<number, OnceCommand> | undefined;
   /** Commands behind one that is sent alone, in their order. */
   #waiting: { readonly place: number; readonly send: () => void }[] = [];
-  /** Those that are sent alone, by place. More than one only if shards are split again meanwhile. Undefined: it has been sent. */
+  /** Those that are sent alone, by place. Undefined: it has been sent. */
   readonly #alone = new Map<number, (() => void) | undefined>();
 
   constructor(caller: Caller, owner: LaneOwner) {
@@ -182,14 +182,16 @@ export class Lane implements Caller {
   sendInTurn(place: number, send: () => void): void {
     const next = this.#waiting[0];
     if (!this.#isBehindAlone(place) && (next === undefined || this.#isBefore(place, next.place))) return send();
+    const last = this.#waiting.at(-1);
+    if (last === undefined || !this.#isBefore(place, last.place)) return void this.#waiting.push({ place, send });
     // A part may come back after later commands.
     const later = this.#waiting.findIndex((other) => this.#isBefore(place, other.place));
-    this.#waiting.splice(later < 0 ? this.#waiting.length : later, 0, { place, send });
+    this.#waiting.splice(later, 0, { place, send });
   }
 
   /**
-   * The command at `place` was for one shard, and is for several now. It is sent when all earlier ones have their answers,
-   * and later ones wait until it has its own: they may be on the same keys.
+   * The command at `place` was for one shard and is for several now, or does not name all its keys. It is sent when all
+   * earlier ones have their answers, and later ones wait until it has its own: they may be on the same keys.
    */
   sendAlone(place: number, send: () => void): void {
     this.#openCrossings();

@@ -45,7 +45,7 @@ import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathe
 import { ParkedCommands } from "./parked-commands.ts";
 import { askingAgain, joinShares } from "./asking-again.ts";
 import { Lane, type LaneOwner } from "./lane.ts";
-import { commandOf, commutes, type TransactionalCommand } from "./requests.ts";
+import { commandOf, commutes, needsWholeLane, type TransactionalCommand } from "./requests.ts";
 import type { RouterOptions, Submit, SubmitRead } from "./router-options.ts";
 import { resend, sendAgain, type Ways } from "./sending-again.ts";
 import {
@@ -389,11 +389,13 @@ export class Router implements CounterDoor, LaneOwner {
     if (hasWhole && command.type !== "once") return this.#refuse(lane, place, wholeInTransaction);
     let take = (): TransactionalCommand => command;
     let hasBegun = false;
+    const isAlone = needsWholeLane(command);
     const begin = (): void => {
       hasBegun = true;
-      this.#run(lane, place, take(), () => lane.crossed(slots));
+      this.#run(lane, place, take(), () => (isAlone ? undefined : lane.crossed(slots)));
     };
-    lane.cross(slots, () => lane.sendInTurn(place, begin), commutes(command));
+    if (isAlone) lane.sendAlone(place, begin);
+    else lane.cross(slots, () => lane.sendInTurn(place, begin), commutes(command));
     // The command may have views of a buffer that the caller uses again after this call.
     if (!hasBegun) take = this.#parked.keep(command);
   }

@@ -307,7 +307,11 @@ class Generator {
       return [this.#send([{ type: "list", words, parts }])];
     }
     if (dice < 42) return [this.#nextOfTable()];
-    return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
+    const requests = dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()];
+    // A known difference: these do not keep their order in a pipeline.
+    const isUnordered = (request: Request): boolean =>
+      headOf(request) === "q.once" && treeOf(request).some((part) => /^q\.(settle|release)$/.test(headOf(part)));
+    return requests.some(isUnordered) ? requests.map((request) => this.#send([request])) : [this.#send(requests)];
   }
 
   scenario(length: number): Scenario {

@@ -229,6 +229,19 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "`MSETNX` with a key that exists and a key under `ONLYUP` replies 0, and not `ONLYUP`.",
+    example: commands("SET a 1", "Q.RULE SET b ONLYUP", "MSETNX a 1 b 1"),
+    matches: (difference) =>
+      is(difference, "msetnx") && difference.reply.text === "0" && fails(difference.expected, /^ONLYUP/),
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "In a pipeline, `Q.SETTLE` and `Q.RELEASE` under `Q.ONCE` can change places with commands on counters of the hold that they do not name. Wait for the reply if the order matters.",
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "Of a refusal under `Q.ONCE`, Quipu stores the first word but not the details, such as which hold is unknown. With one shard only a repeated request gets the general text; with several the first one may get it too.",
     example: commands("Q.ONCE 1 Q.FENCE a 5 INCR b"),
     matches: ({ request, around, reply, expected }) => {

@@ -4,7 +4,7 @@
  */
 import type { Int64 } from "@quipu/core";
 import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operation } from "@quipu/counters";
-import { type CommandArguments, expiryCleared, int64At, integerAt, keyAt, valueAt } from "../command-arguments.ts";
+import { type CommandArguments, expiryCleared, int64At, keyAt, valueAt } from "../command-arguments.ts";
 import { keywordAt, requireOptionValue } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
 import { keyBytesMax, repeatedKeyBytesMax, repeatedKeyBytesMin, requestKeysMax, scanCountMax } from "../limits.ts";
@@ -119,7 +119,7 @@ function planScan(args: CommandArguments, { database }: PlanContext): Plan {
     if (option !== "COUNT" && option !== "MATCH") throw syntaxError();
     index = requireOptionValue(args, index);
     if (option === "MATCH") pattern = args[index] as Uint8Array;
-    else count = integerAt(args, index);
+    else count = Number(int64At(args, index));
     if (count < 1) throw syntaxError();
   }
   const on = { database, key: keyAt(args, 1) };

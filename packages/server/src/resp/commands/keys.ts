@@ -2,7 +2,7 @@
 import { scanCursorEnd } from "@quipu/counters";
 import {
   type CommandArguments,
-  integerAt,
+  int64At,
   keyAt,
   keysFrom,
   keywordAt,
@@ -31,7 +31,7 @@ function planScan(args: CommandArguments, { database }: PlanContext): Plan {
     const option = keywordAt(args, index);
     const value = requireOptionValue(args, index);
     if (option === "COUNT") {
-      count = integerAt(args, value);
+      count = Number(int64At(args, value));
       if (count < 1) throw syntaxError();
     } else if (option === "MATCH") {
       pattern = args[value] as Uint8Array;
