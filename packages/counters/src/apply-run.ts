@@ -62,7 +62,7 @@ export function applyRun(
     : admittedOf(value, delta, count, null, null);
   if (admitted < count) {
     run.rejection = isLimited
-      ? refusalWithin(state, ruleAt(state, found, database, bytes, start, end), found, delta)
+      ? refusalWithin(state, ruleAt(state, found, database, bytes, start, end), found, delta, admitted)
       : "OVERFLOW";
   }
   if (admitted === 0) return explain(state, run, found);
@@ -125,11 +125,13 @@ function explain({ counters }: State, run: RunOutcome, id: number): void {
 }
 
 /** Why the other additions are refused. */
-function refusalWithin({ counters }: State, rule: EffectiveRule, id: number, delta: Int64): ErrorCode {
+function refusalWithin({ counters }: State, rule: EffectiveRule, id: number, delta: Int64, admitted = 0): ErrorCode {
   if (rule.onlyUp && delta < 0) return "ONLY_UP";
-  // The first addition creates the counter, and may be too small as well as too large.
-  if (id < 0 || !counters.isPresent(id))
+  if (id < 0 || !counters.isPresent(id)) {
+    if (admitted > 0) return refusalOf(delta, rule.minimum, rule.maximum);
+    // The first addition creates the counter, and may be too small as well as too large.
     return rule.minimum === null && rule.maximum === null ? "OVERFLOW" : "OUT_OF_BOUNDS";
+  }
   return refusalOf(delta, counters.bound(id, minimumEnd), counters.bound(id, maximumEnd));
 }
 

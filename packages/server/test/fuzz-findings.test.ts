@@ -15,7 +15,7 @@ test.each([
   },
   {
     name: "Q.RELEASE does so too, also in the pipeline that makes the hold",
-    steps: [send("Q.HOLD a 60000 ADD b -5", "MGET b c", "Q.RELEASE a", "GET b", "MSET b 1 c 1")],
+    steps: [send("Q.HOLD a 60000 ADD b -5", "Q.RELEASE a", "GETDEL b")],
   },
   {
     name: "a repeated RANDOMKEY is the same request",

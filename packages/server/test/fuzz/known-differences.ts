@@ -10,7 +10,6 @@ import {
   compile,
   headOf,
   keysOf,
-  linesOf,
   plain,
   type PlainCommand,
   type Request,
@@ -28,6 +27,8 @@ export interface Context {
   mayBeHash(this: void, key: string): boolean;
   /** Time since the scenario began. */
   elapsedMs(this: void): number;
+  /** Time has passed during the step, while there were holds. */
+  hasWaitedWithHolds(this: void): boolean;
 }
 
 export interface KnownDifference {
@@ -195,6 +196,13 @@ const fromShards: readonly KnownDifference[] = [
         is(difference, "q.holds") && bothSucceed(difference) && holds(difference.reply) === holds(difference.expected)
       );
     },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "When a hold expires, counters in other slots than its id get their amounts back up to a second later.",
+    changesState: true,
+    matches: (_, context) => context.hasWaitedWithHolds(),
   },
   {
     from: "shards",
@@ -433,7 +441,7 @@ const expiry = about("Keys and expiry", [
       }
       return (
         fails(reply, /^ERR invalid expire time/) &&
-        linesOf(difference.request).flat().join(" ").split(/[ ']/).some(isHuge)
+        treeOf(difference.request).some((part) => part.type === "plain" && part.words.some(isHuge))
       );
     },
   },

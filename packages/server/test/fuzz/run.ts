@@ -281,11 +281,13 @@ class Run {
   /** False after a known difference has given the nodes different states. */
   #areNodesAlike = true;
   #client = "admin";
+  #hasWaitedWithHolds = false;
   #hashes: ReadonlySet<string> = new Set();
   readonly #context: Context = {
     shardOf: (key) => this.#sharded.node.shardOf(key),
     mayBeHash: (key) => this.#hashes.has(key),
     elapsedMs: () => this.#single.node.nowMs - startMs,
+    hasWaitedWithHolds: () => this.#hasWaitedWithHolds,
   };
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
@@ -366,7 +368,11 @@ class Run {
         .flatMap(treeOf)
         .flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
     ]);
+    const beforeMs = this.#single.node.nowMs;
+    const hasHolds =
+      storedKeysOf(this.#single.node).some(({ held }) => held !== "0") || lines.flat().includes("Q.HOLD");
     const single = await this.#single.send(step);
+    this.#hasWaitedWithHolds = hasHolds && this.#single.node.nowMs > beforeMs;
     const sharded = await this.#sharded.send(step);
     if (this.#areNodesAlike) {
       this.#areNodesAlike = this.#compare("shards", step, sharded, single);

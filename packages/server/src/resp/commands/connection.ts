@@ -113,6 +113,9 @@ function reset(connection: RespConnection, _: CommandArguments, reply: RespWrite
 
 function select(connection: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const database = int64At(args, 1);
+  if (database < -(2 ** 31) || database >= 2 ** 31) {
+    throw new Refusal("ERR value is out of range, value must between -2147483648 and 2147483647");
+  }
   if (database !== 0 && connection.door.cluster !== undefined) {
     throw new Refusal("ERR SELECT is not allowed in cluster mode");
   }
