@@ -120,6 +120,9 @@ export class NodeSplits {
     this.#slotsBefore.set(shard, slots);
     this.#map = this.#map.divide(child);
     this.sendAgain([...takenBack, ...returned], slots);
+    // The new shard may have been split, too.
+    this.#followGuest(child);
+    if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
   }
 
   // Replicas of this node
@@ -140,25 +143,36 @@ export class NodeSplits {
   #applied(shard: number, { split: { child, epoch, leaving, staying }, takenBack, child: state }: SplitApplied): void {
     const { elsewhere, takesPart } = this.#options;
     const split = { shard, child, epoch, leaving };
+    const slots = leaving.with(staying);
+    // A state from another node may be past splits that the map lacks. The map must follow those first.
+    const isNext = this.#map.shards.includes(shard) && this.#map.slotsOf(shard).without(slots).size === 0;
     // The record may come before the news of its announcement.
-    this.#map = this.#map.learn({ past: [], splits: [split] });
+    if (isNext) this.#map = this.#map.learn({ past: [], splits: [split] });
     const divided = this.#states.divide(split, state);
     if (elsewhere.has(shard)) {
-      this.sendAgain(takenBack, leaving.with(staying));
+      this.sendAgain(takenBack, slots);
       void divided.then(() => this.#followGuest(shard));
-    } else if (this.#map.epochOf(shard) < epoch) {
+    } else if (isNext && this.#map.epochOf(shard) < epoch) {
       if (takesPart(child)) this.#hold(child, shard, divided);
       this.#divide(split, takenBack);
-    } else this.sendAgain(takenBack, leaving.with(staying));
+    } else this.sendAgain(takenBack, slots);
   }
 
   /** A state that was fetched from another node may be behind splits that this node's replica has never applied. */
   async #reached(shard: number, epoch: number, isServing: boolean): Promise<void> {
     this.#states.reached(shard, epoch);
-    if (!isServing) return;
-    while (!this.#isStopped && !this.#options.elsewhere.has(shard) && this.#map.epochOf(shard) < epoch) {
+    if (isServing) await this.#followReplica(shard);
+  }
+
+  /** Resolves when the map has all splits of the shard that its replica has, if clients use that replica. */
+  async #followReplica(shard: number): Promise<void> {
+    const { elsewhere, shardOf } = this.#options;
+    const isBehind = (): boolean => this.#map.epochOf(shard) < (shardOf(shard)?.machine.epoch ?? 0);
+    while (!this.#isStopped && !elsewhere.has(shard) && isBehind()) {
       const split = this.#map.splitOf(shard);
-      if (split !== undefined) this.#divide(split, []);
+      if (split !== undefined && this.#map.shards.includes(shard)) this.#divide(split, []);
+      // Its parent comes first, and then this is called again.
+      else if (!this.#map.shards.includes(shard)) return;
       else await new Promise<void>((resolve) => void this.#onLearned.push(resolve));
     }
   }
@@ -229,7 +243,8 @@ export class NodeSplits {
   /** Clients that use replicas on other nodes change over. */
   #followGuest(shard: number): void {
     const { elsewhere, shardOf, guests, serveHere } = this.#options;
-    const split = this.#map.splitOf(shard);
+    // A shard that the map lacks is followed when its parent has been.
+    const split = this.#map.shards.includes(shard) ? this.#map.splitOf(shard) : undefined;
     const hasGuest = elsewhere.has(shard) || shardOf(shard) === undefined;
     if (split === undefined || !hasGuest || this.#retiring.has(shard) || !this.#isSplit(split)) return;
     const changeOver = (takenBack: readonly TakenBack[]): void => {

@@ -226,7 +226,8 @@ class Generator {
   }
 
   #multi(): Request {
-    return { type: "multi", parts: this.#several(5, () => this.#part()) };
+    // WATCH is refused without ending the transaction. The replies of EXEC would no longer pair with the parts.
+    return { type: "multi", parts: this.#several(5, () => this.#part()).filter((part) => headOf(part) !== "watch") };
   }
 
   #request(entry: CommandEntry): Request {

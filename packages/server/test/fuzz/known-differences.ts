@@ -207,6 +207,15 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "After `Q.EXTEND`, an error that says until when an amount is held may still give the earlier time. The hold ends at the later one.",
+    matches: ({ reply, expected }) => {
+      const [ours, theirs] = [reply, expected].map(({ text }) => text.replace(/held until [-\d :]+UTC/, ""));
+      return isError(reply) && ours === theirs && reply.text < expected.text;
+    },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "The id of an expired hold stays in use for an hour. If its counters are on other shards, that hour begins when they have come back: up to a second later, or after a downtime.",
     changesState: true,
     matches: (difference, context) =>

@@ -13,6 +13,8 @@ const readUsMax = 40_000;
 const retryUsMax = 100_000;
 /** After the last request. Nodes may have to elect a leader first, and to copy their state. */
 const lateUsMax = 30_000_000;
+/** Only a node with a replica of every shard serves a prefix. If no node does for so long, the shards are placed like that. */
+const unservedUsMax = 10_000_000;
 
 export interface EventFollowerOptions {
   readonly hosts: readonly CellHost[];
@@ -36,6 +38,8 @@ export class EventFollower {
   /** Where to go on. */
   #position: string | undefined;
   #finalSinceUs: number | undefined;
+  /** Since when the nodes have refused for want of a replica, and none has accepted. */
+  #unservedSinceUs: number | undefined;
 
   constructor(options: EventFollowerOptions) {
     this.#options = options;
@@ -57,9 +61,12 @@ export class EventFollower {
     const query = { database: 0, key: bytesOf(this.#options.prefix), isPrefix: true } as const;
     try {
       // From the beginning of the log, so that no change is missed before the first position.
-      return process?.events.open(query, parsePositions(this.#position ?? "0:0"));
+      const reader = process?.events.open(query, parsePositions(this.#position ?? "0:0"));
+      if (reader !== undefined) this.#unservedSinceUs = undefined;
+      return reader;
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
+      if (error.message.includes("has no replica")) this.#unservedSinceUs ??= this.#options.nowUs();
       return undefined;
     }
   }
@@ -101,12 +108,13 @@ export class EventFollower {
     this.#position = resumeAt ?? this.#position;
   }
 
-  /** It knows the last value of each counter. */
+  /** It knows the last value of each counter, or no node can tell it. */
   #isComplete(): boolean {
     const { nowUs, last } = this.#options;
     const counters = last();
     if (counters === undefined) return false;
     this.#finalSinceUs ??= nowUs();
+    if (nowUs() - Math.max(this.#finalSinceUs, this.#unservedSinceUs ?? Infinity) > unservedUsMax) return true;
     const missing = [...counters].find(([key, value]) => this.#seen.get(key)?.value !== value);
     check(
       missing === undefined || nowUs() - this.#finalSinceUs < lateUsMax,
