@@ -207,11 +207,25 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "After `Q.EXTEND`, an error that says until when an amount is held may still give the earlier time. The hold ends at the later one.",
-    matches: ({ reply, expected }) => {
+    text: "After `Q.EXTEND`, `Q.HOLDS KEY` and errors that say until when an amount is held may still give the earlier time. The hold ends at the later one.",
+    matches: (difference) => {
+      const { reply, expected } = difference;
+      const withoutEnds = ({ items }: Reply): string =>
+        items
+          .map((hold) => sorted(without(hold, 3), 1))
+          .toSorted()
+          .join();
+      if (named(difference, "q.holds").some((words) => words.includes("KEY"))) {
+        return bothSucceed(difference) && withoutEnds(reply) === withoutEnds(expected);
+      }
       const [ours, theirs] = [reply, expected].map(({ text }) => text.replace(/held until [-\d :]+UTC/, ""));
       return isError(reply) && ours === theirs && reply.text < expected.text;
     },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
+    text: "While a transaction over shards is open, its additions count against the bounds. So another addition can get `OUTOFBOUNDS` although that transaction then fails. If its node dies, this lasts for some seconds, also for a retry of the same request.",
   },
   {
     from: "shards",

@@ -149,7 +149,7 @@ class CheckedNode {
       const parts = innermost(request, reply);
       // A known difference: only some shards refuse a batch that has the number of another one.
       const isHalfRefused =
-        node.machines.length > 1 && headOf(request) === "q.batch" && /^IDEMPOTENCYMISMATCH/.test(reply.text);
+        node.machines.length > 1 && headOf(request) === "q.batch" && reply.text.startsWith("IDEMPOTENCYMISMATCH");
       mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
       hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
       for (const part of parts) this.#note(client, part);

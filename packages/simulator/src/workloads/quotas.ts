@@ -1,7 +1,7 @@
 /**
  * Clients add to counters on all shards whose maximum comes from a rule, and an operator raises that maximum now and
  * then. No counter may pass the highest maximum so far, and no addition may be refused below the one that every shard
- * has.
+ * has, unless a transaction over shards may have reserved the room.
  */
 import { QuipuError } from "@quipu/core";
 import { check } from "../failure.ts";
@@ -52,7 +52,9 @@ export class QuotaWorkload implements MixedWorkload {
   /** Adds one to one counter, or to two in a transaction. */
   async #add(): Promise<void> {
     const { asker, random, effects } = this.#options;
-    const quotas = [...new Set([0, 1].map(() => this.#quotas[random.below(quotasCount)] as Tally))];
+    const [exact] = this.#quotas as [Tally];
+    const drawn = [...new Set([0, 1].map(() => this.#quotas[random.below(quotasCount)] as Tally))];
+    const quotas = drawn.includes(exact) ? [exact] : drawn;
     const maximum = this.#adoptedVersion;
     for (const quota of quotas) quota.begun += 1;
     const additions = quotas.map(({ key }) => ({ type: "add", ...named(key), delta: 1 }) as const);
@@ -69,8 +71,8 @@ export class QuotaWorkload implements MixedWorkload {
       }
       return;
     }
-    // Refused additions stay in `begun`: one of them may have had a reservation while this one was tried.
-    const mayBeFull = quotas.some(({ begun }) => begun > maximum);
+    // Reservations count against the bound, also those of abandoned attempts. Only the first counter never has any.
+    const mayBeFull = !quotas.includes(exact) || exact.begun > maximum;
     check(
       outcome.type === "error" && outcome.code === "OUT_OF_BOUNDS" && mayBeFull,
       "reply-differs",
