@@ -169,6 +169,11 @@ export class MemoryNode {
     });
   }
 
+  /** False: the next request of the client opens a new connection, for example after CLIENT KILL. */
+  isConnected(client: string): boolean {
+    return this.#up.sockets.get(client)?.destroyed === false;
+  }
+
   shardOf(key: string): number {
     return this.#up.node.shards.map.shardOf(keySlot(bytesOf(key)));
   }

@@ -122,6 +122,8 @@ class CheckedNode {
   /** Returns one reply for each line. */
   async send({ client, requests }: SendStep): Promise<readonly Reply[]> {
     const { node } = this;
+    if (!node.isConnected(client))
+      for (const each of [this.#databases, this.#protocols, this.#watched]) each.delete(client);
     const [before, beforeMs] = [node.entries, node.nowMs];
     const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
     const lines = linesByRequest.flat();
@@ -246,9 +248,6 @@ class CheckedNode {
     await node.start();
     if (node.nowMs !== beforeMs) throw new Failure("answered", `the start of ${this.#name} takes time`);
     const changed = changedEntries(before, node.entries, "w");
-    this.#databases.clear();
-    this.#protocols.clear();
-    this.#watched.clear();
     if (changed.length === 0) return;
     const summary = `table ${changed[0]?.table} on ${this.#name} differs after ${hasCheckpoint ? "a checkpoint is loaded" : "a replay"}`;
     throw new Failure("stored", summary, changed.slice(0, 4).map(describeEntry));
