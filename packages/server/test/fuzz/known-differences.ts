@@ -167,6 +167,10 @@ const fromShards: readonly KnownDifference[] = [
     from: "shards",
     subject: "Other replies",
     text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several.",
+    changesState: true,
+    matches: ({ request, expected, around }) =>
+      fails(expected, /takes more than \d+ steps/) &&
+      treeOf(around[0] ?? request).some((part) => part.type === "script" && part.ending.includes("while true")),
   },
   {
     from: "shards",
