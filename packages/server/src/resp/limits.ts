@@ -60,7 +60,7 @@ export const patternBytesMax = 256;
 export const requestWordsMax = 131_072;
 
 /**
- * Keys of one command, and of all commands of a MULTI. Others wait about 3 µs for each, and 10 µs in a transaction over
+ * Keys of one command, and of all commands of a MULTI. Others wait about 8 µs for each new one, and 20 µs in a transaction over
  * shards. One shard has the same limit, so that a split does not change what is accepted.
  */
 export const requestKeysMax = 16_384;
