@@ -269,7 +269,8 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
       const add = (key: string, delta: string): Promise<unknown> =>
         what === "keys" ? move.redis.run("INCRBY", key, delta) : move.redis.run("HINCRBY", "hash", key, delta);
       const values = async (): Promise<readonly string[]> => {
-        const found = await move.quipu.run(what === "keys" ? ["MGET", "a", "b", "c", "d"] : ["HMGET", "hash", ...keys]);
+        if (what === "keys") return (await move.quipu.getMany(keys)).map(String);
+        const found = await move.quipu.run(["HMGET", "hash", ...keys]);
         return (found as Uint8Array[]).map((value) => Buffer.from(value).toString());
       };
       for (const key of keys) await add(key, "10");

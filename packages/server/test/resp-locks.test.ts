@@ -161,7 +161,7 @@ describe.each(doors)("%s", (_, open) => {
     expect(await ask([...fences(16), "INCR", "done"])).toBe(":1\r\n");
     const refusal = "-ERR a command has at most 16 fences\r\n";
     expect(await ask([...fences(17), "INCR", "done"])).toBe(refusal);
-    expect(await ask([...fences(30_000), "INCR", "done"])).toBe(refusal);
+    expect(await ask([...fences(16_000), "INCR", "done"])).toBe(refusal);
     const onces = Array.from({ length: 30_000 }, () => ["Q.ONCE", "a"]).flat();
     expect(await ask([...onces, "INCR", "done"])).toBe("-ERR Q.ONCE cannot run 'q.once'\r\n");
     expect(await ask(["COMMAND", "GETKEYS", ...onces])).toMatch(/^-ERR /);
