@@ -138,7 +138,7 @@ export class Client {
   /**
    * Runs any command of the Redis protocol whose first argument is the key, exactly once like every call:
    * `run(["SET", "name", "Anna", "EX", "60"])`. Keys and values may be bytes that are not text. Resolves to the reply as the server sends
-   * it: a string value as its bytes.
+   * it: a string value as its bytes. A command with several keys needs the same hash tag in all, or an `idempotencyKey`.
    */
   run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
     const key = words[1];
