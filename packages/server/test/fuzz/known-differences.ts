@@ -517,6 +517,19 @@ const scripts = about("Scripts", [
   // The comparison with Redis stops at a script that has failed, and copies the keys to Redis (run.ts).
   {
     text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua.",
+    changesState: true,
+    matches: ({ request, around, reply }) =>
+      fails(reply, /takes more than \d+ steps/) &&
+      treeOf(around[0] ?? request).some(
+        (part) => part.type === "plain" && part.words.some(({ length }) => length > 1e6),
+      ),
+  },
+  {
+    text: "A syntax error at a zero byte names that byte.",
+    example: [plain("SCRIPT", "LOAD", "\0")],
+    matches: (difference) =>
+      [difference.reply, difference.expected].every((reply) => fails(reply, /^ERR Error compiling script/)) &&
+      named(difference, "script|load").some((words) => words.includes("\0")),
   },
   {
     text: "A connection knows a script from when it has sent the `EVAL`, even if that is refused or its `MULTI` is not executed. Others may know it then too. After another connection's `SCRIPT FLUSH`, it may still know the script.",

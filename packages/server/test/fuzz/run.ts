@@ -151,7 +151,7 @@ class CheckedNode {
       const parts = innermost(request, reply);
       // A known difference: only some shards refuse a batch that has the number of another one.
       const isHalfRefused =
-        node.machines.length > 1 && headOf(request) === "q.batch" && reply.text.startsWith("IDEMPOTENCYMISMATCH");
+        node.machines.length > 1 && headOf(request) === "q.batch" && /IDEMPOTENCY_?MISMATCH/.test(reply.text);
       mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
       hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
       for (const part of parts) this.#note(client, part);
