@@ -217,8 +217,10 @@ export class ReplicaFollower {
 
   async #giveUp(shard: number, chain: ShardChain): Promise<void> {
     const { shards, onLog } = this.#options;
+    // Closing can take long. If the shard is placed here again meanwhile, a new group counts on this node's vote.
+    const { newestGroup } = chain;
     await shards.close(shard);
-    await chain.renounce();
+    await chain.renounce(newestGroup);
     onLog(shard, await chain.reopen(false));
     await shards.removeState(shard);
     await chain.discardRenounced();

@@ -214,10 +214,14 @@ export class ShardChain {
     return this.groupsMade.some((group) => group <= givenUp.of(shard));
   }
 
-  /** From when this resolves on, this node takes no part in any group that there was, though its disk may still have some. */
-  async renounce(): Promise<void> {
+  /** The highest group of the log that this node knows; 0 if there is none. */
+  get newestGroup(): number {
+    return Math.max(0, ...this.groupsMade, ...this.groupsNamed);
+  }
+
+  /** From when this resolves on, this node takes no part in any group up to `newest`, though its disk may still have some. */
+  async renounce(newest: number): Promise<void> {
     const { floors, givenUp } = this.#options;
-    const newest = Math.max(0, ...this.groupsMade, ...this.groupsNamed);
     if (newest === 0) return;
     await givenUp.raise(newest);
     await floors.raise(newest);
