@@ -153,7 +153,10 @@ export class NodeSplits {
       this.sendAgain(takenBack, slots);
       void divided.then(() => this.#followGuest(shard));
     } else if (isNext && this.#map.epochOf(shard) < epoch) {
-      if (takesPart(child)) this.#hold(child, shard, divided);
+      // Such a replica would take commands for slots that it has given away, so it serves only when the map has followed.
+      const isAhead = (this.#options.shardOf(child)?.machine.epoch ?? 0) > epoch;
+      if (isAhead) elsewhere.add(child);
+      else if (takesPart(child)) this.#hold(child, shard, divided);
       this.#divide(split, takenBack);
     } else this.sendAgain(takenBack, slots);
   }
