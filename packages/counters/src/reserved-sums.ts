@@ -1,6 +1,6 @@
 /**
  * Escrow (O'Neil, 1986): the amounts that transactions and holds will add to a counter or subtract. Other commands can
- * use the rest of the range between the bounds. So additions never wait for each other, and reserved amounts always fit.
+ * use the rest of the range between the bounds. So additions that fit never wait, and reserved amounts always fit.
  *
  * Only counters with reservations use memory here. The sums are not stored, because they follow from the reservations.
  */

@@ -37,7 +37,7 @@ interface Kind<Operation extends { readonly type: string }> {
 }
 
 export interface WriteKind<Operation extends { readonly type: string }> extends Kind<Operation> {
-  /** "add": it only adds to its key, so it never waits for other additions. */
+  /** "add": it only adds to its key, so it waits for other additions only if it does not fit. */
   readonly mode: "add" | "write";
   /** `state.index` is the index of this operation. After an error, nothing may be changed. */
   apply(state: State, operation: Operation): OutcomeValue;

@@ -3,9 +3,10 @@
  * claims and no command waits for is not here, so a command looks only for its own keys, and where there are no such transactions
  * for none.
  *
- * How much a transaction adds is not here but at the counter ({@link CounterStore.reserve}): adds do not wait for one another.
+ * How much a transaction adds is not here but at the counter ({@link CounterStore.reserve}): additions that fit do not wait
+ * for one another.
  */
-import type { Lsn } from "@quipu/core";
+import type { Int64, Lsn } from "@quipu/core";
 import { ByteTable } from "../byte-table.ts";
 import type { Database, KeyName } from "../keys.ts";
 import { type Age, oldestOf } from "./age.ts";
@@ -25,6 +26,10 @@ export type ClaimMode = "add" | "fields" | "read" | "write";
 
 export interface Need extends KeyName {
   mode: ClaimMode;
+  /** With the mode `add`: the amount, if it is known. */
+  readonly delta?: Int64 | undefined;
+  /** How often `delta` is added. Default 1. */
+  readonly count?: number;
 }
 
 /** The keys that a command needs, and how it uses them. */

@@ -1,5 +1,5 @@
 /** Finds the keys that a command needs, and how. This decides whether it runs, waits or starts again. */
-import { ByteReader } from "@quipu/core";
+import { ByteReader, type Int64 } from "@quipu/core";
 import { readCommand } from "../codec.ts";
 import { type Command, operationsOf } from "../command.ts";
 import { firstFieldDatabase, hashNameOf } from "../hashes/field-name.ts";
@@ -21,8 +21,9 @@ export function needsOf(command: Command): Needs {
   let everything = false;
   for (const operation of operationsOf(inner)) {
     const mode = modeOf(operation);
+    const delta = deltaOf(operation);
     const take = (database: Database, key: Uint8Array, own: ClaimMode = mode): void =>
-      void keys.push({ database, key, mode: own });
+      void keys.push({ database, key, mode: own, delta });
     // A new script concerns no command that waits.
     const isLoad = operation.type === "loadScript" && operation.script !== null;
     if (!eachKey(operation, take) && mode !== "read" && !isLoad) everything = true;
@@ -38,9 +39,13 @@ export function needsNow(state: State, command: Command): Needs {
   return implied.length === 0 ? needsOf(command) : { ...needsOf(command), implied };
 }
 
-/** The needs of a single addition: for a field, also its hash. */
-export function needsOfAdd(database: Database, key: Uint8Array): Needs {
-  const add: Need = { database, key, mode: "add" };
+function deltaOf(operation: Operation): Int64 | undefined {
+  return operation.type === "add" ? operation.delta : undefined;
+}
+
+/** The needs of `count` equal additions: for a field, also its hash. */
+export function needsOfRun(database: Database, key: Uint8Array, delta: Int64, count: number): Needs {
+  const add: Need = { database, key, mode: "add", delta, count };
   if (database < firstFieldDatabase) return { keys: [add], everything: false };
   return { keys: [{ ...hashNameOf({ database, key }), mode: "fields" }, add], everything: false };
 }
@@ -50,8 +55,8 @@ export function needsOfBytes(bytes: Uint8Array): Needs {
   const reader = new ByteReader();
   reader.reset(bytes, bytes[0] === opcodeRun ? 1 : 0);
   if (bytes[0] === opcodeRun) {
-    const { database, start, end } = readRun(reader);
-    return needsOfAdd(database, bytes.subarray(start, end));
+    const { database, start, end, delta, count } = readRun(reader);
+    return needsOfRun(database, bytes.subarray(start, end), delta, count);
   }
   const command = readCommand(reader);
   if (!("work" in command)) return needsOf(command);
@@ -64,23 +69,23 @@ export function needsOfBytes(bytes: Uint8Array): Needs {
  */
 export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
   const add = onlyAddOf(work);
-  if (add !== undefined) return [{ database: add.database, key: add.key, mode: "add" }];
+  if (add !== undefined) return [{ database: add.database, key: add.key, mode: "add", delta: add.delta }];
   const needs = new Map<string, Need>();
-  const take = (database: Database, key: Uint8Array, mode: ClaimMode): Need => {
+  const take = (database: Database, key: Uint8Array, mode: ClaimMode, delta?: Int64): Need => {
     const text = keyText(database, key);
     const present = needs.get(text);
-    const need = present ?? { database, key, mode };
+    const need = present ?? { database, key, mode, delta };
     if (present === undefined) needs.set(text, need);
     else if (mode !== present.mode || mode === "add") need.mode = "write";
     return need;
   };
   const fields: { readonly field: Need; readonly hash: Need }[] = [];
-  const takeEntry = (database: Database, key: Uint8Array, mode: ClaimMode): void => {
-    if (database < firstFieldDatabase) return void take(database, key, mode);
+  const takeEntry = (database: Database, key: Uint8Array, mode: ClaimMode, delta?: Int64): void => {
+    if (database < firstFieldDatabase) return void take(database, key, mode, delta);
     const name = hashNameOf({ database, key });
     const hash = take(name.database, name.key, mode === "add" ? "fields" : mode);
     if (mode !== "add") return;
-    const field = take(database, key, mode);
+    const field = take(database, key, mode, delta);
     if (field.mode === "write") hash.mode = "write";
     fields.push({ field, hash });
   };
@@ -91,7 +96,7 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
     const isOnFields = (operation.database ?? 0) >= firstFieldDatabase;
     // Holds are taken exclusively, with all that they name.
     eachKey(operation, (database, key) => {
-      if (!isOnFields || database >= firstFieldDatabase) takeEntry(database, key, mode);
+      if (!isOnFields || database >= firstFieldDatabase) takeEntry(database, key, mode, deltaOf(operation));
     });
   }
   for (const { field, hash } of fields) if (hash.mode === "write") needs.delete(keyText(field.database, field.key));

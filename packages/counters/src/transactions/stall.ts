@@ -1,5 +1,6 @@
 /** Decides whether a command finds its keys free, and otherwise for which transactions it would wait. */
-import type { ByteReader } from "@quipu/core";
+import { type ByteReader, type Int64, int64Saturate } from "@quipu/core";
+import { refusalOfAdd } from "../apply-run.ts";
 import { firstFieldDatabase } from "../hashes/field-name.ts";
 import type { KeyName } from "../keys.ts";
 import { readTerms } from "../once-terms.ts";
@@ -7,8 +8,8 @@ import { opcodeRun, readRun } from "../run-layout.ts";
 import type { State } from "../state.ts";
 import { type Age, isOlder, oldestOf } from "./age.ts";
 import type { TransactionStep } from "./commands.ts";
-import type { ClaimMode, KeyClaim, Needs } from "./claims.ts";
-import { needsOfAdd } from "./needs.ts";
+import type { ClaimMode, KeyClaim, Need, Needs, Waiting } from "./claims.ts";
+import { needsOfBytes, needsOfRun } from "./needs.ts";
 
 /** The command cannot run now. */
 export class Stall {
@@ -39,20 +40,52 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
     const claim = claims.find(database, key);
     if (claim === undefined) return;
     const isBehind = claim.first !== undefined && mutation !== "line-overtaken";
-    if (!isBehind && claim.admits(mode) && !isOverdue(state, claim)) return;
-    isStalled = true;
+    isStalled ||= isBehind || !claim.admits(mode) || isOverdue(state, claim);
+    // Also if this key is free for it now: when its turn comes, an addition may have to wait for these owners.
     oldest = oldestOf(oldest, claim.oldest);
   };
   for (const need of needs.keys) check(need, need.mode);
   for (const name of needs.implied ?? []) check(name, "add");
-  return isStalled ? new Stall(needs, oldest) : undefined;
+  return isStalled || dependsOnOutcomes(state, needs.keys) ? new Stall(needs, oldest) : undefined;
+}
+
+/** True if a command that is the first in all its lines, and whose claims allow it, has to wait all the same. */
+export function waitsOn(state: State, { places, fields }: Waiting): boolean {
+  if (!places.some(({ claim }) => claim.isOwned)) return false;
+  return (
+    places.some(({ claim }) => isOverdue(state, claim)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
+  );
+}
+
+/**
+ * True if an addition does not fit into a counter to which open transactions add. It may fit when they have ended, so it waits
+ * for them: a refusal must not rest on a transaction that then fails, nor miss one that is decided.
+ */
+function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
+  const sums = new Map<KeyClaim, { up: bigint; down: bigint }>();
+  return needs.some(({ database, key, mode, delta, count = 1 }) => {
+    if (mode !== "add" || delta === undefined) return false;
+    const claim = state.claims.find(database, key);
+    if (claim?.isOwned !== true) return false;
+    const sum = sums.get(claim) ?? { up: 0n, down: 0n };
+    sums.set(claim, sum);
+    const direction = delta > 0 ? "up" : "down";
+    sum[direction] += BigInt(delta) * BigInt(count);
+    // The first addition to a new counter can be too small.
+    return !fits(state, claim, delta) || !fits(state, claim, int64Saturate(sum[direction]));
+  });
+}
+
+function fits(state: State, { database, key }: KeyClaim, delta: Int64): boolean {
+  const refusal = refusalOfAdd(state, state.counters.lookup(database, key, 0, key.length), { database, key, delta });
+  return refusal !== "OUT_OF_BOUNDS" && refusal !== "OVERFLOW";
 }
 
 /**
  * The key has expired, and stays only because transactions claim it. If others could still join them, a busy key would
  * never end, and their reservations might not fit the new counter.
  */
-export function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: KeyClaim): boolean {
+function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: KeyClaim): boolean {
   if (!isOwned || counters.expiry.size === 0) return false;
   const id = counters.find(database, key);
   const expiresAtMs = id < 0 ? -1 : counters.expiresAt(id);
@@ -64,17 +97,11 @@ export function stallOfRun(state: State, reader: ByteReader, hash: number | unde
   const start = reader.position;
   const run = readRun(reader);
   const { source } = reader;
-  const { claims, mutation } = state;
+  const { claims } = state;
   const claim = claims.find(run.database, source, run.start, run.end, hash);
-  const isFree =
-    run.database < firstFieldDatabase &&
-    (claim === undefined ||
-      (claim.admits("add") &&
-        (claim.first === undefined || mutation === "line-overtaken") &&
-        !isOverdue(state, claim)));
-  if (!isFree || claims.everything.first !== undefined) {
+  if (claim !== undefined || run.database >= firstFieldDatabase || claims.everything.first !== undefined) {
     const key = source.subarray(run.start, run.end);
-    const stall = stallOf(state, needsOfAdd(run.database, key));
+    const stall = stallOf(state, needsOfRun(run.database, key, run.delta, run.count));
     if (stall !== undefined) return stall;
   }
   reader.reset(source, start, reader.end);

@@ -1,7 +1,7 @@
 /** Who needs what a transaction holds waits in line, in order; who could close a circle of waiting does not. */
 import { describe, expect, test } from "vitest";
 import { bytes } from "../bench.ts";
-import { add, decide, finish, get, prepare, remove, set, ShardBench } from "./shard-bench.ts";
+import { add, bound, decide, finish, get, prepare, remove, set, ShardBench } from "./shard-bench.ts";
 
 describe("plain commands", () => {
   test("wait for a reserved key, each in its turn, and hear their outcomes from the record that frees it", () => {
@@ -141,4 +141,66 @@ test("a copy lets by whom the original lets by, once a FLUSHALL that all stood b
     expect([each.get("k"), each.machine.claimedKeys]).toEqual(["2", 0]);
   }
   expect(copy.machine.stateHash()).toBe(shard.machine.stateHash());
+});
+
+describe("an addition that does not fit beside open transactions", () => {
+  function shardWithReservation(delta: number): ShardBench {
+    const shard = new ShardBench();
+    shard.run(add("a", 5));
+    shard.run(bound("a", 0, 10));
+    shard.step(prepare(5, [add("a", delta)]));
+    return shard;
+  }
+
+  test.each([
+    { reserved: 4, delta: 2, commit: false, outcome: "7" },
+    { reserved: 4, delta: 2, commit: true, outcome: "OUT_OF_BOUNDS" },
+    { reserved: 4, delta: -8, commit: true, outcome: "1" },
+    { reserved: 4, delta: -8, commit: false, outcome: "OUT_OF_BOUNDS" },
+  ])("waits for their result: $delta beside $reserved, commit $commit", ({ reserved, delta, commit, outcome }) => {
+    const shard = shardWithReservation(reserved);
+    expect(shard.run(add("a", 0))).toBe("5");
+    expect(shard.run(add("a", delta))).toBe("waits");
+    for (const each of [shard.restored(), shard]) {
+      each.step(finish(5, commit));
+      expect(each.takeResumed().map(([, resumed]) => resumed)).toEqual([[outcome]]);
+    }
+  });
+
+  test("waits also if only its sum with others of the same command does not fit", () => {
+    const shard = shardWithReservation(4);
+    const operations = [add("a", 1), add("a", 1)];
+    expect(shard.run({ type: "transaction", watches: [], conditions: [], atomicity: "all", operations })).toBe("waits");
+    shard.step(finish(5, false));
+    expect(shard.get("a")).toBe("7");
+  });
+
+  test("waits if it is in an older transaction, and starts again in a younger one", () => {
+    const shard = shardWithReservation(4);
+    expect(shard.step(prepare(6, [add("a", 2)]))).toEqual({ type: "die" });
+    expect(shard.step(decide(7, [add("a", 2)]))).toEqual({ type: "die" });
+    expect(shard.step(prepare(4, [add("a", 2)]))).toBe("waits");
+    shard.step(finish(5, false));
+    shard.step(finish(4, true));
+    expect(shard.get("a")).toBe("7");
+  });
+
+  test("waits on for a transaction that was before it in line", () => {
+    const shard = shardWithReservation(4);
+    shard.step(prepare(4, [add("a", 5)]));
+    expect(shard.run(add("a", 1))).toBe("waits");
+    shard.step(finish(5, false));
+    expect(shard.takeResumed()).toHaveLength(1);
+    shard.step(finish(4, false));
+    expect(shard.takeResumed().map(([, resumed]) => resumed)).toEqual([["6"]]);
+  });
+});
+
+test("a transaction does not wait behind a command for an older one that shares a key with that command", () => {
+  const shard = new ShardBench();
+  shard.step(prepare(1, [add("b", 1)]));
+  shard.step(prepare(3, [set("a", "1")]));
+  const operations = [add("a", 1), add("b", 1)];
+  expect(shard.run({ type: "transaction", watches: [], conditions: [], atomicity: "all", operations })).toBe("waits");
+  expect(shard.step(prepare(2, [set("b", "1")]))).toEqual({ type: "die" });
 });

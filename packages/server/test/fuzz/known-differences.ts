@@ -229,7 +229,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "While a transaction over shards is open, its additions count against the bounds. So another addition can get `OUTOFBOUNDS` although that transaction then fails. If its node dies, this lasts for some seconds, also for a retry of the same request.",
+    text: "An addition that does not fit waits for the open transactions that add to its counter. If their node has died and this takes more than 5 seconds, you get `CONFLICT` and nothing is changed.",
   },
   {
     from: "shards",

@@ -370,7 +370,9 @@ export class Chaos {
     const { random, swarm, hosts } = this.#options;
     // Shard 0 is on every node.
     const shard = 1 + random.below(Math.max(1, this.#options.shards() - 1));
-    const count = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
+    const drawn = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
+    // Fewer than three replicas cannot lose a disk, and one that is damaged may not have shown it yet.
+    const count = hosts.some(({ isDamaged }) => isDamaged) ? Math.max(3, drawn) : drawn;
     const present = hosts.filter(({ isRetired }) => !isRetired);
     const nodes = shuffled(present, random)
       .slice(0, count)

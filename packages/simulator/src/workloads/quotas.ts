@@ -1,7 +1,7 @@
 /**
  * Clients add to counters on all shards whose maximum comes from a rule, and an operator raises that maximum now and
  * then. No counter may pass the highest maximum so far, and no addition may be refused below the one that every shard
- * has, unless a transaction over shards may have reserved the room.
+ * has.
  */
 import { QuipuError } from "@quipu/core";
 import { check } from "../failure.ts";
@@ -52,9 +52,7 @@ export class QuotaWorkload implements MixedWorkload {
   /** Adds one to one counter, or to two in a transaction. */
   async #add(): Promise<void> {
     const { asker, random, effects } = this.#options;
-    const [exact] = this.#quotas as [Tally];
-    const drawn = [...new Set([0, 1].map(() => this.#quotas[random.below(quotasCount)] as Tally))];
-    const quotas = drawn.includes(exact) ? [exact] : drawn;
+    const quotas = [...new Set([0, 1].map(() => this.#quotas[random.below(quotasCount)] as Tally))];
     const maximum = this.#adoptedVersion;
     for (const quota of quotas) quota.begun += 1;
     const additions = quotas.map(({ key }) => ({ type: "add", ...named(key), delta: 1 }) as const);
@@ -71,13 +69,13 @@ export class QuotaWorkload implements MixedWorkload {
       }
       return;
     }
-    // Reservations count against the bound, also those of abandoned attempts. Only the first counter never has any.
-    const mayBeFull = !quotas.includes(exact) || exact.begun > maximum;
+    const mayBeFull = quotas.some(({ begun }) => begun > maximum);
     check(
       outcome.type === "error" && outcome.code === "OUT_OF_BOUNDS" && mayBeFull,
       "reply-differs",
       () => `an addition under a maximum of ${maximum} answered ${outcomeText(outcome)}`,
     );
+    for (const quota of quotas) quota.begun -= 1;
     effects.count("addition refused by a rule");
   }
 
