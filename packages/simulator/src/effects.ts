@@ -30,6 +30,7 @@ export type Effect =
   | "script on a hash over shards"
   | "failed script undone"
   | "refused transaction undone"
+  | "key renamed over shards"
   | "request repeated"
   | "request repeated after a split";
 

@@ -15,6 +15,7 @@ export const workloadNames: readonly WorkloadName[] = [
   "scripts",
   "hashes",
   "quotas",
+  "renames",
   "repeats",
 ];
 
@@ -81,6 +82,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: CellSwarm) => boolean>>
   "script on a hash over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
   "failed script undone": runs("hashes"),
   "refused transaction undone": runs("hashes"),
+  "key renamed over shards": (swarm) => runs("renames")(swarm) && hasShards(swarm),
   "request repeated": runs("repeats"),
   "request repeated after a split": (swarm) => runs("repeats")(swarm) && swarm.splits > 0,
 };

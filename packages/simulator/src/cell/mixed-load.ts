@@ -11,6 +11,7 @@ import { HashWorkload } from "../workloads/hashes.ts";
 import { LockWorkload } from "../workloads/locks.ts";
 import { QuotaWorkload } from "../workloads/quotas.ts";
 import { RegisterWorkload } from "../workloads/registers.ts";
+import { RenameWorkload } from "../workloads/renames.ts";
 import { RepeatWorkload } from "../workloads/repeats.ts";
 import { SaleWorkload } from "../workloads/sale.ts";
 import { ScriptWorkload } from "../workloads/scripts.ts";
@@ -34,6 +35,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm
   scripts: (options, { coldKeys }) => new ScriptWorkload(options, coldKeys),
   hashes: (options) => new HashWorkload(options),
   quotas: (options) => new QuotaWorkload(options),
+  renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
 };
 

@@ -164,6 +164,7 @@ export type WorkloadName =
   | "scripts"
   | "hashes"
   | "quotas"
+  | "renames"
   | "repeats";
 
 export type Features = Pick<
