@@ -56,6 +56,8 @@ export type LockMutation =
 export type TransactionMutation =
   /** Additions ignore reservations. */
   | "escrow-ignores-reservations"
+  /** An addition that does not fit is refused at once, although the open transactions on its counter may fail. */
+  | "reservation-refuses-addition"
   /** A finish leaves the branch as it was, so that the next one applies it again. */
   | "finish-applied-twice"
   /** A participant aborts by itself when the deadline has passed. */

@@ -62,6 +62,7 @@ export function waitsOn(state: State, { places, fields }: Waiting): boolean {
  * for them: a refusal must not rest on a transaction that then fails, nor miss one that is decided.
  */
 function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
+  if (state.mutation === "reservation-refuses-addition") return false;
   const sums = new Map<KeyClaim, { up: bigint; down: bigint }>();
   return needs.some(({ database, key, mode, delta, count = 1 }) => {
     if (mode !== "add" || delta === undefined) return false;

@@ -360,6 +360,7 @@ const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_
  */
 const transactions: Readonly<Record<Exclude<TransactionMutation, "reserved-key-expires" | "line-overtaken">, Trap>> = {
   "escrow-ignores-reservations": ["bounds", crowd],
+  "reservation-refuses-addition": ["reply-differs", { ...killedCoordinators, workloads: ["quotas"] }],
   "finish-applied-twice": ["state-hash", { ...killedCoordinators, frameLost: 500, frameRepeated: 1_000 }],
   "participant-aborts-alone": ["serializability", { ...killedCoordinators, workloads: ["registers"], protocol: "two" }],
   "snapshot-without-reservations": [
