@@ -1,6 +1,6 @@
 /**
  * The commands that an operator has voided, because no replica could apply them (decision 0064). They are in a register of
- * the cell's metadata, so they can be stored while their shard is stopped.
+ * the cell's metadata, or of the service, so they can be stored while their shard is stopped.
  *
  * A log never changes. Instead, everybody who reads the log of a shard passes its records through
  * {@link VoidedCommands.mark}. Backups, archives and replica cells get the marked records, and need no register.
@@ -9,7 +9,7 @@ import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
 import { type LinePlace, withVoided } from "@quipu/counters";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
-const voidedKey = "voided";
+export const voidedKey = "voided";
 /** The metadata of a cell are small, and a cell that needs more has to get a fixed version. */
 const voidedMax = 1_024;
 

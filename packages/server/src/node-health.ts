@@ -76,7 +76,7 @@ function stoppedHealth({ stoppedReplicas: all = [], shards, cell }: NodeStatus):
     return { acceptsChanges, sentence: `${problem} It waits for a copy of the state from ${names(left)}.${more}` };
   }
   const todo =
-    command === null || cell === null
+    command === null
       ? "This cannot be voided: install a version of Quipu that fixes the bug."
       : `Install a version that fixes the bug, or go on without the command: quipu shards void ${shard} ${command}`;
   return { acceptsChanges: false, sentence: `${problem}${more} ${todo}` };

@@ -1,5 +1,6 @@
 /** The runbook "A command stops a shard" of docs/operations.md, with real processes. */
 import path from "node:path";
+import { etcdMissing, startEtcd } from "@quipu/processes";
 import { ChildServer, LocalCell, RawConnection } from "quipudb/testing";
 import { expect, onTestFinished, test } from "vitest";
 import { runCli } from "./run-cli.ts";
@@ -83,3 +84,37 @@ test("a node that is lost for good can be taken out while shard 0 is stopped, an
   await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
   await expect.poll(() => ask(first, "DBSIZE"), patience).toBe("0");
 });
+
+test.skipIf(etcdMissing() !== undefined)(
+  "nodes in front of a service void when all have stopped or are lost",
+  async () => {
+    const etcd = await startEtcd();
+    onTestFinished(() => etcd.stop());
+    const start = async (name: string): Promise<ChildServer> => {
+      const extraArguments = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
+      const server = await ChildServer.start({ dataDirectory: path.join(root, name), extraArguments, ...withBug });
+      onTestFinished(() => server.killNow());
+      return server;
+    };
+    const [first, second, lost] = [await start("first"), await start("second"), await start("third")];
+    await ask(first, "SET", "b", "5");
+    await lost.stop("SIGKILL");
+    expect(await ask(first, "INCR", "{b}poison")).toContain("INDOUBT");
+    const words = [...(await advisedWords(first)), "--accept-loss"];
+    await expect
+      .poll(async () => (await quipu(first, ...words)).stderr, patience)
+      .toMatch(/1 other data directory .*node 3\b/);
+    expect(await quipu(first, ...words, "--others-are-lost")).toMatchObject({ code: 0 });
+    for (const server of [first, second]) await expect.poll(() => ask(server, "KEYS", "*"), patience).toBe('["b"]');
+    await expect(lost.restart()).rejects.toThrow("start it with an empty data directory");
+    expect(await ask(await start("fourth"), "KEYS", "*")).toBe('["b"]');
+
+    await ask(second, "INCR", "{b}poison");
+    const again = [...(await advisedWords(second)), "--accept-loss"];
+    await expect.poll(async () => (await quipu(second, ...again)).stdout, patience).toContain("is voided");
+    await first.stop("SIGKILL");
+    await first.restart();
+    expect(await ask(first, "INCR", "b")).toBe("6");
+    expect(await ask(first, "DBSIZE")).toBe("1");
+  },
+);

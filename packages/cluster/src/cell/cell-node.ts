@@ -13,6 +13,7 @@ import type { CounterMachine } from "@quipu/counters";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ReplicaDoor } from "../caller.ts";
 import { openServiceHome } from "../front/service-home.ts";
+import type { StopReports } from "../front/stop-reports.ts";
 import { Guests } from "../guest/guests.ts";
 import type { ShardSet } from "../router/shard-set.ts";
 import type { Shard } from "../shard.ts";
@@ -174,6 +175,7 @@ export class CellNode {
     const clocks = this.#clocks;
     const guests = new Guests({ home, node: this.#options, shards: () => this.#shards });
     this.#guests = guests;
+    const extras = shardExtras(this.#options);
     const shards = new NodeShards({
       map,
       logs: new Map([...logs].filter(([shard]) => cellLog?.opening.chainOf(shard).hasReplica !== false)),
@@ -195,9 +197,13 @@ export class CellNode {
         nextIdentity: (above) => home.nextIdentity(above),
         onFatal,
         isAlone: home.isAlone,
-        voided: new VoidedCommands(cellLog?.opening.metadata),
+        voided: new VoidedCommands(cellLog?.opening.metadata ?? home.stopReports),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
-        ...shardExtras(this.#options),
+        ...extras,
+        onApplyFailure: (shard, failure) => {
+          home.stopReports?.stopped(failure);
+          extras.onApplyFailure?.(shard, failure);
+        },
       },
       trimLimitOf: (shard) => this.#snapshots.get(shard)?.trimLimit ?? Number.POSITIVE_INFINITY,
       ...(observeLog === undefined ? {} : { observeLog }),
@@ -213,6 +219,11 @@ export class CellNode {
       this.#splits = this.#followSplits(cellLog, shards, groups);
     }
     await started;
+  }
+
+  /** Only for a node in front of a service. */
+  get stopReports(): StopReports | undefined {
+    return this.#home?.stopReports;
   }
 
   readonly #isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;

@@ -7,6 +7,7 @@
 import type { MemberId } from "@quipu/consensus";
 import type { QuipuError } from "@quipu/core";
 import type { LogletName } from "@quipu/log";
+import type { StopReports } from "../front/stop-reports.ts";
 import type { WriterIdentity } from "../replica-options.ts";
 import type { SnapshotRepository } from "../snapshot/repository.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
@@ -19,6 +20,8 @@ export interface NodeHome {
   readonly isAlone: () => boolean;
   /** The shards with their logs. Pending until a quorum, or the service, has answered. */
   readonly opened: Promise<ShardLogs>;
+  /** Only in front of a service, where nodes cannot ask each other. */
+  readonly stopReports?: StopReports;
   /** Where the shard sends and fetches states. */
   linkOf(shard: number): SnapshotLink;
   /** The identity of the next replica: higher than all before it and than `above`, and durable when it resolves. */

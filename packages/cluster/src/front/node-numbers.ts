@@ -1,7 +1,7 @@
 /**
  * The numbers of the nodes in front of a service. The service gives each data directory a number, and counts its starts (the
  * incarnation). The node's own disk is not enough for that: a directory that was copied, or restored from a backup, must not write
- * records under ids that were used before.
+ * records under ids that were used before. With its count, a node can leave a report for the others, which its next start removes.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
@@ -13,12 +13,21 @@ const frontsKey = "fronts";
 /** The state machine remembers so many writers. */
 const nodesMax = 65_535;
 const incarnationMax = 0xffff_ffff;
+/** Registers of nodes that are read at the same time. */
+const readsAtOnce = 32;
 /** Several nodes may take numbers at the same time; one of them succeeds in each attempt. */
 const attemptsMax = 100;
 
 interface Fronts {
   readonly log: string;
   readonly next: number;
+}
+
+/** The register of one node. */
+interface Starts {
+  readonly incarnation: number;
+  readonly report?: string;
+  readonly isRetired?: true;
 }
 
 export class NodeNumbers {
@@ -56,16 +65,18 @@ export class NodeNumbers {
 
   /** Raised and durable, in the service and here. Once {@link NodeNumbers.node} has resolved. */
   async nextIdentity(): Promise<WriterIdentity> {
-    const own = await loadFront(this.#metadata);
-    if (own === undefined) throw new QuipuError("STORE_CORRUPT", "the node has no identity");
+    const own = await this.#own();
     const { node } = own.identity;
-    const key = `front/${node}`;
     for (let attempt = 0; attempt < attemptsMax; attempt++) {
-      const stored = await this.#registers.get(key);
-      const last = Math.max(own.identity.incarnation, stored === undefined ? 0 : decodeCount(key, stored.value));
+      const { version, value } = await this.#starts(node);
+      if (value.isRetired === true) {
+        const why = `node ${node} was given up as lost when a command was voided, and its state may differ from that of the others`;
+        throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${why}; start it with an empty data directory`);
+      }
+      const last = Math.max(own.identity.incarnation, value.incarnation);
       if (last >= incarnationMax) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `node ${node} has no number left`);
       const incarnation = last + 1;
-      if (!(await this.#registers.compareAndSet(key, stored?.version ?? 0, encode(incarnation)))) continue;
+      if (!(await this.#registers.compareAndSet(startsKey(node), version, encode({ incarnation })))) continue;
       const identity: FrontIdentity = { ...own.identity, incarnation };
       await storeFront(this.#metadata, own.version, identity);
       return { node, incarnation };
@@ -74,6 +85,56 @@ export class NodeNumbers {
       "DATA_DIRECTORY_IN_USE",
       `others start as node ${node} again and again: is the directory a copy?`,
     );
+  }
+
+  /** Does nothing if the node has started again elsewhere, from a copy of its directory. */
+  async storeReport(report: string): Promise<void> {
+    const { node, incarnation } = (await this.#own()).identity;
+    await this.#change(node, (starts) => (starts.incarnation === incarnation ? { ...starts, report } : undefined));
+  }
+
+  /** The other nodes that have ever started, are not retired, and have not left this report since their last start. */
+  async othersWithout(report: string): Promise<readonly number[]> {
+    const own = (await this.#own()).identity.node;
+    const count = ((await this.#fronts())?.value.next ?? 1) - 1;
+    const others = Array.from({ length: count }, (_, at) => at + 1).filter((node) => node !== own);
+    const found: number[] = [];
+    for (let from = 0; from < others.length; from += readsAtOnce) {
+      const nodes = others.slice(from, from + readsAtOnce);
+      for (const [at, { value }] of (await Promise.all(nodes.map((node) => this.#starts(node)))).entries()) {
+        if (value.incarnation > 0 && value.isRetired !== true && value.report !== report)
+          found.push(nodes[at] as number);
+      }
+    }
+    return found;
+  }
+
+  /** From now on, {@link NodeNumbers.nextIdentity} rejects on this node. */
+  retire(node: number): Promise<void> {
+    return this.#change(node, ({ incarnation }) => ({ incarnation, isRetired: true }));
+  }
+
+  async #change(node: number, next: (starts: Starts) => Starts | undefined): Promise<void> {
+    const { version, value } = await this.#starts(node);
+    const changed = next(value);
+    if (changed === undefined || (await this.#registers.compareAndSet(startsKey(node), version, encode(changed))))
+      return;
+    throw new QuipuError("OVERLOADED", `node ${node} has just started or stopped; retry`);
+  }
+
+  async #own(): Promise<{ readonly version: number; readonly identity: FrontIdentity }> {
+    const own = await loadFront(this.#metadata);
+    if (own === undefined) throw new QuipuError("STORE_CORRUPT", "the node has no identity");
+    return own;
+  }
+
+  async #starts(node: number): Promise<{ readonly version: number; readonly value: Starts }> {
+    const key = startsKey(node);
+    const stored = await this.#registers.get(key);
+    if (stored === undefined) return { version: 0, value: { incarnation: 0 } };
+    const value = decode(key, stored.value) as Starts;
+    if (!Number.isSafeInteger(value.incarnation)) throw notOurs(key);
+    return { version: stored.version, value };
   }
 
   async #takeNumber(): Promise<{ readonly log: string; readonly node: number }> {
@@ -104,7 +165,11 @@ export class NodeNumbers {
   }
 }
 
-function encode(value: number | Fronts): Uint8Array {
+function startsKey(node: number): string {
+  return `front/${node}`;
+}
+
+function encode(value: Starts | Fronts): Uint8Array {
   return new TextEncoder().encode(JSON.stringify(value));
 }
 
@@ -116,12 +181,6 @@ function decode(key: string, bytes: Uint8Array): object {
     // As below.
   }
   throw notOurs(key);
-}
-
-function decodeCount(key: string, bytes: Uint8Array): number {
-  const count = Number(new TextDecoder().decode(bytes));
-  if (!Number.isSafeInteger(count)) throw notOurs(key);
-  return count;
 }
 
 function notOurs(key: string): QuipuError {

@@ -18,10 +18,12 @@ import { ShardMap } from "@quipu/routing";
 import type { NodeHome } from "../cell/node-home.ts";
 import type { ReplicaLimits } from "../limits.ts";
 import { isTemporary } from "../log-errors.ts";
+import type { WriterIdentity } from "../replica-options.ts";
 import { SnapshotRepository } from "../snapshot/repository.ts";
 import { RepositoryLink } from "../snapshot/repository-link.ts";
 import type { FrontHome } from "./directory.ts";
 import { NodeNumbers } from "./node-numbers.ts";
+import { StopReports } from "./stop-reports.ts";
 
 /** The service at which a node is at home. */
 export interface ServiceHomeOptions extends FrontHome {
@@ -70,12 +72,19 @@ export async function openServiceHome(home: ServiceHomeOptions, surroundings: Su
   const repository = new SnapshotRepository({ blobs, valueBytesMax, prefix: snapshotPrefix, clock, random });
   const link = new RepositoryLink(member, repository, onFatal);
   const log = await openLog(home, surroundings, repository);
+  const stopReports = new StopReports({ registers: service.registers, numbers, clock, random, onFatal });
+  const nextIdentity = async (): Promise<WriterIdentity> => {
+    const identity = await untilAnswered(surroundings, () => numbers.nextIdentity());
+    await untilAnswered(surroundings, () => stopReports.refresh());
+    return identity;
+  };
   return {
     member,
+    stopReports,
     isAlone: () => false,
     opened: Promise.resolve({ map: ShardMap.even(1), logs: new Map([[0, log]]) }),
     linkOf: () => link,
-    nextIdentity: () => untilAnswered(surroundings, () => numbers.nextIdentity()),
+    nextIdentity,
     // Also beside segments in another service: a new node looks for snapshots at home.
     snapshots: { placeOf: () => "home", repositoryOf: () => Promise.resolve(repository) },
     suspend: () => undefined,

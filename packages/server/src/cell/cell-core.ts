@@ -49,7 +49,7 @@ import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { ownReport } from "./own-report.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 import { ShardLoads } from "./shard-loads.ts";
-import { stoppedReplicas } from "./stopped-replicas.ts";
+import { stoppedReplicas, voidCommandInService } from "./stopped-replicas.ts";
 import { WayIn } from "./way-in.ts";
 import { fingerprintOf } from "../users/users.ts";
 
@@ -289,13 +289,9 @@ class CellCore implements NodeCore {
 
   async operate(request: CellRequest): Promise<CellAnswer> {
     if (this.#front !== undefined) {
-      if (request.type === "voidCommand") {
-        const why =
-          "these nodes do not form a cell, so nobody can ask all of them whether they have applied the command";
-        throw new QuipuError("INVALID_ARGUMENT", `${why}: install a version of Quipu that fixes the bug`);
-      }
-      if (this.#node?.isServing !== true) throw this.#start.refusal();
       this.#options.log.info({ request }, "an operator asks");
+      if (request.type === "voidCommand") return await voidCommandInService(this.#node, request);
+      if (this.#node?.isServing !== true) throw this.#start.refusal();
       return await this.#front.operate(this.#node, this.#options.ports.clock, request);
     }
     return await this.#askLeader(request);

@@ -60,6 +60,8 @@ export interface VoidRequest {
   readonly shard: number;
   readonly command: string;
   readonly acceptLoss: boolean;
+  /** For nodes in front of a service: those that have not stopped at the command are gone, and may never start again. */
+  readonly othersAreLost?: boolean | undefined;
 }
 
 /** From the leader to each member, before it voids a command. */
@@ -178,6 +180,7 @@ export const cellRequestSchema: z.ZodType<CellRequest, CellRequest> = z
       shard,
       command: z.string().regex(commandPlacePattern, "a command is named as quipu status does it, such as 1204/3"),
       acceptLoss: z.boolean(),
+      othersAreLost: z.boolean().optional(),
     }),
     z.object({ type: z.literal("drain"), name, isCancelled: z.boolean() }),
     z.object({

@@ -3,6 +3,7 @@ import { type CellNode, storeVoided } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
 import { linePlaceText } from "@quipu/counters";
+import type { MetadataStore } from "@quipu/log";
 import type { StoppedReplica } from "../node-status.ts";
 import type { CellAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "./cell-requests.ts";
 
@@ -49,11 +50,9 @@ interface Answer extends ReplicaProgress {
  * Voids the command, if every member of the cell answers that it has not applied it and is not about to.
  * Rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing, otherwise.
  */
-export async function voidCommand(
-  node: CellNode,
-  { shard, command, acceptLoss }: VoidRequest,
-  members: Members,
-): Promise<CellAnswer> {
+export async function voidCommand(node: CellNode, request: VoidRequest, members: Members): Promise<CellAnswer> {
+  const { shard, command, othersAreLost } = request;
+  if (othersAreLost === true) throw refuse("--others-are-lost is for nodes without a cell; use quipu cell replace");
   const { metadata, view } = node;
   if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
   const answers = await answersOf(
@@ -67,8 +66,43 @@ export async function voidCommand(
   );
   const failed = answers.find(({ stopped }) => stopped?.command === command);
   if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
-  const { position, stopped, key } = failed;
   for (const answer of answers) requireNotApplied(answer, failed);
+  return await decide(metadata, request, { ...failed, stopped: failed.stopped });
+}
+
+/**
+ * The same for nodes in front of a service: this node has stopped at the command, and every other one has reported the same
+ * or, with `othersAreLost`, is retired.
+ */
+export async function voidCommandInService(node: CellNode | undefined, request: VoidRequest): Promise<CellAnswer> {
+  const { shard, command, acceptLoss, othersAreLost } = request;
+  const reports = node?.stopReports;
+  if (node === undefined || reports === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const progress = replicaProgress(node, shard);
+  const failure = node.openShards?.find(shard)?.failure;
+  const { stopped } = progress;
+  if (stopped?.command !== command || failure === undefined) throw notStoppedAt(shard, command, [progress]);
+  const silent = await reports.notStoppedAt(failure);
+  if (silent.length > 0 && othersAreLost !== true) {
+    const who = silent.length === 1 ? "1 other data directory" : `${silent.length} other data directories`;
+    const problem = `${who} of this log (node ${silent.slice(0, nodesShownMax).join(", ")}) may have applied the command`;
+    const todo =
+      "Start each node with this version, and repeat when it has stopped too. If they are lost for good, add --others-are-lost";
+    throw new QuipuError("CONFLICT", `${problem}. ${todo}. Nothing was changed`);
+  }
+  if (acceptLoss) await reports.retire(silent);
+  return await decide(reports.registers, request, { ...progress, stopped });
+}
+
+/** Nodes that start with an empty directory each time leave many numbers behind. */
+const nodesShownMax = 20;
+
+/** Stores the decision, if the operator has accepted the risk. */
+async function decide(
+  metadata: MetadataStore,
+  { shard, command, acceptLoss }: VoidRequest,
+  { position, stopped, key }: ReplicaProgress & { readonly stopped: StoppedReplica },
+): Promise<CellAnswer> {
   const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
   if (!acceptLoss) {
     const risk = "A replica may have acknowledged it before a crash, and then its change is lost";
@@ -99,7 +133,7 @@ async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
   throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
 }
 
-function notStoppedAt(shard: number, command: string, answers: readonly Answer[]): QuipuError {
+function notStoppedAt(shard: number, command: string, answers: readonly ReplicaProgress[]): QuipuError {
   const other = answers.find(({ stopped }) => stopped !== undefined)?.stopped;
   if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
   if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);

@@ -40,6 +40,7 @@ Examples:
 
 interface VoidOptions {
   readonly acceptLoss?: true;
+  readonly othersAreLost?: true;
   readonly endpoint: string;
   readonly output: OutputForm;
 }
@@ -50,17 +51,19 @@ function voidCommand(): Command {
     .argument("<SHARD>", "number of the shard", parseShard)
     .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
     .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
+    .option("--others-are-lost", "for nodes in front of a service: all that have not stopped too are gone for good")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-Every node of the cell has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
+Every node has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
 Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
     )
     .action(async (shard: number, place: string, _: VoidOptions, command: Command) => {
-      const { acceptLoss = false, endpoint, output } = command.optsWithGlobals<VoidOptions>();
-      const answer = await askCell(endpoint, { type: "voidCommand", shard, command: place, acceptLoss }, process.env);
+      const { acceptLoss = false, othersAreLost, endpoint, output } = command.optsWithGlobals<VoidOptions>();
+      const request = { type: "voidCommand", shard, command: place, acceptLoss, othersAreLost } as const;
+      const answer = await askCell(endpoint, request, process.env);
       printResult(output, answer, () => answer.text);
     });
 }
