@@ -6,6 +6,7 @@
 import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { groupSettings, learnersToPromote } from "@quipu/log";
 import type { CellNode } from "./cell-node.ts";
+import { splitText } from "./shard-splits.ts";
 
 export interface FollowedLogsOptions {
   readonly node: Pick<CellNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
@@ -60,6 +61,8 @@ export class FollowedLogs {
   stillNeeds(view: CoreView, left: number): string | undefined {
     const members = membersOf(view.configuration);
     const isLeftOver = (member: MemberId): boolean => nodeOf(member) === left && !members.includes(member);
+    const splitting = splitText(this.#options.node);
+    if (splitting !== undefined) return splitting;
     return this.#first((shard) => {
       const { keepers } = this.#options.node.logOf(shard);
       const isNeeded = typeof keepers === "object" && keepers.members.some(isLeftOver);

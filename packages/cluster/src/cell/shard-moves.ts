@@ -9,6 +9,7 @@ import type { CellNode } from "./cell-node.ts";
 import { drainPlan } from "./drain-plan.ts";
 import { isMoving, place, type Placement, replicaNodes } from "./placement.ts";
 import { onEveryNode, type Placements } from "./placements.ts";
+import { splitText } from "./shard-splits.ts";
 
 export interface ShardMovesOptions {
   readonly node: CellNode;
@@ -153,7 +154,7 @@ export class ShardMoves {
     // A shard is placed for the first time without a look at its log, which may need a node that is out of the cell already.
     const [first] = [...this.#placed].filter(([, placement]) => placement.settled.group === 0 && isMoving(placement));
     const left = this.placedOn(node)[0] ?? first?.[0];
-    if (left === undefined) return undefined;
+    if (left === undefined) return splitText(this.#options.node);
     return `shard ${left}: ${this.#unmoved(left) ?? `it still has a replica on ${this.#options.nameOf(node)}`}`;
   }
 

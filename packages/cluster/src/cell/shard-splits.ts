@@ -27,6 +27,15 @@ export async function requestSplit(node: CellNode, shard: number, leaving: SlotS
   return map.splitOf(shard) as ShardSplit;
 }
 
+/**
+ * Names a split that is in progress; undefined if there is none. No node may be switched off meanwhile: the new shard is not
+ * in the map yet, so nobody checks whether its log needs that node.
+ */
+export function splitText({ shards }: Pick<CellNode, "shards">): string | undefined {
+  const [split] = shards.map.splits;
+  return split && `shard ${split.shard} is being split`;
+}
+
 const pollMs = 20;
 
 /** Resolves when the new shard has its slots. Rejects with INDOUBT at `untilMs`, with what it waits for; the split goes on. */

@@ -132,7 +132,13 @@ export class ShardPicture {
       outcome === expected,
       `T3, T4: ${planned.type} ${planned.key} ${planned.amount} answered ${outcome}, not ${expected}`,
     );
-    if (after !== undefined && planned.type !== "get") this.put(after);
+    if (after === undefined) this.refused();
+    else if (planned.type !== "get") this.put(after);
+  }
+
+  /** Only key a has bounds, so only it refuses. */
+  refused(): void {
+    must(![...this.#reserved.values()].some(({ adds }) => adds.has("a")), "refused beside an open transaction");
   }
 
   compare(valueOf: (key: string) => string): void {

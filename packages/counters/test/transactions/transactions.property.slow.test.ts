@@ -74,6 +74,7 @@ test("transactions keep their rules", () => {
 /** Exhaustive: a new mutation does not compile until it is here. */
 const mutations: Readonly<Record<TransactionMutation, true>> = {
   "escrow-ignores-reservations": true,
+  "reservation-refuses-addition": true,
   "finish-applied-twice": true,
   "participant-aborts-alone": true,
   "snapshot-without-reservations": true,

@@ -153,9 +153,9 @@ export class World {
     const picture = this.pictures[1] as ShardPicture;
     running.vote = answer.type === "prepared" ? "yes" : "no";
     if (answer.type !== "prepared") {
-      if (answer.type === "refused")
-        must(picture.tryAll(running.plan.branches[1]) === undefined, "refused without a reason");
-      return;
+      if (answer.type !== "refused") return;
+      must(picture.tryAll(running.plan.branches[1]) === undefined, "refused without a reason");
+      return picture.refused();
     }
     const after = picture.tryAll(running.plan.branches[1]);
     must(after !== undefined, "T3: prepared what does not fit");
