@@ -37,8 +37,10 @@ export const losingSwarm: Partial<CellSwarm> = {
 /** The cell has started by then, in most runs, and has clients. */
 const firstUsMax = 2_000_000;
 const lookEveryUs = 50_000;
-/** An operator starts each node again after about 2 s: this is a chance of one in so many looks. */
+/** An operator starts each serving node again after about 2 s: this is a chance of one in so many looks. */
 const restartOneIn = 40;
+/** A node that starts gets about 5 s, because it needs a quorum before it looks at the log. */
+const restartStartingOneIn = 100;
 /** Pauses, outages and starts without a quorum take their time. */
 const refusalUsMax = 50_000_000;
 
@@ -78,11 +80,15 @@ export class ServiceLoss {
       refused();
       return;
     }
-    for (const host of others) if (random.chance(1, restartOneIn)) host.crash("to start again");
+    // Faults may keep a node that starts from reaching the log. After them, the check of liveness applies.
+    const serving = others.filter(({ isReachable }) => isReachable);
     check(
-      scheduler.nowUs - this.#lostAtUs <= refusalUsMax,
+      serving.length === 0 || scheduler.nowUs - this.#lostAtUs <= refusalUsMax,
       "corruption-accepted",
-      () => `the service has lost batches, and these nodes go on: ${others.map(({ node }) => node).join()}`,
+      () => `the service has lost batches, and these nodes go on: ${serving.map(({ node }) => node).join()}`,
     );
+    for (const host of others) {
+      if (random.chance(1, host.isReachable ? restartOneIn : restartStartingOneIn)) host.crash("to start again");
+    }
   }
 }
