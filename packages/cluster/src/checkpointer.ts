@@ -196,11 +196,11 @@ export class Checkpointer {
   }
 
   /**
-   * As {@link Checkpointer.checkpoint}, at an orderly stop: the log is not trimmed any more, since that may take an answer of
-   * other nodes. The next start does it.
+   * As {@link Checkpointer.checkpoint}, at an orderly stop. It is left out while the other half of a split is not in the store,
+   * because that shard stops too. Unless `isAlone`, the log is not trimmed any more, since that may take an answer of other nodes.
    */
-  async lastCheckpoint(): Promise<void> {
-    this.#endTrims();
+  async lastCheckpoint(isAlone = false): Promise<void> {
+    if (!isAlone) this.#endTrims();
     if (!this.#isHeld()) await this.checkpoint();
   }
 

@@ -192,9 +192,7 @@ export class Shard {
       const { isAlone, isStoreMissing } = this.#options;
       await this.drain();
       // A full disk takes no checkpoint; the next start replays the log instead.
-      // Trimming the log then waits for other nodes, unless there are none.
-      const last = isAlone?.() === true ? "checkpoint" : "lastCheckpoint";
-      if (isStoreMissing?.() !== true) await this.#checkpointer?.[last]().catch(() => undefined);
+      if (isStoreMissing?.() !== true) await this.#checkpointer?.lastCheckpoint(isAlone?.()).catch(() => undefined);
     }
     await this.abandon();
   }

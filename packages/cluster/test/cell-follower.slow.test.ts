@@ -90,6 +90,8 @@ class Link implements FollowedCell {
   isNodeCutOff = false;
   /** After the last record of an answer to `readLog`. */
   endsAfterMs = 0;
+  /** Before a request that waits for a log time is answered. While it is set, no new records come without a quorum. */
+  beforePassing: ((shard: number) => Promise<void>) | undefined;
 
   constructor(cell: PlacedCell) {
     this.#cell = cell;
@@ -107,13 +109,14 @@ class Link implements FollowedCell {
   async *readLog(shard: number, after: number, pastMs: number): Chunks {
     this.#check();
     if (this.isNodeCutOff) throw new QuipuError("NOQUORUM", "no leader is known");
+    if (pastMs > 0) await this.beforePassing?.(shard);
     yield* this.#source.readLog(shard, after, pastMs);
     if (this.endsAfterMs > 0) await new Promise<void>((end) => void this.#cell.clock.setTimer(this.endsAfterMs, end));
   }
 
   async *readApplied(shard: number, after: number): Chunks {
     this.#check();
-    if (!this.isNodeCutOff) yield* this.#source.readApplied(shard, after);
+    if (!this.isNodeCutOff && this.beforePassing === undefined) yield* this.#source.readApplied(shard, after);
   }
 
   #check(): void {
@@ -338,6 +341,21 @@ describe("what a replica cell has stored", () => {
     replica.link.endsAfterMs = 1_500;
     await during(cell, replica.follower.finish());
     await expectAll(replica);
+  });
+
+  test("reads each log once more when all have passed the moment, for late finishes of its transactions", async () => {
+    const cell = await cellOf(2);
+    const replica = await Replica.of(cell);
+    let pass = (): void => undefined;
+    const passed = new Promise<void>((resolve) => (pass = resolve));
+    replica.link.beforePassing = (shard) => (shard === 0 ? passed : Promise.resolve());
+    const finished = replica.follower.finish();
+    await cell.run(100);
+    await addToAll(cell);
+    pass();
+    await during(cell, finished);
+    const keys = replica.follower.shards.reduce((sum, { machine }) => sum + machine.statistics.keys, 0);
+    expect(keys).toBe(accounts.length);
   });
 
   test("has all acknowledged changes after finish(), also if the replica was behind", async () => {

@@ -325,6 +325,8 @@ export class CellFollower implements ShardSet {
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
     const pastMs = shards.length === 1 || mutation === "replica-complete-too-early" ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
+    // An anchor may have forgotten a decision before that time, whose finish came to another shard after it was read (decision 0045).
+    if (shards.length > 1) await this.#catchUpAll(0);
     // Split meanwhile: the next time.
     if (this.#shards.size === shards.length) this.#completeMs = timeMs;
   }

@@ -7,7 +7,7 @@ import type { Clock, Random } from "@quipu/core";
 import type { CommitProtocol, OutcomeValue, PlacedOutcome, TransactionId } from "@quipu/counters";
 import { storedReply } from "./reply-plan.ts";
 import { isTooLong, type Steps } from "./steps.ts";
-import { terminate } from "./termination.ts";
+import { terminate, type Verdict } from "./termination.ts";
 import { replyTooLong } from "./tidying.ts";
 
 export interface Abandoned {
@@ -28,9 +28,7 @@ export interface CarryOnOptions {
   readonly isPreparedHere: boolean;
 }
 
-interface Decision {
-  readonly commit: boolean;
-  readonly decidedAtMs: number;
+interface Decision extends Verdict {
   /** Outcomes of the anchor's branch, if the anchor has decided. */
   readonly outcomes: readonly PlacedOutcome[];
 }
@@ -70,9 +68,7 @@ async function askMajority(abandoned: Abandoned, options: CarryOnOptions): Promi
   const { steps, clock, random, untilMs, isPreparedHere } = options;
   const nowMs = (): number => clock.monotonicMs();
   const verdict = await terminate(steps, abandoned, { random, untilMs, nowMs, isPreparedHere });
-  if (verdict === undefined) return undefined;
-  const decidedAtMs = verdict === "commit" ? steps.stampNowMs(abandoned.participants) : 0;
-  return { commit: verdict === "commit", decidedAtMs, outcomes: [] };
+  return verdict && { ...verdict, outcomes: [] };
 }
 
 /** Outcomes by place. Null if some are missing: then no shard has to remember them. */

@@ -15,7 +15,13 @@ export interface Proposal {
   readonly participants: readonly number[];
 }
 
-export type Verdict = "commit" | "abort";
+export interface Verdict {
+  readonly commit: boolean;
+  /** Log time, chosen by the first coordinator; 0 with an abort. */
+  readonly decidedAtMs: number;
+}
+
+const abort: Verdict = { commit: false, decidedAtMs: 0 };
 
 type Promised = Extract<StepResult, { readonly type: "promised" }>;
 
@@ -50,13 +56,18 @@ function poll(
         slotsPromised += slots;
       } else if (result.type === "unknown") isUnknown = true;
       else if (result.type === "outbid") outbidBy = Math.max(outbidBy, result.attempt);
-      const verdict = result.type === "committed" ? "commit" : result.type === "aborted" ? "abort" : undefined;
+      const verdict = verdictIn(result);
       const hasMajority = slotsPromised * 2 > participants.length;
       if (verdict === undefined && !hasMajority && outstanding > 0) return;
       resolve({ verdict, promised, hasMajority, isUnknown, outbidBy });
     };
     for (const own of groups) void ask(own[0]).then((result) => heard(result, own.length));
   });
+}
+
+function verdictIn(result: StepResult): Verdict | undefined {
+  if (result.type === "committed") return { commit: true, decidedAtMs: result.decidedAtMs };
+  return result.type === "aborted" ? abort : undefined;
 }
 
 /** Undefined: no majority has accepted it, and another attempt may decide differently. */
@@ -67,9 +78,9 @@ export async function preCommit(
   value: Verdict,
 ): Promise<Verdict | undefined> {
   const { transaction, deadlineMs, participants } = proposal;
-  const commit = value === "commit";
+  const { commit, decidedAtMs } = value;
   const { verdict, hasMajority } = await poll(steps, participants, (slot) =>
-    steps.send(slot, { type: "preCommit", transaction, attempt, commit, deadlineMs }),
+    steps.send(slot, { type: "preCommit", transaction, attempt, commit, decidedAtMs, deadlineMs }),
   );
   return verdict ?? (hasMajority ? value : undefined);
 }
@@ -98,7 +109,7 @@ export async function terminate(
       steps.send(slot, { type: "attempt", transaction, attempt: number, deadlineMs }),
     );
     if (answers.verdict !== undefined) return answers.verdict;
-    if (answers.isUnknown && isPreparedHere) return "abort";
+    if (answers.isUnknown && isPreparedHere) return abort;
     if (answers.hasMajority) {
       const verdict = await preCommit(steps, proposal, number, valueOf(answers.promised));
       if (verdict !== undefined) return verdict;
@@ -114,11 +125,11 @@ export async function terminate(
 /** The value of the highest accepted attempt. If there is none, nothing can have been decided. */
 function valueOf(promised: readonly Promised[]): Verdict {
   let highest = -1;
-  let value: Verdict = "abort";
+  let value = abort;
   for (const { accepted } of promised) {
     if (accepted === null || accepted.attempt <= highest) continue;
     highest = accepted.attempt;
-    value = accepted.commit ? "commit" : "abort";
+    value = accepted;
   }
   return value;
 }

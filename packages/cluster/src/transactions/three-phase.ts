@@ -17,9 +17,9 @@ export async function threePhase(
   attempt.isDeciding = true;
   const proposal = { transaction, deadlineMs, participants };
   const verdict =
-    (await preCommit(steps, proposal, 0, "commit")) ??
+    (await preCommit(steps, proposal, 0, { commit: true, decidedAtMs: steps.stampNowMs(participants) })) ??
     (await terminate(steps, proposal, { ...options, untilMs, isPreparedHere: false }));
-  if (verdict === "commit") return await attempt.finish(steps.stampNowMs(participants));
+  if (verdict?.commit === true) return await attempt.finish(verdict.decidedAtMs);
   if (verdict === undefined)
     return attempt.doubt("no majority of the shards answered in time, so the transaction may be committed");
   attempt.isDeciding = false;

@@ -4,6 +4,7 @@ import { effort, sample, stride } from "@quipu/processes/testing";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { Bank, initialBalance, type Transfer, witnessesOf } from "./bank.ts";
+import { commitTimes } from "./faulty-shards.ts";
 import { type TestShards, testShards } from "./test-shards.ts";
 
 const trouble = { accounts: 12, nodes: 3, clients: 8, faultsPerThousand: 30, deathsPerThousand: 5 };
@@ -61,6 +62,9 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
       expectWhole(bank, shards);
       expect(done(bank)).toBeGreaterThan(10);
       expect(bank.deaths).toBeGreaterThan(5);
+      // A restore to one moment would otherwise take the finish of one shard, and not that of another.
+      const times = [...(commitTimes.get(shards)?.values() ?? [])];
+      expect(new Set(times.map(({ size }) => size))).toEqual(new Set([1]));
     },
     60_000,
   );

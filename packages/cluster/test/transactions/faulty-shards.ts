@@ -6,6 +6,9 @@ import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Caller, DoorRequest, OneShardDoor, ShardSet } from "../../src/mod.ts";
 import { SentBack } from "../../src/sent-back.ts";
 
+/** For each set of shards and each transaction: the times of its commit that any node has sent in a `finish`. */
+export const commitTimes = new WeakMap<ShardSet, Map<string, Set<number>>>();
+
 export class FaultyShards implements ShardSet {
   isDead = false;
   /** Faults per thousand steps; 0 ends all faults. */
@@ -59,6 +62,11 @@ export class FaultyShards implements ShardSet {
   #submit(shard: number, door: OneShardDoor, caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
     if (this.commandsLeft-- <= 0) this.isDead = true;
     if (this.isDead) return;
+    if (request.type === "write" && request.command.type === "finish" && request.command.commit) {
+      const all = commitTimes.get(this.#shards) ?? new Map<string, Set<number>>();
+      const name = JSON.stringify(request.command.transaction, ["node", "incarnation", "number"]);
+      commitTimes.set(this.#shards, all.set(name, (all.get(name) ?? new Set()).add(request.command.decidedAtMs)));
+    }
     const random = this.#random;
     const fail = (code: "OVERLOADED" | "INDOUBT", afterMs: number): void =>
       this.#later(afterMs, () => this.isDead || caller.fail(tag, new QuipuError(code, "a fault")));

@@ -5,6 +5,7 @@
 import type { ErrorCode } from "@quipu/core";
 import type { ErrorDetail, OutcomeValue } from "../outcome.ts";
 import type { CommitProtocol, TransactionId } from "./transaction-id.ts";
+import type { Accepted } from "./commands.ts";
 
 /** The outcome of one operation, with its place in the whole transaction. */
 export interface PlacedOutcome {
@@ -51,7 +52,7 @@ export type StepAnswer =
   /** `attempt`, `preCommit`: promised, or accepted. `accepted`: what was pre-committed here last, if anything. */
   | {
       readonly type: "promised";
-      readonly accepted: { readonly attempt: number; readonly commit: boolean } | null;
+      readonly accepted: Accepted | null;
       readonly isPrepared: boolean;
     }
   /** `attempt`, `preCommit`: a higher attempt was promised. */

@@ -10,6 +10,7 @@ import type { Age } from "./age.ts";
 import type { PlacedOutcome } from "./answers.ts";
 import type { CommitProtocol, TransactionId, TransactionOnce } from "./transaction-id.ts";
 import type { OfTransaction } from "./transaction-map.ts";
+import type { Accepted } from "./commands.ts";
 
 /** The change of one counter, hash or field. */
 export interface EntryChange extends KeyName {
@@ -69,7 +70,7 @@ export class Branch implements Age, OfTransaction<Branch> {
   decidedAtMs = 0;
   /** Three-phase: the branch ignores lower attempts. */
   promisedAttempt = 0;
-  accepted: { readonly attempt: number; readonly commit: boolean } | null = null;
+  accepted: Accepted | null = null;
   /** In ascending order, so that the order of arrival does not matter. */
   readonly #slots: BranchSlot[] = [];
   nextAlike: Branch | undefined = undefined;

@@ -3,6 +3,7 @@ import { InvariantViolation, unreachable } from "@quipu/core";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, failure, integer, nil, one, zero } from "../outcomes.ts";
 import type { PlacedOutcome, StepAnswer } from "./answers.ts";
+import type { Accepted } from "./commands.ts";
 
 /** Stable for ever: answers travel between nodes. */
 const kinds: Readonly<Record<Exclude<StepAnswer["type"], "failed">, number>> = {
@@ -41,7 +42,10 @@ export function encodeStepAnswer(answer: StepAnswer): OutcomeValue {
     }
     case "promised": {
       const { accepted, isPrepared } = answer;
-      const last = accepted === null ? nil : array([integer(accepted.attempt), accepted.commit ? one : zero]);
+      const last =
+        accepted === null
+          ? nil
+          : array([integer(accepted.attempt), accepted.commit ? one : zero, integer(accepted.decidedAtMs)]);
       return array([kind, last, isPrepared ? one : zero]);
     }
     case "outbid":
@@ -112,9 +116,10 @@ function pendingOf(numbers: readonly number[]): StepAnswer {
   return { type: "pending", transaction, protocol: phases === 2 ? "two" : "three", deadlineMs, participants };
 }
 
-function acceptedOf(item: OutcomeValue | undefined): { attempt: number; commit: boolean } | null {
+function acceptedOf(item: OutcomeValue | undefined): Accepted | null {
   if (item?.type !== "array") return null;
-  return { attempt: numberOf(item.items[0]), commit: numberOf(item.items[1]) === 1 };
+  const [attempt, commit, decidedAtMs] = item.items;
+  return { attempt: numberOf(attempt), commit: numberOf(commit) === 1, decidedAtMs: numberOf(decidedAtMs) };
 }
 
 function numberOf(item: OutcomeValue | undefined): number {

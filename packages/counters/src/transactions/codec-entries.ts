@@ -41,6 +41,7 @@ export function writeBranchSlot(writer: ByteWriter, { branch, reservations, outc
   if (branch.accepted !== null) {
     writer.varint(branch.accepted.attempt);
     writeFlag(writer, branch.accepted.commit);
+    writer.varint(branch.accepted.decidedAtMs);
   }
   writeItemCount(writer, reservations.length);
   for (const reservation of reservations) writeReservation(writer, reservation);
@@ -61,7 +62,9 @@ export function readBranchSlot(
   branch.state = state;
   branch.decidedAtMs = reader.varint();
   branch.promisedAttempt = reader.varint();
-  branch.accepted = readFlag(reader) ? { attempt: reader.varint(), commit: readFlag(reader) } : null;
+  branch.accepted = readFlag(reader)
+    ? { attempt: reader.varint(), commit: readFlag(reader), decidedAtMs: reader.varint() }
+    : null;
   const entry = branch.in(slot);
   const count = reader.itemCount(itemsMax, reservationBytesMin);
   for (let index = 0; index < count; index++) entry.reservations.push(readReservation(reader));

@@ -54,7 +54,8 @@ export function writeStep(writer: ByteWriter, step: TransactionStep): void {
       return writer.varint(step.attempt);
     case "preCommit":
       writer.varint(step.attempt);
-      return writeFlag(writer, step.commit);
+      writeFlag(writer, step.commit);
+      return writer.varint(step.decidedAtMs);
     case "finish":
       writeFlag(writer, step.commit);
       return writer.varint(step.decidedAtMs);
@@ -84,7 +85,14 @@ export function readStep(reader: ByteReader, opcode: number): TransactionStep | 
     case opcodes.attempt:
       return { type: "attempt", transaction, deadlineMs, attempt: reader.varint() };
     case opcodes.preCommit:
-      return { type: "preCommit", transaction, deadlineMs, attempt: reader.varint(), commit: readFlag(reader) };
+      return {
+        type: "preCommit",
+        transaction,
+        deadlineMs,
+        attempt: reader.varint(),
+        commit: readFlag(reader),
+        decidedAtMs: reader.varint(),
+      };
     default:
       return { type: "finish", transaction, deadlineMs, commit: readFlag(reader), decidedAtMs: reader.varint() };
   }

@@ -133,7 +133,15 @@ export interface PreCommitCommand extends OfTransaction {
   readonly attempt: number;
   readonly commit: boolean;
   readonly deadlineMs: number;
+  /**
+   * The time for `finish`; 0 with an abort. It is a part of the decision, so that every node that finishes the transaction names
+   * the same one: a restore relies on that.
+   */
+  readonly decidedAtMs: number;
 }
+
+/** The last `preCommit` that a participant has accepted. */
+export type Accepted = Pick<PreCommitCommand, "attempt" | "commit" | "decidedAtMs">;
 
 /** The decision reaches a participant. Reservations become values, or go. */
 export interface FinishCommand extends OfTransaction {

@@ -21,14 +21,14 @@ export function applyAttempt(state: State, { transaction, deadlineMs, attempt }:
 }
 
 export function applyPreCommit(state: State, step: PreCommitCommand): StepAnswer {
-  const { transaction, deadlineMs, attempt, commit } = step;
+  const { transaction, deadlineMs, attempt, commit, decidedAtMs } = step;
   const branch = state.branches.get(transaction);
   if (branch === undefined) return answerUnprepared(state, transaction, deadlineMs);
   if (branch.state !== "prepared") return answerAgain(branch);
   if (attempt < branch.promisedAttempt) return { type: "outbid", attempt: branch.promisedAttempt };
   state.branches.beforeChange(branch);
   branch.promisedAttempt = attempt;
-  branch.accepted = { attempt, commit };
+  branch.accepted = { attempt, commit, decidedAtMs };
   return promised(branch);
 }
 

@@ -12,6 +12,7 @@ describe("three-phase", () => {
   });
   const preCommit = (number: number, commit: boolean): Parameters<ShardBench["step"]>[0] => ({
     type: "preCommit",
+    decidedAtMs: 7,
     transaction: id(1),
     deadlineMs,
     attempt: number,
@@ -25,7 +26,7 @@ describe("three-phase", () => {
     expect(shard.step(attempt(2))).toEqual(none);
     expect(shard.step(attempt(2))).toEqual({ type: "outbid", attempt: 2 });
     expect(shard.step(preCommit(0, true))).toEqual({ type: "outbid", attempt: 2 });
-    const accepted = { ...none, accepted: { attempt: 2, commit: true } };
+    const accepted = { ...none, accepted: { attempt: 2, commit: true, decidedAtMs: 7 } };
     expect(shard.step(preCommit(2, true))).toEqual(accepted);
     expect(shard.restored().step(attempt(3))).toEqual(accepted);
   });

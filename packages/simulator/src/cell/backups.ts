@@ -82,7 +82,7 @@ export async function restored(backup: StoredBackup, mutation?: BackupMutation):
 }
 
 /**
- * What the restored cell does when it starts: who has voted asks the anchor, which aborts what it has not decided. Commands that waited for
+ * What the restored cell does when it starts: who has voted asks the others, and aborts what none of them has committed. Commands that waited for
  * a transaction run then, and may begin to wait for another one.
  */
 function settle(restored: readonly RestoredMachine[]): void {
@@ -91,7 +91,7 @@ function settle(restored: readonly RestoredMachine[]): void {
     const name = nameOf(open);
     const isCommitted = (): boolean =>
       restored.some(({ machine }) =>
-        [...machine.transactions].some((each) => each.role === "anchor" && nameOf(each) === name),
+        [...machine.transactions].some((each) => each.state !== "prepared" && nameOf(each) === name),
       );
     if (!isCommitted()) for (const each of restored) each.writer.write([{ type: "resolve", transaction, deadlineMs }]);
     writer.write([{ type: "finish", transaction, deadlineMs, commit: isCommitted(), decidedAtMs: 0 }]);
