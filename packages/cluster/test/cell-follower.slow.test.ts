@@ -90,7 +90,7 @@ class Link implements FollowedCell {
   isNodeCutOff = false;
   /** After the last record of an answer to `readLog`. */
   endsAfterMs = 0;
-  /** Before a request that waits for a log time is answered. While it is set, no new records come without a quorum. */
+  /** Before a request that waits for a log time is answered. While it is set, other requests get no records. */
   beforePassing: ((shard: number) => Promise<void>) | undefined;
 
   constructor(cell: PlacedCell) {
@@ -109,7 +109,8 @@ class Link implements FollowedCell {
   async *readLog(shard: number, after: number, pastMs: number): Chunks {
     this.#check();
     if (this.isNodeCutOff) throw new QuipuError("NOQUORUM", "no leader is known");
-    if (pastMs > 0) await this.beforePassing?.(shard);
+    if (pastMs === 0 && this.beforePassing !== undefined) return;
+    await this.beforePassing?.(shard);
     yield* this.#source.readLog(shard, after, pastMs);
     if (this.endsAfterMs > 0) await new Promise<void>((end) => void this.#cell.clock.setTimer(this.endsAfterMs, end));
   }
@@ -350,8 +351,10 @@ describe("what a replica cell has stored", () => {
     const passed = new Promise<void>((resolve) => (pass = resolve));
     replica.link.beforePassing = (shard) => (shard === 0 ? passed : Promise.resolve());
     const finished = replica.follower.finish();
-    await cell.run(100);
+    await cell.run(300);
+    expect(replica.follower.door(1).machine.logTimeMs).toBeGreaterThan(replica.follower.completeMs);
     await addToAll(cell);
+    replica.link.beforePassing = undefined;
     pass();
     await during(cell, finished);
     const keys = replica.follower.shards.reduce((sum, { machine }) => sum + machine.statistics.keys, 0);

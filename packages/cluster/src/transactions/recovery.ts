@@ -143,11 +143,11 @@ async function forgetIfComplete(
   here: number,
   { steps, untilMs }: CarryOnOptions,
 ): Promise<void> {
-  const { transaction, protocol, deadlineMs } = entry;
+  const { transaction, protocol, deadlineMs, decidedAtMs } = entry;
   const question =
     protocol === "two"
       ? ({ type: "resolve", transaction, deadlineMs } as const)
-      : ({ type: "finish", transaction, commit: true, decidedAtMs: 0, deadlineMs } as const);
+      : ({ type: "finish", transaction, commit: true, decidedAtMs, deadlineMs } as const);
   const answer = await steps.insist(transaction.anchorSlot, question, untilMs);
   if (answer.type === "unknown") await steps.send(here, { type: "forget", transactions: [transaction] });
 }

@@ -15,20 +15,43 @@ export interface TransactionInProgress {
   readonly startedAtMs: number;
   /** Log time after which other nodes may complete it. */
   readonly deadlineMs: number;
+  /** Log time of the commit; 0 while it is prepared. */
+  readonly decidedAtMs: number;
   readonly participants: readonly number[];
   /** A slot by which this shard is found. */
   readonly slot: number;
 }
 
 export function* transactionsInProgress({ branches, decisions }: State): Generator<TransactionInProgress, void> {
-  for (const { head, state, slots } of branches.all()) {
+  for (const { head, state, slots, decidedAtMs } of branches.all()) {
     const { transaction, protocol, startedAtMs, deadlineMs, participants } = head;
     const shown = state === "prepared" ? "prepared" : "finished";
     const slot = slots[0]?.slot ?? transaction.anchorSlot;
-    yield { transaction, role: "participant", state: shown, protocol, startedAtMs, deadlineMs, participants, slot };
+    yield {
+      transaction,
+      role: "participant",
+      state: shown,
+      protocol,
+      startedAtMs,
+      deadlineMs,
+      decidedAtMs,
+      participants,
+      slot,
+    };
   }
-  for (const { transaction, protocol, startedAtMs, deadlineMs, participants } of decisions.commitments.values()) {
+  for (const commitment of decisions.commitments.values()) {
+    const { transaction, protocol, startedAtMs, deadlineMs, decidedAtMs, participants } = commitment;
     const slot = transaction.anchorSlot;
-    yield { transaction, role: "anchor", state: "committed", protocol, startedAtMs, deadlineMs, participants, slot };
+    yield {
+      transaction,
+      role: "anchor",
+      state: "committed",
+      protocol,
+      startedAtMs,
+      deadlineMs,
+      decidedAtMs,
+      participants,
+      slot,
+    };
   }
 }
