@@ -15,8 +15,10 @@ import { ContentHash, type HashSum } from "./hash.ts";
 export interface TrackedEntries {
   /** False for tombstones, free ids and departed entries. */
   isPresent(id: number): boolean;
-  /** Entries that have left in a split. They are still in the hash sum, and perhaps in the store, until they are swept. */
+  /** Entries that have left in a split, or were flushed. They are still in the hash sum, and perhaps in the store, until they are swept. */
   readonly departed?: CopiedEntries | undefined;
+  /** Entries that a flush has changed, but that still have their old content, until they are swept. Not beside `departed`. */
+  readonly outdated?: Pick<CopiedEntries, "sweep"> | undefined;
   /** Adds the whole content of a present entry to the hash. */
   hashEntry(id: number, hash: ContentHash): void;
   /** Key in the store; for present entries and tombstones. */
@@ -128,6 +130,14 @@ export class ChangeTracker {
     this.#updateSettled();
   }
 
+  /** Makes a change that no command can see, and that is never taken back. */
+  withoutRecorder(change: () => void): void {
+    const recorder = this.#recorder;
+    this.record(undefined);
+    change();
+    this.record(recorder);
+  }
+
   get isRecording(): boolean {
     return this.#recorder !== undefined;
   }
@@ -207,12 +217,16 @@ export class ChangeTracker {
 
   /** True while loaded entries wait to be hashed, or departed ones to be swept, so that the sum would take long. */
   get hasBacklog(): boolean {
-    return this.#backlogNext < this.#backlogEnd || this.#entries.departed !== undefined;
+    return this.#backlogNext < this.#backlogEnd || this.#unswept !== undefined;
+  }
+
+  get #unswept(): Pick<CopiedEntries, "sweep"> | undefined {
+    return this.#entries.departed ?? this.#entries.outdated;
   }
 
   /** Does as much of the backlog as hashing `count` entries takes. Returns how many of `count` are left. */
   workOffBacklog(count: number): number {
-    let left = (this.#entries.departed?.sweep(count / sweepCost) ?? count / sweepCost) * sweepCost;
+    let left = (this.#unswept?.sweep(count / sweepCost) ?? count / sweepCost) * sweepCost;
     // An entry that has changed since is hashed as it is now.
     for (; left > 0 && this.#backlogNext < this.#backlogEnd; left--) this.#hashIfUnhashed(this.#backlogNext++);
     return left;
@@ -275,7 +289,7 @@ export class ChangeTracker {
   /** Freezes all dirty entries. Returns their number. */
   freeze(): number {
     invariant(!this.#isFrozen, "frozen twice");
-    this.#entries.departed?.sweep(Number.POSITIVE_INFINITY);
+    this.#unswept?.sweep(Number.POSITIVE_INFINITY);
     this.buryDeleted(Number.POSITIVE_INFINITY);
     this.#isFrozen = true;
     const frozen = this.#dirty;

@@ -117,6 +117,7 @@ export class FrozenSet implements FrozenChanges {
 
 /** All entries in the order of their keys. */
 export function snapshotEntries(state: State, position: Lsn): readonly StoreEntry[] {
+  state.holds.lostNames.sweep(Infinity);
   const snapshot = [metaEntry(state, position)];
   for (const { entries } of storedTables(state)) {
     for (let id = 0; id < entries.idLimit; id++) {

@@ -40,17 +40,18 @@ import {
   minimumEnd,
   writeContent,
 } from "./counter-entry.ts";
-import { type CopiedEntries, endDeparted, type LargeTable } from "./division/copied-entries.ts";
-import { addCounterSizes, sizeOf } from "./division/counter-sizes.ts";
+import { CopiedEntries, endDeparted, type LargeTable } from "./division/copied-entries.ts";
+import { addCounterSizes, setDatabaseSizes, sizeOf } from "./division/counter-sizes.ts";
 import { endCounter } from "./end-counter.ts";
 import type { EntryChunks } from "./entry-chunks.ts";
 import { ExpiryHeap } from "./expiry-heap.ts";
+import { FlushedDatabases } from "./flushed-databases.ts";
 import { ExpiryMeans } from "./keyspace.ts";
 import type { ContentHash, HashSum } from "./hash.ts";
 import { hashCounter } from "./hash-counter.ts";
 import { HeldCounters, HeldTotals } from "./held-counters.ts";
 import { HeldNames } from "./held-names.ts";
-import { firstFieldDatabase } from "./hashes/field-name.ts";
+import { databaseEnd, databasesBehind, firstFieldDatabase } from "./hashes/field-name.ts";
 import { HashFields, type HashLink } from "./hashes/hash-fields.ts";
 import { hashValue } from "./hashes/hash-value.ts";
 import type { Position } from "./keys.ts";
@@ -93,6 +94,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   /** By database. Created for the first key, because a process may have hundreds of stores. */
   readonly #slotLists: (SlotLists | undefined)[] = [];
   readonly #databaseSizes: number[] = [];
+  readonly #databaseBytes = new Float64Array(databaseEnd);
   readonly expiryMeans: ExpiryMeans = new ExpiryMeans();
   readonly #writer: ByteWriter;
   readonly expiry: ExpiryHeap;
@@ -125,7 +127,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   /** Size of live keys and byte strings, without tombstones: replicas delete those at different times. */
   get storedBytes(): number {
-    return this.#storedBytes - sizeOf(this.departed, "bytes");
+    return this.#storedBytes - sizeOf(this.departed, "allBytes");
+  }
+  databaseBytes(database: number): number {
+    return (this.#databaseBytes[database] as number) - sizeOf(this.departed, "bytes", database);
   }
   databaseSize(database: number): number {
     return (this.#databaseSizes[database] ?? 0) - sizeOf(this.departed, "keys", database);
@@ -148,9 +153,40 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   /** The id of the key, which may be a tombstone, or -1. `hash`: from the lookahead, if known. */
   lookup(database: number, bytes: Uint8Array, start: number, end: number, hash?: number): number {
     const id = this.#table.find(database, bytes, start, end, hash);
-    if (this.departed === undefined || id < 0 || !this.departed.has(id)) return id;
-    this.departed.remove(id);
-    return this.#table.find(database, bytes, start, end, hash);
+    if ((this.departed === undefined && this.heldNames.lost === 0) || id < 0) return id;
+    return this.#tidy(id) ? this.#table.find(database, bytes, start, end, hash) : id;
+  }
+
+  /** Removes what is left of a flush or a split at this place. False: there was nothing. */
+  #tidy(id: number): boolean {
+    const isDeparted = this.departed?.has(id) === true;
+    const hasLost = this.heldNames.hasLost(id);
+    // Other replicas may have done this long ago, so no journal may see it.
+    if (isDeparted) this.tracker.withoutRecorder(() => this.departed?.remove(id));
+    if (hasLost) {
+      for (const sum of this.heldNames.dropLost(id)) this.#changeReserved(id, sum, -1);
+      if (!this.#reserved.has(id)) this.tracker.afterRemoval(id);
+    }
+    return isDeparted || hasLost;
+  }
+
+  /** Deletes all keys of a database, with what holds have taken of their names. It looks at none of them: they are departed from now on. */
+  flush(clientDatabase: number): void {
+    this.heldNames.flush(clientDatabase);
+    for (const database of databasesBehind(clientDatabase)) {
+      const count = this.databaseSize(database);
+      if (count === 0) continue;
+      const departed = this.departed ?? new CopiedEntries(this);
+      (departed.flushed ??= new FlushedDatabases(this)).add(database);
+      departed.addFlushed(count);
+      setDatabaseSizes(departed, database, {
+        keys: this.#databaseSizes[database] as number,
+        bytes: this.#databaseBytes[database] as number,
+        expiringKeys: this.expiryMeans.count(database),
+        expiriesMs: this.expiryMeans.sumMs(database),
+      });
+    }
+    if (clientDatabase < this.#slotLists.length) this.#slotLists[clientDatabase] = undefined;
   }
 
   /** The id of a live key, or -1. */
@@ -161,6 +197,11 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
 
   isPresent(id: number): boolean {
     return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent && this.departed?.has(id) !== true;
+  }
+
+  /** As {@link CounterStore.isPresent}, but also true for departed entries. */
+  hasContent(id: number): boolean {
+    return (this.#words.word(id, fieldFlags) & kindMask) !== kindAbsent;
   }
 
   /**
@@ -180,8 +221,14 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#words.setDouble(id, fieldValue, 0);
     if (database < firstFieldDatabase) (this.#slotLists[database] ?? this.#openSlots(database)).add(slot, id);
     this.#size++;
-    this.#storedBytes += keyLength;
+    this.#addBytes(database, keyLength);
+    this.departed?.flushed?.noteCreated(id, database);
     this.#databaseSizes[database] = (this.#databaseSizes[database] ?? 0) + 1;
+  }
+
+  #addBytes(database: number, bytes: number): void {
+    this.#storedBytes += bytes;
+    this.#databaseBytes[database] = (this.#databaseBytes[database] as number) + bytes;
   }
 
   /** The id of the key, which is created if it is not live. */
@@ -202,32 +249,31 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.tracker.beforeChange(id);
     this.onChange?.(id);
     const hash = this.fields.beforeRemoval(id);
-    this.erase(id, lsn, index);
-    if (hash >= 0) this.setVersion(hash, lsn, index);
-  }
-
-  /** The same for one of many entries that go together. Clients watch only whole hashes. */
-  erase(id: number, lsn: number, index: number): void {
     const database = this.database(id);
+    // Clients watch only whole hashes.
     if (database < firstFieldDatabase) this.removals.add({ database, key: this.key(id) }, lsn, index);
     this.drop(id);
+    if (hash >= 0) this.setVersion(hash, lsn, index);
   }
 
   /** Removes a live key that clients find on another shard from now on. */
   drop(id: number): void {
     this.tracker.beforeChange(id);
+    const isDeparted = this.departed?.has(id) === true;
     this.#clearValue(id);
     if ((this.#words.word(id, fieldFlags) & hasHeldMark) !== 0) this.#dropHolds(id);
-    if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.leave(id);
+    // The other entries of its hash are departed too, and go by themselves.
+    if (isDeparted) this.fields.detach(id);
+    else if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.leave(id);
     this.#bounds.forget(id);
     const expiresAtMs = this.expiresAt(id);
     if (expiresAtMs >= 0) this.expiryMeans.moved(this.database(id), expiresAtMs, -1);
     this.expiry.remove(id);
     const database = this.database(id);
-    if (this.departed?.has(id) !== true) this.#slotLists[database]?.remove(this.slot(id), id);
+    if (!isDeparted) this.#slotLists[database]?.remove(this.slot(id), id);
     this.#words.setWord(id, fieldFlags, this.#words.word(id, fieldFlags) & ((slotMask << 8) | hasReserved));
     this.#size--;
-    this.#storedBytes -= this.#table.keyLength(id);
+    this.#addBytes(database, -this.#table.keyLength(id));
     this.#databaseSizes[database] = (this.#databaseSizes[database] as number) - 1;
     this.tracker.afterRemoval(id);
   }
@@ -362,7 +408,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
       this.#setKind(id, kindBytes);
       if (value === hashValue) return this.fields.open(id);
       this.#texts.set(id, value);
-      this.#storedBytes += value.length;
+      this.#addBytes(this.database(id), value.length);
     }
   }
 
@@ -474,7 +520,7 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     this.#words.setDouble(id, fieldValue, 0);
     if (kind === kindBig) this.#bigs.delete(id);
     if (kind !== kindBytes) return;
-    this.#storedBytes -= this.textBytes(id);
+    this.#addBytes(this.database(id), -this.textBytes(id));
     this.#texts.delete(id);
   }
 

@@ -1,4 +1,5 @@
 /** Ends entries whose time has come, at the start of each record: all replicas do it at the same place. */
+import { isLeftoverDatabase } from "./hashes/field-name.ts";
 import type { State } from "./state.ts";
 import type { Ending } from "./state-table.ts";
 import { applyFinish } from "./transactions/finish.ts";
@@ -26,8 +27,14 @@ export function endDue(state: State): void {
  */
 export function endLeftovers(state: State): void {
   const { counters } = state;
-  for (let left = state.limits.expiriesPerRecordMax; left > 0 && counters.fields.leftovers > 0; left--) {
-    counters.end(counters.expiry.nextId, state);
+  for (let left = state.limits.expiriesPerRecordMax; left > 0 && counters.expiry.nextMs <= 0;) {
+    const id = counters.expiry.nextId;
+    // Departed entries do not count, as in endDue.
+    if (counters.isPresent(id)) {
+      if (!isLeftoverDatabase(counters.database(id))) break;
+      left--;
+    }
+    counters.end(id, state);
   }
   state.noteOverdue();
 }

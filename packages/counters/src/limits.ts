@@ -13,6 +13,8 @@ export interface MachineLimits {
    * end the rest.
    */
   readonly expiriesPerRecordMax: number;
+  /** Entries that a small FLUSHDB removes from memory itself. The replica sweeps the others later. This limit decides no outcome. */
+  readonly flushedAtOnceMax: number;
   /** Longest key in bytes. A longer one gets KEY_TOO_LARGE. */
   readonly keyBytesMax: number;
   /** Longest value in bytes. A longer one gets VALUE_TOO_LARGE. */
@@ -92,6 +94,7 @@ export const defaultLimits: MachineLimits = {
   keysMax: 20_000_000, // About 2 GB of memory with short keys. A shard of this size should be split.
   storedBytesMax: 8 * 1024 ** 3, // 400 bytes for each of keysMax. Without it, long keys and texts could need 21 TB.
   expiriesPerRecordMax: 50_000, // About 50 ms for keys, up to 300 ms for holds. If a million keys expire at once, other commands continue in between.
+  flushedAtOnceMax: 10_000, // Some milliseconds.
   keyBytesMax: 65_535, // The name of a field has two bytes for the length of its key. A longer key is a mistake.
   valueBytesMax: 1024 * 1024, // Values are counters and small strings.
   outcomeBytesMax: 64 * 1024 * 1024, // An outcome is in memory, and may be stored, as a whole.

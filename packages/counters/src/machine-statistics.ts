@@ -1,6 +1,7 @@
 /** Figures of a shard, for status and metrics. */
 import { systemDatabase } from "./codec-fields.ts";
 import { sizeOf } from "./division/counter-sizes.ts";
+import { databaseEnd } from "./hashes/field-name.ts";
 import type { DatabaseStatistics } from "./keyspace.ts";
 import type { State } from "./state.ts";
 
@@ -21,7 +22,7 @@ export interface MachineStatistics {
 export function statisticsOf(state: State): MachineStatistics {
   const { counters, sessions, idempotency, holds, locks, writers, expiredKeys, storedBytes } = state;
   let departedExpiring = 0;
-  for (let database = 0; database <= systemDatabase; database++) {
+  for (let database = 0; database < databaseEnd; database++) {
     departedExpiring += sizeOf(counters.departed, "expiringKeys", database);
   }
   return {

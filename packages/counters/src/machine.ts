@@ -543,7 +543,7 @@ export class CounterMachine extends MachineView {
     this.state.noteOverdue();
   }
 
-  /** True for some time after a load or a split: a state hash or a freeze would then take time in proportion to the entries. */
+  /** True for some time after a load, a split or a large flush: a state hash or a freeze would then take time in proportion to the entries. */
   get hasBacklog(): boolean {
     return hasBacklog(this.state);
   }

@@ -43,6 +43,8 @@ export class Removals implements StateTable, TrackedEntries {
   readonly #writer: ByteWriter;
   readonly tracker: ChangeTracker;
   readonly recent: RecentRemovals = new RecentRemovals();
+  /** The record of the last {@link Removals.addAll} on this replica. */
+  allRemovedAt = 0;
 
   constructor(writer: ByteWriter, sum: HashSum) {
     this.#writer = writer;
@@ -57,6 +59,13 @@ export class Removals implements StateTable, TrackedEntries {
   add(name: KeyName, lsn: number, index: number): void {
     this.recent.add({ ...name, lsn: lsn as Lsn });
     this.set(removalPlace(name), lsn, index);
+  }
+
+  /** Too many keys are removed now to name them, so any key may be among them. */
+  addAll(lsn: number, index: number): void {
+    this.recent.since = lsn;
+    this.allRemovedAt = lsn;
+    for (let place = 0; place < placeCount; place++) this.set(place, lsn, index);
   }
 
   set(place: number, lsn: number, index: number): void {

@@ -3,9 +3,13 @@
  *
  * After the split they are *departed*: no command sees them and no size counts them, but they still take memory. Each replica removes them at
  * its own pace, and before it hashes or stores its state. So the old shard serves again at once, however many entries have left.
+ *
+ * The counters of a flushed database are departed in the same way (decision 0068).
  */
 import { Uint8Column } from "../columns.ts";
 import type { ExpiryHeap } from "../expiry-heap.ts";
+import type { FlushedDatabases } from "../flushed-databases.ts";
+import { databaseEnd } from "../hashes/field-name.ts";
 
 /** A table that may have millions of entries, each of which belongs to one slot. */
 export interface LargeTable {
@@ -18,16 +22,18 @@ export interface LargeTable {
   drop(id: number): void;
 }
 
-/** Enough for three sizes for each database. */
-const sizesLength = 192;
+/** Enough for one size of the table, and four for each database. */
+const sizesLength = 1 + 4 * databaseEnd;
 /** Departed entries that one record removes because their time has come: some milliseconds. */
 const endsPerRecordMax = 1_000;
 /** Skipping an id takes so much of the time that removing an entry takes. */
-const skipCost = 1 / 128;
+export const skipCost: number = 1 / 128;
 
 export class CopiedEntries {
   /** Sums of {@link LargeTable.addSizes}. */
   readonly sizes: Float64Array = new Float64Array(sizesLength);
+  /** Departed entries that have no mark. */
+  flushed: FlushedDatabases | undefined = undefined;
   readonly #table: LargeTable;
   readonly #marks = new Uint8Column();
   #count = 0;
@@ -46,7 +52,7 @@ export class CopiedEntries {
   }
 
   has(id: number): boolean {
-    return this.#marks.get(id) !== 0;
+    return this.#marks.get(id) !== 0 || this.flushed?.has(id) === true;
   }
 
   add(id: number): void {
@@ -63,8 +69,15 @@ export class CopiedEntries {
   }
 
   #unmark(id: number): void {
-    this.#marks.set(id, 0);
+    if (this.#marks.get(id) !== 0) this.#marks.set(id, 0);
     this.#count--;
+  }
+
+  /** {@link CopiedEntries.flushed} has `count` more entries, which may be anywhere in the table. */
+  addFlushed(count: number): void {
+    this.#count += count;
+    this.#sweptBelow = 0;
+    this.depart();
   }
 
   /** The shard is split: from now on the table hides these entries. */

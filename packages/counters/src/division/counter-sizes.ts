@@ -1,8 +1,18 @@
-/** What a set of counters counts in the figures of their table. The table subtracts it for the counters that have left in a split. */
+/** What a set of counters counts in the figures of their table. The table subtracts it for the departed counters. */
+import { databaseEnd } from "../hashes/field-name.ts";
 import type { CopiedEntries } from "./copied-entries.ts";
 
-/** Where the figures begin in {@link CopiedEntries.sizes}. All but the bytes have one place for each database. */
-const starts = { bytes: 0, keys: 1, expiringKeys: 64, expiriesMs: 128 } as const;
+/** Where the figures begin in {@link CopiedEntries.sizes}. All but the first have one place for each database. */
+const starts: Readonly<Record<keyof DatabaseSizes | "allBytes", number>> = {
+  allBytes: 0,
+  bytes: 1,
+  keys: 1 + databaseEnd,
+  expiringKeys: 1 + 2 * databaseEnd,
+  expiriesMs: 1 + 3 * databaseEnd,
+};
+
+/** The figures of one database. `expiriesMs`: the sum of the times at which its keys expire. */
+export type DatabaseSizes = Readonly<Record<"bytes" | "keys" | "expiringKeys" | "expiriesMs", number>>;
 
 /** Figures of the table's entries, by id. */
 type Counters = Record<"database" | "expiresAt" | "keyLength" | "textBytes", (id: number) => number>;
@@ -10,14 +20,23 @@ type Counters = Record<"database" | "expiresAt" | "keyLength" | "textBytes", (id
 export function addCounterSizes(counters: Counters, id: number, sizes: Float64Array, sign: 1 | -1): void {
   const database = counters.database(id);
   const expiresAtMs = counters.expiresAt(id);
-  add(sizes, starts.bytes, sign * (counters.keyLength(id) + counters.textBytes(id)));
+  const bytes = sign * (counters.keyLength(id) + counters.textBytes(id));
+  add(sizes, starts.allBytes, bytes);
+  add(sizes, starts.bytes + database, bytes);
   add(sizes, starts.keys + database, sign);
   if (expiresAtMs < 0) return;
   add(sizes, starts.expiringKeys + database, sign);
   add(sizes, starts.expiriesMs + database, sign * expiresAtMs);
 }
 
-/** `expiriesMs`: the sum of the times at which they expire. */
+/** The set now has all entries of the database, which count `all`. */
+export function setDatabaseSizes({ sizes }: CopiedEntries, database: number, all: DatabaseSizes): void {
+  add(sizes, starts.allBytes, all.bytes - (sizes[starts.bytes + database] as number));
+  for (const figure of ["bytes", "keys", "expiringKeys", "expiriesMs"] as const) {
+    sizes[starts[figure] + database] = all[figure];
+  }
+}
+
 export function sizeOf(counters: CopiedEntries | undefined, figure: keyof typeof starts, database: number = 0): number {
   return counters === undefined ? 0 : (counters.sizes[starts[figure] + database] ?? 0);
 }

@@ -62,9 +62,10 @@ export class SplitPreparation<Child extends NewShard> {
 
   /** Copies about `count` entries. True: there are more. Call it between records. */
   next(count: number): boolean {
-    // Those of an earlier split go first: a table has one set of departed entries.
+    // Those of an earlier split or a flush go first: a table has one set of departed entries.
     let left = this.#state.counters.departed?.sweep(count) ?? count;
     left = this.#state.idempotency.departed?.sweep(left) ?? left;
+    left = this.#state.holds.lostNames.sweep(left);
     if (left <= 0) return true;
     // Both tables go on in each slice, because clients write to both.
     const spare = this.requests.next(left / 2);

@@ -16,6 +16,8 @@ const clientDatabases = 16;
 export const firstFieldDatabase = 32;
 /** What is left of deleted hashes of database `n` is in database 64 + n: see {@link HashFields}. */
 const firstLeftoverDatabase = 64;
+/** All databases of entries are below this. */
+export const databaseEnd: number = firstLeftoverDatabase + clientDatabases;
 
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
@@ -35,6 +37,11 @@ export function isLeftoverDatabase(database: number): boolean {
 /** The database that clients see for an entry. */
 export function clientDatabaseOf(database: number): number {
   return database < firstFieldDatabase ? database : database % clientDatabases;
+}
+
+/** The databases that have the entries of one that clients see. */
+export function databasesBehind(database: number): readonly number[] {
+  return [database, firstFieldDatabase + database, firstLeftoverDatabase + database];
 }
 
 /** By slot: two bytes that hash to it. */

@@ -14,12 +14,13 @@ import type { CounterStore } from "../counter-store.ts";
 import type { EntryChunks } from "../entry-chunks.ts";
 import type { ExpiryHeap } from "../expiry-heap.ts";
 import type { ContentHash, HashSum } from "../hash.ts";
-import { type KeyName, type Position, samePosition } from "../keys.ts";
+import { type KeyName, samePosition } from "../keys.ts";
 import type { EndContext, EndingTable } from "../state-table.ts";
 import type { CounterMutation } from "../mutation.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
 import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
 import { HoldSummaries } from "./hold-summaries.ts";
+import { LostNames, withoutNames } from "./lost-names.ts";
 import {
   type HeldAmount,
   type HoldContent,
@@ -71,6 +72,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Contents of open and expired holds. Those of others are not needed any more. */
   readonly #contents = new ByteColumn();
   readonly summaries: HoldSummaries = new HoldSummaries();
+  readonly lostNames: LostNames = new LostNames(this);
   readonly #writer: ByteWriter;
   readonly #reader = new ByteReader();
   readonly #ends: HoldEnds;
@@ -186,6 +188,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** The content of an open or expired hold. */
   content(id: number): HoldContent {
+    const stored = this.#storedContent(id);
+    return this.lostNames.has(id) ? withoutNames(stored) : stored;
+  }
+
+  #storedContent(id: number): HoldContent {
     this.#reader.reset(this.#contents.get(id));
     return readHoldContent(this.#reader);
   }
@@ -215,7 +222,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (hold.spread?.type === "part") this.#words.setWord(id, fieldState, holdOpen | partFlag);
     this.#writer.reset();
     writeHoldContent(this.#writer, hold);
-    this.#setContent(id, this.#writer.copy());
+    this.#setContent(id, this.#writer.copy(), hold);
     this.summaries.set(id, hold);
     this.#ends.set(id, hold.end);
     this.take(id, hold.amounts);
@@ -241,12 +248,19 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return id;
   }
 
-  #setContent(id: number, bytes: Uint8Array): void {
+  #setContent(id: number, bytes: Uint8Array, content: HoldContent): void {
     this.#contents.set(id, bytes);
+    this.lostNames.add(id, content);
     this.#storedBytes += bytes.length;
   }
 
   #dropContent(id: number): void {
+    // A lookup frees the place that a lost name has kept among the counters.
+    if (this.lostNames.has(id)) {
+      for (const { key } of this.#storedContent(id).amounts)
+        this.#counters.lookup(this.database(id), key, 0, key.length);
+    }
+    this.lostNames.delete(id);
     this.#storedBytes -= this.#contents.lengthOf(id);
     this.#contents.delete(id);
   }
@@ -280,24 +294,18 @@ export class HoldStore implements EndingTable, TrackedEntries {
     else this.#counters.changeHeld(this.counterOf(id, amount), delta, sign, endsAtMs);
   }
 
-  /**
-   * All counters of the database (null: of all) are deleted, so holds on names lose what they have taken, too. `position`: a mark that no counter has.
-   */
-  loseNames(database: number | null, position: Position): void {
-    for (let id = 0; id < this.idLimit; id++) {
-      if (!this.isPresent(id) || !this.hasContent(id)) continue;
-      if (database !== null && this.database(id) !== database) continue;
-      const content = this.content(id);
-      const named = content.amounts.filter(({ mark }) => mark === null);
-      if (named.length === 0) continue;
-      this.tracker.beforeChange(id);
-      if (this.isOpen(id)) this.giveBack(id, named);
-      this.#dropContent(id);
-      const amounts = content.amounts.map((amount) => ({ ...amount, mark: amount.mark ?? position }));
-      this.#writer.reset();
-      writeHoldContent(this.#writer, { ...content, amounts });
-      this.#setContent(id, this.#writer.copy());
-    }
+  get outdated(): LostNames | undefined {
+    return this.lostNames.count === 0 ? undefined : this.lostNames;
+  }
+
+  /** Stores a hold that a flush has outdated as it is read. */
+  rewrite(id: number): void {
+    const content = this.content(id);
+    this.tracker.beforeChange(id);
+    this.#writer.reset();
+    writeHoldContent(this.#writer, content);
+    this.#dropContent(id);
+    this.#setContent(id, this.#writer.copy(), content);
   }
 
   /** The open hold does not end before `end`. */
@@ -389,7 +397,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** The whole entry, to be restored by {@link HoldStore.putImage}; null if there is none. */
   image(id: number): Uint8Array | null {
-    return this.isPresent(id) ? this.storeValue(id) : null;
+    if (!this.isPresent(id)) return null;
+    return this.lostNames.has(id) ? this.storeValueWith(id, this.content(id)) : this.storeValue(id);
   }
 
   /** Removes the hold with this name, if there is one. What it holds comes back. */
@@ -477,7 +486,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const content = readHoldContent(reader);
     this.summaries.set(id, content);
     if (content.spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
-    this.#setContent(id, reader.source.subarray(start, reader.position));
+    this.#setContent(id, reader.source.subarray(start, reader.position), content);
     return id;
   }
 

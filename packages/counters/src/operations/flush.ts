@@ -1,15 +1,28 @@
-/** FLUSHDB, FLUSHALL (database null): ok. Data of the cell itself stays. */
+/**
+ * FLUSHDB, FLUSHALL (database null): ok. Data of the cell itself stays.
+ *
+ * The keys are hidden at once, however many there are, and each replica removes them later (decision 0068).
+ */
+import { slotCount } from "@quipu/routing";
 import { tableWalkSteps } from "../budget.ts";
 import { readDatabaseOrAll, systemDatabase, writeDatabaseOrAll } from "../codec-fields.ts";
-import { clientDatabaseOf } from "../hashes/field-name.ts";
+import type { CounterStore } from "../counter-store.ts";
 import type { Database } from "../keys.ts";
 import { ok } from "../outcomes.ts";
+import type { State } from "../state.ts";
 import type { WriteKind } from "./kind.ts";
 
 export interface Flush {
   readonly type: "flush";
   readonly database: Database | null;
 }
+
+/**
+ * Up to so many keys, of so many bytes, are noted as removed one by one, which takes some milliseconds. After a larger flush, every
+ * key that does not exist looks as if it was just removed.
+ */
+export const notedKeysMax = 10_000;
+const notedBytesMax = 16 * 1024 * 1024;
 
 export const flush: WriteKind<Flush> = {
   type: "flush",
@@ -21,15 +34,50 @@ export const flush: WriteKind<Flush> = {
   write: (writer, { database }) => writeDatabaseOrAll(writer, database),
   read: (reader) => ({ type: "flush", database: readDatabaseOrAll(reader) }),
   apply(state, operation) {
-    const { counters } = state;
-    state.budget.spend(tableWalkSteps);
-    for (let id = 0; id < counters.idLimit; id++) {
-      if (!counters.isPresent(id)) continue;
-      const database = clientDatabaseOf(counters.database(id));
-      if (operation.database === null ? database === systemDatabase : database !== operation.database) continue;
-      counters.erase(id, state.lsn, state.index);
+    const { counters, holds } = state;
+    const all = Array.from({ length: systemDatabase }, (_, database) => database);
+    const databases = all.filter((database) => database === (operation.database ?? database));
+    const keys = databases.reduce((sum, database) => sum + counters.databaseSize(database), 0);
+    const bytes = databases.reduce((sum, database) => sum + counters.databaseBytes(database), 0);
+    const areFew = keys <= notedKeysMax && bytes <= notedBytesMax;
+    state.budget.spend(tableWalkSteps + (areFew ? 20 * keys + (bytes >> 6) : 0));
+    const noted = areFew ? databases.flatMap((database) => noteRemovals(state, database)) : [];
+    if (!areFew) counters.removals.addAll(state.lsn, state.index);
+    for (const database of databases) {
+      counters.flush(database);
+      holds.lostNames.flush(database);
     }
-    state.holds.loseNames(operation.database, { lsn: state.lsn, index: state.index });
+    removeSome(counters, noted, state.limits.flushedAtOnceMax);
     return ok;
   },
 };
+
+/** Tells those who watch the keys of the database that they go. Returns their ids. */
+function noteRemovals({ counters, lsn, index }: State, database: number): readonly number[] {
+  const lists = counters.slotLists(database);
+  const ids: number[] = [];
+  for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
+    if (lists.sizeOf(slot) > 0) for (const id of lists.idsOf(slot)) ids.push(id);
+  }
+  for (const id of ids) {
+    counters.tracker.beforeChange(id);
+    counters.removals.add({ database, key: counters.key(id) }, lsn, index);
+  }
+  return ids;
+}
+
+/**
+ * Removes hidden keys with their fields, up to `count` entries. So a small flush leaves nothing to sweep: a sweep goes through the whole
+ * table, and checkpoints wait for it.
+ */
+function removeSome(counters: CounterStore, ids: readonly number[], count: number): void {
+  const { fields } = counters;
+  let left = count;
+  for (const id of ids) {
+    const isHash = fields.isHash(id);
+    left -= 1 + (isHash ? fields.count(id) : 0);
+    if (left < 0) return;
+    if (isHash) for (const field of fields.lists.idsOf(fields.listOf(id))) counters.departed?.remove(field);
+    counters.departed?.remove(id);
+  }
+}

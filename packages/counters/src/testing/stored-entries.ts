@@ -60,7 +60,7 @@ function contentOf(machine: CounterMachine, storeKey: Uint8Array, storeValue: Ui
 
 /** As {@link CounterMachine.snapshot} without position and time, in no order, and fast enough to be called after every request. */
 export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
-  const { tables, counters } = machine["state"];
+  const { tables, counters, holds } = machine["state"];
   const { removals } = counters;
   const all: StoredEntry[] = [];
   for (const table of tables) {
@@ -71,7 +71,7 @@ export function storedEntries(machine: CounterMachine): readonly StoredEntry[] {
       for (let id = 0; id < removals.idLimit; id++) if (removals.isPresent(id)) ids.push(id);
     } else for (let id = 0; id < entries.idLimit; id++) if (entries.isPresent(id)) ids.push(id);
     for (const id of ids) {
-      const [key, value] = [entries.storeKey(id), entries.storeValue(id)];
+      const [key, value] = [entries.storeKey(id), (table === holds ? holds.image(id) : null) ?? entries.storeValue(id)];
       const content = table === counters ? contentOf(machine, key, value) : undefined;
       all.push({ table: String.fromCharCode(prefix), storeKey: latin1(key), storeValue: latin1(value), content });
     }

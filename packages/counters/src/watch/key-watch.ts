@@ -30,7 +30,7 @@ export interface WatchedRecord {
   readonly changes: readonly WatchedChange[];
   /** What rules have warned of, of watched keys. */
   readonly warnings: readonly Warning[];
-  /** False: it has changed more than {@link watchedKeysMax} watched keys, and `changes` has only some. */
+  /** False: it has changed more than {@link watchedKeysMax} watched keys, or flushed a large database, and `changes` has only some. */
   readonly isWhole: boolean;
   /** Its bytes. Valid only during the call. */
   readonly bytes: Uint8Array;
@@ -114,7 +114,8 @@ export class KeyWatch {
   endRecord(): void {
     this.#isInRecord = false;
     const { lsn, split, warnings: all } = this.#state;
-    if (this.#noted.size === 0 && split === undefined) return;
+    if (this.#state.counters.removals.allRemovedAt === lsn) this.#isWhole = false;
+    if (this.#noted.size === 0 && this.#isWhole && split === undefined) return;
     const warnings = all.afterRecord(lsn - 1).filter((warning) => {
       const { database, key } = warnedName(warning);
       return this.#watcher.wants(database, key);

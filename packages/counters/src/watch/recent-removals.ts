@@ -19,7 +19,7 @@ export class RecentRemovals {
 
   add(removal: Removal): void {
     if (this.#removals.length === 2 * removalsRemembered) {
-      this.since = (this.#removals[removalsRemembered - 1] as Removal).lsn;
+      this.since = Math.max(this.since, (this.#removals[removalsRemembered - 1] as Removal).lsn);
       this.#removals = this.#removals.slice(removalsRemembered);
     }
     this.#removals.push(removal);
