@@ -125,6 +125,11 @@ export abstract class MachineView {
     return scripts.hasRoomForEval && scripts.get(hash) === undefined;
   }
 
+  /** About the most steps that the script has taken lately on this replica. Undefined: it has not run here, or long ago. */
+  stepsOfScript(hash: Uint8Array): number | undefined {
+    return this.state.scripts.runner?.stepsOf(hash);
+  }
+
   /** True if this replica knows that all counters of the hold are on its shard. */
   isHoldWhole(database: number, id: Uint8Array): boolean {
     return this.state.holds.isWhole(database, id);

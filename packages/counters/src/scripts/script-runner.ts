@@ -38,12 +38,16 @@ const replyBytesMax: number = 8 * 1024 * 1024;
 /** Steps of a command for each of its keys, and for each item of a list that it returns. */
 const keySteps = 100;
 const itemSteps = 5;
+/** With each run, an earlier long one counts less by this factor. After 170 short runs, a million steps are forgotten. */
+const stepsFading = 31 / 32;
 
 interface Compiled {
   readonly script: LuaFunction;
   readonly isReadOnly: boolean;
   /** The last request that has spent the steps to compile it. */
   request: number;
+  /** See {@link ScriptRunner.stepsOf}. */
+  steps: number | undefined;
 }
 
 /** The script that runs. */
@@ -96,6 +100,10 @@ export class StateScriptRunner implements ScriptRunner {
     return "type" in compiled ? compiled : undefined;
   }
 
+  stepsOf(hash: Uint8Array): number | undefined {
+    return this.#compiled.get(scriptName(hash))?.steps;
+  }
+
   #compile(hash: Uint8Array, source: Uint8Array): Compiled | OutcomeValue {
     const { budget } = this.#state;
     const { request } = budget;
@@ -121,7 +129,7 @@ export class StateScriptRunner implements ScriptRunner {
     if (compareBytes(sha1(source), hash) !== 0) return failure("INVALID_ARGUMENT");
     try {
       const { text, isReadOnly } = readShebang(stringOfBytes(source));
-      const compiled = { script: this.#lua.compile(text), isReadOnly, request };
+      const compiled = { script: this.#lua.compile(text), isReadOnly, request, steps: undefined };
       this.#compiledBytes += Math.max(source.length, compiledBytesMin);
       this.#compiled.set(name, compiled);
       return compiled;
@@ -147,12 +155,15 @@ export class StateScriptRunner implements ScriptRunner {
     if (source === undefined) return noScript;
     const compiled = this.#compile(call.hash, source);
     if ("type" in compiled) return compiled;
-    const outcome = this.#runCompiled({ ...compiled, isReadOnly: true }, call, nowMs);
+    const outcome = this.#runCompiled(compiled, call, nowMs);
     return outcome.type === "bytes" && outcome.value.length > bytesMax ? failure("VALUE_TOO_LARGE") : outcome;
   }
 
-  #runCompiled({ script, isReadOnly }: Compiled, call: ScriptCall, nowMs: number | undefined): OutcomeValue {
+  #runCompiled(compiled: Compiled, call: ScriptCall, nowMs: number | undefined): OutcomeValue {
     const state = this.#state;
+    const { script } = compiled;
+    const isReadOnly = compiled.isReadOnly || nowMs !== undefined;
+    const { spent } = state.budget;
     const { index, outcomeBytesLeft } = state;
     if (!state.budget.take(stepsOfArguments(call))) return failure("TOO_MANY_STEPS");
     const keys = new NameList();
@@ -179,6 +190,7 @@ export class StateScriptRunner implements ScriptRunner {
       this.#run = undefined;
       state.index = index;
     }
+    compiled.steps = Math.max(state.budget.spent - spent, (compiled.steps ?? 0) * stepsFading);
     return outcome;
   }
 

@@ -38,6 +38,8 @@ export interface ScriptRunner {
   read(call: ScriptCall, bytesMax: number, nowMs: number): OutcomeValue;
   /** The error if the text cannot be compiled or has another hash; otherwise undefined. */
   check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined;
+  /** About the most steps that the script has taken lately on this replica. Undefined: it has not run here, or long ago. */
+  stepsOf(hash: Uint8Array): number | undefined;
 }
 
 interface Script {

@@ -20,6 +20,7 @@ import type { SlowLog } from "./slow-log.ts";
 import type { DoorStatistics } from "./statistics.ts";
 import type { ReplyFormat } from "./reply-format.ts";
 import type { TransactionState } from "./transaction-state.ts";
+import type { ScriptLine } from "./script-line.ts";
 import type { Turns } from "./turns.ts";
 import type { User } from "../users/rights.ts";
 import type { Users } from "../users/users.ts";
@@ -129,6 +130,7 @@ export interface DoorServices {
   readonly slots: ClientSlots;
   /** Decides whose commands are next. */
   readonly turns: Turns;
+  readonly scriptLine: ScriptLine;
   readonly users: Users;
   /** Undefined: the node has no archive. */
   readonly history: Pick<HistoryReader, "read"> | undefined;

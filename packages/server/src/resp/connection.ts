@@ -26,6 +26,7 @@ import { evictedText, failureText } from "./refusal.ts";
 import { Replies } from "./replies.ts";
 import { commandTag, formatByContext, formatInteger, replyMask, type ReplyFormat, silentFlag } from "./reply-format.ts";
 import { contextOf } from "./planned-reply.ts";
+import type { Turn } from "./script-line.ts";
 import { StepWindow } from "./step-window.ts";
 import { heldBytesOf, TransactionState } from "./transaction-state.ts";
 import type { TurnTaker } from "./turns.ts";
@@ -60,6 +61,12 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   readonly #parser = new RespRequestParser();
   readonly #replies: Replies;
   readonly #window = new StepWindow();
+  /** Commands that have got their replies from the replica. */
+  #settled = 0;
+  /** Of long scripts in progress, the oldest first. Each ends when so many commands are settled. */
+  readonly #turns: { readonly turn: Turn; readonly settled: number }[] = [];
+  /** The last command waits in the line of long scripts. It counts as pending, and no later one may pass it. */
+  #isInLine = false;
   #reading: Reading;
   #hotPath: HotPath;
   /** Chunks that arrived while a command was waiting. */
@@ -200,8 +207,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       const { database, key, delta } = operation;
       this.#replica.submit(this, tag, { type: "add", database, bytes: key, start: 0, end: key.length, delta });
     } else {
-      this.#countCost(operation);
-      this.#replica.submit(this, tag, { type: "write", command: operation });
+      this.#submitInOrder(tag, { type: "write", command: operation }, operation);
     }
     return true;
   }
@@ -209,14 +215,38 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   submitCommand(command: Command, format: ReplyFormat, context?: ReplyContext): void {
     if (context !== undefined) this.#replies.pushContext(context);
     this.pendingOrdered += 1;
-    this.#countCost(command);
-    this.#replica.submit(this, format | this.#silence | this.#command, { type: "write", command });
+    this.#submitInOrder(format | this.#silence | this.#command, { type: "write", command }, command);
   }
 
-  /** The command will wait for the log. */
-  #countCost(command: Command): void {
+  /** Submits the request for the command, which counts as pending already. Long scripts wait for their turn first. */
+  #submitInOrder(tag: number, request: Parameters<CounterDoor["submit"]>[2], command: Command): void {
+    // With the rights that the user has now.
+    const replica = this.#replica;
+    const { scriptLine } = this.door;
+    if (!this.#countCost(command) || !scriptLine.concerns(command)) return replica.submit(this, tag, request);
+    const silence = this.#silence;
+    this.#isInLine = true;
+    scriptLine.enter(command, (turn) => {
+      this.#isInLine = false;
+      this.#turns.push({ turn, settled: this.#settled + this.pendingOrdered });
+      const later = this.#silence;
+      // A refusal comes at once, and is silent if its command is.
+      this.#silence = silence;
+      try {
+        replica.submit(this, tag, request);
+      } catch (error) {
+        this.abort(error);
+      }
+      this.#silence = later;
+      this.flush();
+    });
+  }
+
+  /** The command will wait for the log. False: it spends no steps. */
+  #countCost(command: Command): boolean {
     const cost = costOf(command);
     if (cost > 0) this.#window.add(cost, this.door.clock.monotonicMs());
+    return cost > 0;
   }
 
   /** True while costly commands have to get their replies before the next command. */
@@ -322,6 +352,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   flush(): void {
+    while ((this.#turns[0]?.settled ?? Infinity) <= this.#settled) this.#turns.shift()?.turn.end();
     // The end of the connection's own turn sends the replies.
     if (this.#isRunning) return;
     this.door.turns.countPending(this);
@@ -332,6 +363,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   /** One pending command has its reply. */
   #settle(): void {
+    this.#settled += 1;
     if (this.pendingReads > 0) this.pendingReads -= 1;
     else this.pendingOrdered -= 1;
   }
@@ -418,7 +450,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     const pendingMax = Math.min(turns.pendingMax, limits.pendingCommandsMax);
     while (!this.#isClosing && !this.#socket.destroyed) {
       if (replies.writer.length > limits.outputPauseBytes) replies.send();
-      if (replies.isFull || replies.isWaitingFull) return false;
+      if (replies.isFull || replies.isWaitingFull || this.#isInLine) return false;
       if (this.pendingOrdered + this.pendingReads >= pendingMax) return false;
       if (turns.taken - takenBefore >= commandsMax || turns.isOver) {
         this.#waitsForTurn = true;
@@ -502,9 +534,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   read(operation: ReadOperation, tag: number): boolean {
     if (this.pendingOrdered > 0) {
       this.pendingOrdered += 1;
-      this.#countCost(operation);
       const ifReserved = this.client.readMode.type === "linearizable" ? undefined : "ignore";
-      this.#replica.submit(this, tag, { type: "readInOrder", operation, ifReserved });
+      this.#submitInOrder(tag, { type: "readInOrder", operation, ifReserved }, operation);
       return true;
     }
     const machine = this.pendingReads === 0 ? this.#reading.machineNow() : null;

@@ -19,6 +19,7 @@ import { connectionBacklog, idempotencyRetentionMsDefault, type RespDoorLimits, 
 import { DoorSettings } from "./door-settings.ts";
 import { SlowLog } from "./slow-log.ts";
 import { DoorStatistics } from "./statistics.ts";
+import { ScriptLine } from "./script-line.ts";
 import { Turns } from "./turns.ts";
 import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { User } from "../users/rights.ts";
@@ -103,6 +104,7 @@ class Door implements RespDoor, ConnectionOwner {
   readonly memory: ClientMemory;
   readonly slots: ClientSlots;
   readonly turns: Turns;
+  readonly scriptLine: ScriptLine;
   readonly isFlushAllowed: boolean;
   readonly idempotencyRetentionMs: number;
   readonly version: string;
@@ -135,6 +137,7 @@ class Door implements RespDoor, ConnectionOwner {
     this.memory = options.clients?.memory ?? new ClientMemory();
     this.slots = options.clients?.slots ?? new ClientSlots(clientsMaxDefault);
     this.turns = options.clients?.turns ?? new Turns(clock);
+    this.scriptLine = new ScriptLine(clock, () => machinesOf(this.replica));
     this.isFlushAllowed = options.allowFlush ?? false;
     this.idempotencyRetentionMs = options.idempotencyRetentionMs ?? idempotencyRetentionMsDefault;
     this.version = options.version ?? "0.0.0";

@@ -1,0 +1,145 @@
+/**
+ * Lets the long scripts of all connections into the log one after another (decision 0063). Whatever is in the log has to be applied before
+ * the next command of any client, so they wait here, where other commands pass them. None is refused.
+ *
+ * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait.
+ */
+import type { Clock } from "@quipu/core";
+import { type Command, type CounterMachine, operationsOf, scriptName } from "@quipu/counters";
+import { Fifo } from "./fifo.ts";
+
+/** Expected steps of the requests in progress: some ten milliseconds. A request with more goes alone. */
+const stepsMax = 300_000;
+/** A connection's whole window (step-window.ts) of such requests has no more steps than that. */
+const shortStepsMax = stepsMax / 64;
+/** A request that takes longer waits for something else, such as a transaction or a lost majority. Then others go on. */
+const turnMsMax = 1_000;
+/** How long an expectation is used before the replicas are asked again. A node may have hundreds. */
+const freshMs = 10;
+/** Applications have far fewer scripts, unless they make a new text for each call. */
+const scriptsMax = 4_096;
+
+type Call = { readonly hash: Uint8Array; readonly source: Uint8Array | null };
+
+interface Expectation {
+  steps: number;
+  askedAtMs: number;
+}
+
+/** The place of a request that is in progress. */
+export interface Turn {
+  /** The request has its reply. */
+  end(): void;
+}
+
+interface Waiting {
+  readonly calls: readonly Call[];
+  readonly start: (turn: Turn) => void;
+}
+
+export class ScriptLine {
+  readonly #clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">;
+  readonly #machines: () => readonly Pick<CounterMachine, "stepsOfScript" | "wouldKeepScript">[];
+  /** By the name of the script. */
+  readonly #expected = new Map<string, Expectation>();
+  /** What is expected of a script that was never sent here. It halves with each new one that turns out to be short. */
+  #stepsOfNew = stepsMax;
+  #stepsInProgress = 0;
+  readonly #waiting = new Fifo<Waiting>();
+  #first: Waiting | undefined;
+  #isScheduled = false;
+
+  /** `machines`: the replicas of this node. */
+  constructor(
+    clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">,
+    machines: () => readonly Pick<CounterMachine, "stepsOfScript" | "wouldKeepScript">[],
+  ) {
+    this.#clock = clock;
+    this.#machines = machines;
+  }
+
+  /** True if the command has scripts that are long, or new. Such a command has to {@link ScriptLine.enter}. */
+  concerns(command: Command): boolean {
+    return this.#stepsOf(callsOf(command)) >= shortStepsMax;
+  }
+
+  /** Calls `start` when the command may go to the log, perhaps at once. */
+  enter(command: Command, start: (turn: Turn) => void): void {
+    this.#waiting.push({ calls: callsOf(command), start });
+    if (this.#first === undefined && !this.#isScheduled) this.#startNext();
+  }
+
+  #stepsOf(calls: readonly Call[]): number {
+    let steps = 0;
+    for (const { hash } of calls) {
+      const expected = this.#expected.get(scriptName(hash));
+      const nowMs = this.#clock.monotonicMs();
+      if (expected !== undefined && nowMs - expected.askedAtMs >= freshMs) {
+        expected.steps = this.#stepsTaken(hash) ?? expected.steps;
+        expected.askedAtMs = nowMs;
+      }
+      steps += expected?.steps ?? Math.max(this.#stepsOfNew, shortStepsMax);
+      if (steps >= stepsMax) return stepsMax;
+    }
+    return steps;
+  }
+
+  /** Undefined: no replica of this node has run the script. */
+  #stepsTaken(hash: Uint8Array): number | undefined {
+    const taken = this.#machines().flatMap((machine) => machine.stepsOfScript(hash) ?? []);
+    return taken.length === 0 ? undefined : Math.max(...taken);
+  }
+
+  #startNext(): void {
+    while ((this.#first ??= this.#waiting.shift()) !== undefined) {
+      const { calls, start } = this.#first;
+      const steps = Math.ceil(this.#stepsOf(calls));
+      if (this.#stepsInProgress + steps > stepsMax) return;
+      this.#first = undefined;
+      start(this.#begin(calls, steps));
+    }
+  }
+
+  #begin(calls: readonly Call[], steps: number): Turn {
+    const added = calls.filter(({ hash }) => this.#add(hash));
+    this.#stepsInProgress += steps;
+    let hasEnded = false;
+    const end = (): void => {
+      if (hasEnded) return;
+      hasEnded = true;
+      cancel();
+      this.#stepsInProgress -= steps;
+      for (const call of added) this.#learn(call);
+      if (this.#isScheduled) return;
+      // After what other clients have sent meanwhile.
+      this.#isScheduled = true;
+      this.#clock.endOfTurn(() => {
+        this.#isScheduled = false;
+        this.#startNext();
+      });
+    };
+    const cancel = this.#clock.setTimer(turnMsMax, end);
+    return { end };
+  }
+
+  /** False: the script is known. Further calls of a new one wait until the first has shown how long it is. */
+  #add(hash: Uint8Array): boolean {
+    if (this.#expected.has(scriptName(hash))) return false;
+    if (this.#expected.size >= scriptsMax) this.#expected.clear();
+    this.#expected.set(scriptName(hash), { steps: stepsMax, askedAtMs: -Infinity });
+    return true;
+  }
+
+  /** The first call of a script is over. If it has run only on other nodes, it counts as short, and only the window limits it. */
+  #learn({ hash, source }: Call): void {
+    const steps = this.#stepsTaken(hash);
+    const wasUnknown = source === null && this.#machines().some((machine) => machine.wouldKeepScript(hash));
+    this.#stepsOfNew = Math.max(steps ?? 0, this.#stepsOfNew / 2);
+    if (steps === undefined && wasUnknown) this.#expected.delete(scriptName(hash));
+    else this.#expected.set(scriptName(hash), { steps: steps ?? 0, askedAtMs: -Infinity });
+  }
+}
+
+function callsOf(command: Command): readonly Call[] {
+  return operationsOf(command).filter((operation) => operation.type === "runScript" || operation.type === "readScript");
+}
