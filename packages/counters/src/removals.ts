@@ -57,7 +57,8 @@ export class Removals implements StateTable, TrackedEntries {
 
   /** The key is removed now. */
   add(name: KeyName, lsn: number, index: number): void {
-    this.recent.add({ ...name, lsn: lsn as Lsn });
+    // Without a spread: V8 takes microseconds to add a property to the copy.
+    this.recent.add({ database: name.database, key: name.key, lsn: lsn as Lsn });
     this.set(removalPlace(name), lsn, index);
   }
 

@@ -119,7 +119,8 @@ export function flatten(
     }
     // The stored outcomes of a command alone are all its own, also when its hold is long forgotten.
     const count = isProbed ? probes.length + shares.operations.length : Infinity;
-    replies.push({ ...shares.reply, probes: probes.length, count });
+    // The spread comes last: V8 takes microseconds to add properties to a copy.
+    replies.push({ probes: probes.length, count, ...shares.reply });
     return { operation, assumption };
   });
   return {

@@ -2,6 +2,7 @@
  * How each table of the state is divided between the two halves of a shard. What belongs to a slot goes with it; what belongs
  * to no slot is copied.
  */
+import { ByteWriter } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { IdList } from "../columns.ts";
 import { type HoldContent, idOfPart } from "../holds/hold.ts";
@@ -9,6 +10,8 @@ import { cutReply } from "../session-reply.ts";
 import type { State } from "../state.ts";
 import type { StateTable } from "../state-table.ts";
 import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
+import type { BranchSlot } from "../transactions/branch.ts";
+import { writeBranchSlot } from "../transactions/codec-entries.ts";
 import type { Half } from "./half.ts";
 import { spreadHold } from "./spread-hold.ts";
 
@@ -29,16 +32,11 @@ export interface Divider {
  * ahead.
  */
 export function dividersOf(state: State, half: Half, lateCounters: IdList): readonly Divider[] {
-  const { counters, idempotency, locks, writers, branches, line, mutation } = state;
-  const stays = (): boolean => false;
+  const { counters, idempotency, locks, writers, line, mutation } = state;
   const isKey = (id: number): boolean => half.hasKey(counters.database(id), counters.slot(id));
-  const isReserved = (id: number): boolean => half.hasSlot(branches.entries.item(id).slot);
   return [
     holdDivider(state, half),
-    // Each slot of a branch has an entry of its own.
-    bySlot(branches, mutation === "split-keeps-reservations" ? stays : isReserved, (id) => {
-      for (const claim of branches.cut(id)) line.changed(claim);
-    }),
+    branchDivider(state, half),
     decisionDivider(state, half),
     { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
     // All that leave were copied ahead.
@@ -73,6 +71,30 @@ function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id:
     cut(id) {
       if (!leaves(id)) return false;
       remove(id);
+      return true;
+    },
+  };
+}
+
+/** Each slot of a branch has an entry of its own. The lowest one in each half has the participants. */
+function branchDivider({ branches, line, mutation }: State, half: Half): Divider {
+  const { entries } = branches;
+  const leaves = ({ slot }: BranchSlot): boolean => mutation !== "split-keeps-reservations" && half.hasSlot(slot);
+  const firsts = new Set([...branches.all()].map(({ slots }) => slots.find(leaves)));
+  const writer = new ByteWriter(256);
+  return {
+    table: branches,
+    copy(id, put) {
+      const part = entries.item(id);
+      if (!leaves(part)) return false;
+      writer.reset();
+      writeBranchSlot(writer, part, firsts.has(part));
+      put(entries.storeKey(id), writer.copy());
+      return true;
+    },
+    cut(id) {
+      if (!leaves(entries.item(id))) return false;
+      for (const claim of branches.cut(id)) line.changed(claim);
       return true;
     },
   };

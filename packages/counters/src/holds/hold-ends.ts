@@ -13,7 +13,7 @@ export interface HoldEnd extends Deadline {
 }
 
 export function endIn(lifetimeMs: number, now: Now): HoldEnd {
-  return { ...deadlineIn(lifetimeMs, now), lifetimeMs };
+  return { lifetimeMs, ...deadlineIn(lifetimeMs, now) };
 }
 
 export function endAt(logTimeMs: number): HoldEnd {

@@ -14,7 +14,10 @@ import type { HoldContent } from "./hold.ts";
 const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
 
 export function withoutNames(content: HoldContent): HoldContent {
-  return { ...content, amounts: content.amounts.map((amount) => ({ ...amount, mark: amount.mark ?? lostMark })) };
+  return {
+    ...content,
+    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
+  };
 }
 
 /** What this needs of the holds. */

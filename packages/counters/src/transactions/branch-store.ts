@@ -140,6 +140,9 @@ export class BranchStore implements EndingTable {
     const claims = reservations.map((reservation) => this.release(branch, reservation));
     for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
     this.entries.remove(id);
+    // The next slot gets the participants.
+    const [lowest, next] = branch.slots;
+    if (lowest?.slot === slot && next !== undefined) this.entries.beforeChange(next.entry);
     branch.cut(slot);
     const [first] = branch.slots;
     if (first === undefined) {

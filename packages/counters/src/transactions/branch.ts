@@ -1,7 +1,7 @@
 /**
  * A branch: what this shard has promised to a transaction. It has the reservations, and what other nodes need to
  * complete the transaction without its coordinator. A branch is stored under the slots of its keys, so that slots can
- * move to other shards. Each slot's entry also contains the head of the branch.
+ * move to other shards. Each slot's entry also contains the head of the branch, but only the first has the participants.
  */
 import type { Int64 } from "@quipu/core";
 import type { CounterContent } from "../counter-entry.ts";
@@ -61,7 +61,8 @@ export interface BranchHead {
 }
 
 export class Branch implements Age, OfTransaction<Branch> {
-  readonly head: BranchHead;
+  /** Replaced only during a load, by the one that has the participants. */
+  head: BranchHead;
   state: "prepared" | "committed" | "aborted" = "prepared";
   /** Its number among the branches that this replica has prepared or loaded, from 1. Not a part of the state. */
   ordinal = 0;

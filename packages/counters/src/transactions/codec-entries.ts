@@ -26,12 +26,18 @@ const changeBytesMin = 4;
 /** A place and an outcome. */
 const outcomeBytesMin = 2;
 
-export function writeBranchSlot(writer: ByteWriter, { branch, reservations, outcomes }: BranchSlot): void {
+/** `isFirst`: it is the lowest slot of its branch. Only that has the participants, because both may be thousands. */
+export function writeBranchSlot(
+  writer: ByteWriter,
+  part: BranchSlot,
+  isFirst: boolean = part === part.branch.slots[0],
+): void {
+  const { branch, reservations, outcomes } = part;
   const { head } = branch;
   writer.varint(head.startedAtMs);
   writer.varint(head.deadlineMs);
   writer.u8(head.protocol === "two" ? 2 : 3);
-  writeSlots(writer, head.participants);
+  writeSlots(writer, isFirst ? head.participants : []);
   writeFlag(writer, head.remembers);
   writeOnce(writer, head.once);
   writer.u8(branchStates.indexOf(branch.state));
@@ -56,6 +62,7 @@ export function readBranchSlot(
 ): BranchSlot {
   const head = readHead(reader, transaction);
   const branch = known ?? new Branch(head);
+  if (head.participants.length > 0) branch.head = head;
   const state = branchStates[reader.u8()];
   if (state === undefined) throw new DecodeError("unknown state of a branch");
   branch.state = state;

@@ -34,7 +34,7 @@ export function changesInJournal(state: State): ReadonlyMap<string, KeyChanges &
     const exists = counters.isPresent(id) && !counters.fields.isLeft(id);
     const content = exists ? counters.content(id) : null;
     const { entries, room } = under(isFieldDatabase(database) ? hashNameOf(name) : name);
-    entries.push({ ...name, wasRemoved: wasRemoved || !exists, content });
+    entries.push({ database, key: name.key, wasRemoved: wasRemoved || !exists, content });
     const isNew = exists && before === null;
     room.keys += Number(isNew);
     room.bytes += Math.max(0, textBytes(content) - textBytes(before?.content ?? null) + (isNew ? name.key.length : 0));

@@ -114,7 +114,9 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
     const { reservations } = branch.in(keySlot(need.key));
     const key = need.key.slice();
     if (mode === "read" || mode === "fields") reservations.push({ mode, database, key, room: noRoom });
-    if (mode === "write") reservations.push({ mode, database, key, ...(changes.get(keyText(database, key)) ?? same) });
+    if (mode !== "write") continue;
+    const { entries, hold, room } = changes.get(keyText(database, key)) ?? same;
+    reservations.push({ mode, database, key, entries, hold, room });
   }
   for (const [index, operation] of operations.entries()) {
     const outcome = outcomes[index] as OutcomeValue;

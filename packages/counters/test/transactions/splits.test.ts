@@ -124,3 +124,22 @@ test("a shard is not split while a transaction changes a hold that would get par
   expect([shard.get("a"), shard.get("b")]).toEqual(["3", "4"]);
   expect(shard.machine.appliedLsn).toBe(shard.lsn as Lsn);
 });
+
+test("the participants are stored once, however many slots a branch has, and both halves keep them", () => {
+  const keys = Array.from({ length: 300 }, (_, index) => `k${index}`).sort(
+    (left, right) => slotOf(left) - slotOf(right),
+  );
+  const participants = keys.map(slotOf);
+  for (const leaving of [keys.slice(0, 100), keys.slice(100, 200)]) {
+    const shard = new ShardBench();
+    const additions = keys.map((key) => add(key, 1));
+    shard.step(prepare(1, additions, { participants }));
+    expect(shard.machine.snapshot().reduce((sum, { value }) => sum + value.length, 0)).toBeLessThan(60 * keys.length);
+    // An entry that gets the participants has another hash.
+    shard.machine.stateHash();
+    const child = split(shard, ...leaving);
+    for (const half of [shard, child]) {
+      expect([...half.restored().machine.transactions]).toMatchObject([{ participants }]);
+    }
+  }
+});
