@@ -320,6 +320,10 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
     return this.#table.key(id);
   }
 
+  copyKey(id: number, target: Uint8Array): void {
+    this.#table.copyKey(id, target, 0);
+  }
+
   /** False: it is a byte string. */
   isInteger(id: number): boolean {
     return (this.#words.word(id, fieldFlags) & kindMask) !== kindBytes;

@@ -19,6 +19,9 @@ export const slotPageKeys: number = listKeysMax;
 export const lookSteps = 3;
 export const listSteps = 6;
 
+/** One for each length of a short key. */
+const scratches: readonly Uint8Array[] = Array.from({ length: 128 }, (_, length) => new Uint8Array(length));
+
 /** The keys that one SCAN or KEYS has found. */
 export class Search {
   readonly found: OutcomeValue[] = [];
@@ -44,21 +47,30 @@ export class Search {
     const { counters, budget } = this.#state;
     const matching: Uint8Array[] = [];
     for (const id of ids) {
-      const key = counters.key(id);
-      budget.spend(lookSteps + (key.length >> 6));
+      const length = counters.keyLength(id);
+      budget.spend(lookSteps + (length >> 6));
       this.keys++;
-      this.bytes += itemBytes + key.length;
+      this.bytes += itemBytes + length;
       if (this.#state.hasOverdue && isOverdue(this.#state, id)) continue;
-      if (this.#pattern !== null && !globMatches(this.#pattern, key, budget)) continue;
+      if (this.#pattern !== null && !globMatches(this.#pattern, this.#shown(id, length), budget)) continue;
       if (this.#of !== undefined && counters.fields.isHash(id) !== (this.#of === "hash")) continue;
-      this.#bytesLeft -= itemBytes + key.length;
-      budget.spend(listSteps + (key.length >> 5));
-      matching.push(key);
+      this.#bytesLeft -= itemBytes + length;
+      budget.spend(listSteps + (length >> 5));
+      matching.push(counters.key(id));
     }
     // Only now: the steps that were spent must not depend on the order of `ids`.
     if (this.#bytesLeft < 0) return false;
     for (const key of sortBytes(matching)) this.found.push(bytes(key));
     return true;
+  }
+
+  /** The key, valid until the next call. A new array for each key would take longer than the pattern. */
+  #shown(id: number, length: number): Uint8Array {
+    const { counters } = this.#state;
+    if (length >= scratches.length) return counters.key(id);
+    const scratch = scratches[length] as Uint8Array;
+    counters.copyKey(id, scratch);
+    return scratch;
   }
 }
 

@@ -22,6 +22,9 @@ export const listKeysMax = 512;
 /** Average length of the lists in a divided slot. */
 const dividedListKeys = 64;
 
+/** In one list, the processor has to wait for the memory of each key. It fetches those of different lists at the same time. */
+export const listsTogether = 16;
+
 /** The lists of a large slot. */
 class DividedSlot {
   /** First id of each list plus one; 0 if empty. */
@@ -160,8 +163,29 @@ export class SlotLists {
   /** All keys of the slot, in no order. */
   idsOf(slot: number): number[] {
     const found: number[] = [];
-    for (let position = 0; position < positionEnd;) position = this.collect(slot, position, found);
+    const divided = this.#divided.get(slot);
+    if (divided === undefined) this.collect(slot, 0, found);
+    else for (let list = 0; list < divided.count; list += listsTogether) this.#walk(divided.heads, list, found);
     return found;
+  }
+
+  /** Has the memory of the keys of {@link listsTogether} slots fetched, from this one on, so that reading them is fast. */
+  prefetch(slot: number): void {
+    this.#walk(this.#heads, slot, []);
+  }
+
+  /** Adds the keys of {@link listsTogether} lists to `found`, one of each in turn. */
+  #walk(heads: Int32Array, first: number, found: number[]): void {
+    const links = heads.slice(first, first + listsTogether);
+    for (let before = -1; found.length > before;) {
+      before = found.length;
+      for (let list = 0; list < links.length; list++) {
+        const link = links[list] as number;
+        if (link === 0) continue;
+        found.push(link - 1);
+        links[list] = this.#entries.word(link - 1, this.#next);
+      }
+    }
   }
 
   #addTo(divided: DividedSlot, id: number): void {

@@ -6,6 +6,7 @@ import { lsn } from "@quipu/core";
 import { type Command, CounterMachine, type Operation, RecordBuilder } from "@quipu/counters";
 import { bytesOf, libraryFunctionNames, scriptOf } from "@quipu/counters/testing";
 import { type BenchOptions, print } from "../report.ts";
+import { benchmarkPauses } from "./pauses.ts";
 
 const shownMax = 25;
 
@@ -199,7 +200,7 @@ function timeCommands(times: Times, scale: number): void {
   times.set("FLUSHALL, many keys and holds", holds.apply([{ type: "flush", database: null }]));
 }
 
-export function benchmarkSteps({ scale }: BenchOptions): void {
+export async function benchmarkSteps({ scale }: BenchOptions): Promise<void> {
   for (const [title, time] of [
     ["scripts", (times: Times) => timeScripts(times, Math.ceil(300 * scale))],
     ["other commands", (times: Times) => timeCommands(times, scale)],
@@ -211,4 +212,5 @@ export function benchmarkSteps({ scale }: BenchOptions): void {
       print(`| ${ms.toFixed(0)} | \`${name.slice(0, 140)}\` |`);
     }
   }
+  await benchmarkPauses(scale);
 }

@@ -4,12 +4,14 @@ import { orderOf, type PackedStrings } from "../sort-bytes.ts";
 import { fieldStartOf } from "./field-name.ts";
 
 export class SortedFields {
-  readonly #ids: readonly number[];
+  readonly #ids: Int32Array;
   readonly #names: PackedStrings;
+  /** That of the names. Asking them for it each time would be slow. */
+  readonly #buffer: ArrayBuffer;
   readonly #order: Uint32Array;
 
   /** `ids`: fields of a hash whose key has `hashKeyLength` bytes, in any order. */
-  constructor(counters: CounterStore, ids: readonly number[], hashKeyLength: number) {
+  constructor(counters: CounterStore, ids: Int32Array, hashKeyLength: number) {
     const from = fieldStartOf(hashKeyLength);
     const starts = new Uint32Array(ids.length + 1);
     for (let index = 0; index < ids.length; index++) {
@@ -21,6 +23,7 @@ export class SortedFields {
     }
     this.#ids = ids;
     this.#names = { bytes, starts };
+    this.#buffer = bytes.buffer;
     this.#order = orderOf(this.#names);
   }
 
@@ -35,9 +38,9 @@ export class SortedFields {
 
   /** Its name: a view of a buffer that does not change. */
   name(index: number): Uint8Array {
-    const { bytes, starts } = this.#names;
+    const { starts } = this.#names;
     const place = this.#order[index] as number;
     const start = starts[place] as number;
-    return new Uint8Array(bytes.buffer, start, (starts[place + 1] as number) - start);
+    return new Uint8Array(this.#buffer, start, (starts[place + 1] as number) - start);
   }
 }

@@ -15,8 +15,8 @@ const keywords: ReadonlySet<string> = new Set(
   ),
 );
 
-/** The longer ones first. */
-const symbols: readonly string[] = "... .. == ~= <= >= + - * / % ^ # < > = ( ) { } [ ] ; : , .".split(" ");
+/** Symbols of more than one character, the longer ones first. */
+const longSymbols: readonly string[] = ["...", "..", "==", "~=", "<=", ">="];
 
 const escapes: Readonly<Record<string, string>> = {
   a: "\x07",
@@ -71,9 +71,13 @@ export class Tokenizer {
       const text = this.#long(level, "unfinished long string");
       return { type: "string", text, raw: source.slice(start, this.#at), line };
     }
-    const symbol = symbols.find((each) => source.startsWith(each, this.#at)) ?? first;
+    const symbol = source[this.#at + 1] === "=" || first === "." ? this.#longSymbol(first) : first;
     this.#at += symbol.length;
     return { type: "symbol", text: symbol, raw: symbol, line };
+  }
+
+  #longSymbol(first: string): string {
+    return longSymbols.find((each) => this.#source.startsWith(each, this.#at)) ?? first;
   }
 
   #error(text: string, near: string): LuaError {
@@ -82,9 +86,11 @@ export class Tokenizer {
 
   #match(pattern: RegExp): string | undefined {
     pattern.lastIndex = this.#at;
-    const found = pattern.exec(this.#source)?.[0];
-    if (found !== undefined) this.#at += found.length;
-    return found;
+    // Not `exec`, which makes an array for each token.
+    if (!pattern.test(this.#source)) return undefined;
+    const start = this.#at;
+    this.#at = pattern.lastIndex;
+    return this.#source.slice(start, this.#at);
   }
 
   #skipLine(): void {

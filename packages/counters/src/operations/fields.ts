@@ -15,14 +15,23 @@ export interface Fields extends KeyName {
   readonly what: "all" | "names" | "values";
 }
 
-/** Size of the items in the outcome. `start`: where the fields begin in their names. */
-function sizeOf(counters: CounterStore, ids: readonly number[], start: number, what: Fields["what"]): number {
-  let size = 0;
-  for (const id of ids) {
-    if (what !== "values") size += itemBytes + counters.keyLength(id) - start;
+/** The size of the items in the outcome, and the steps for long names. `start`: where the fields begin in their names. */
+function measure(
+  counters: CounterStore,
+  ids: Int32Array,
+  start: number,
+  what: Fields["what"],
+): { readonly size: number; readonly steps: number } {
+  let [size, steps] = [0, 0];
+  for (let at = 0; at < ids.length; at++) {
+    const id = ids[at] as number;
+    const length = counters.keyLength(id) - start;
+    // Also for HVALS, which sorts by the names.
+    steps += length >> 6;
+    if (what !== "values") size += itemBytes + length;
     if (what !== "names") size += itemBytes + counters.textBytes(id);
   }
-  return size;
+  return { size, steps };
 }
 
 /** By number. */
@@ -57,11 +66,11 @@ export const fields: ReadKind<Fields> = {
     // Known before the fields are looked at.
     if (count * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
     state.budget.spend(count * (lookSteps + listSteps));
-    const ids = counters.fields.lists.idsOf(counters.fields.listOf(hash));
-    const start = fieldStartOf(key.length);
-    // Also for HVALS, which sorts by the names.
-    state.budget.spend(ids.reduce((steps, id) => steps + ((counters.keyLength(id) - start) >> 6), 0));
-    if (sizeOf(counters, ids, start, what) > bytesMax) return failure("VALUE_TOO_LARGE");
+    // In the order of their memory, because they are read several times.
+    const ids = new Int32Array(counters.fields.lists.idsOf(counters.fields.listOf(hash))).sort();
+    const { size, steps } = measure(counters, ids, fieldStartOf(key.length), what);
+    state.budget.spend(steps);
+    if (size > bytesMax) return failure("VALUE_TOO_LARGE");
     const sorted = new SortedFields(counters, ids, key.length);
     const items: OutcomeValue[] = [];
     for (let index = 0; index < sorted.length; index++) {

@@ -4,6 +4,7 @@ import { readDatabase, writeDatabase } from "../codec-fields.ts";
 import { Search } from "../key-search.ts";
 import type { Database } from "../keys.ts";
 import { array, failure } from "../outcomes.ts";
+import { listsTogether } from "../slot-lists.ts";
 import type { ReadKind } from "./kind.ts";
 
 export interface Keys {
@@ -29,6 +30,7 @@ export const keys: ReadKind<Keys> = {
     const search = new Search(state, pattern, bytesMax);
     const lists = state.counters.slotLists(database);
     for (let slot = 0; lists !== undefined && slot < slotCount; slot++) {
+      if (slot % listsTogether === 0) lists.prefetch(slot);
       if (lists.sizeOf(slot) > 0 && !search.take(lists.idsOf(slot))) return failure("VALUE_TOO_LARGE");
     }
     return array(search.found);

@@ -50,7 +50,7 @@ export const scanFields: ReadKind<ScanFields> = {
     const room = { keys: Math.max(slotPageKeys, count), bytes: Math.min(bytesMax, pageBytesMax), isEmpty: true };
     budget.spend(Math.min(room.keys, fields.count(id)) * (lookSteps + listSteps));
     const { ids, end } = pageOf(state, fields.lists, fields.listOf(id), cursor, room);
-    const sorted = new SortedFields(counters, ids, key.length);
+    const sorted = new SortedFields(counters, Int32Array.from(ids), key.length);
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
     for (let index = 0; index < sorted.length; index++) {
