@@ -113,7 +113,7 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
              no server        raft, groups (1,000 idle consensus groups on three nodes; twelve busy ones beside one),
                               open-holds (memory of a million holds, additions beside them), history (of one counter,
                               among 100 million additions to others), steps (searches for the requests whose
-                              steps take longest)
+                              steps take longest, and how long others wait for large ones)
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
   --nodes  of our cell: 3, 5, or 1 for a single process in its place (default 3)

@@ -34,10 +34,10 @@ function* filling(count: number, commandOf: (index: number) => Words): Generator
   for (let first = 0; first < count; first += 1_000) yield many(1_000, (index) => commandOf(first + index));
 }
 
-const loop = "for i = 1, tonumber(ARGV[1]) do local t = {i} end return 1";
+const loop = "local t = {} for i = 1, tonumber(ARGV[1]) do t['k' .. i] = i end return 1";
 const short: Words = ["EVAL", "return 1", 1, "{script}"];
 const looping = (rounds: number): Words => ["EVAL", loop, 1, "{script}", rounds];
-const endless: Words = ["EVAL", "local t = {} while true do t = {} end", 1, "{script}"];
+const endless: Words = ["EVAL", "local t = {} for i = 1, 1e9 do t['k' .. i] = i end", 1, "{script}"];
 
 function casesOf(scale: number): readonly Case[] {
   const count = 1_000_000 * scale;
@@ -58,6 +58,7 @@ function casesOf(scale: number): readonly Case[] {
       name: "MULTI of 125 Q.HOLD of 127 counters",
       requests: () => multi(many(125, (hold) => holdOf(`m${hold}`, keys("t").slice(127 * hold, 127 * hold + 127)))),
     },
+    { name: "a pipeline of 20 MSET of 16,000 keys", requests: () => many(20, () => ["MSET", ...pairs("k")]) },
     {
       name: "KEYS * of 100,000 keys",
       before: () => [...flush(), ...filling(100_000, (index) => ["INCR", `stock:${index}`])],

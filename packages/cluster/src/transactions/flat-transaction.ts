@@ -53,6 +53,8 @@ export const wholeInTransaction: string =
   "a cell with several shards accepts commands that go to all of them (DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, " +
   "FLUSHDB, FLUSHALL, SCRIPT FLUSH) only outside of transactions; these and other SCRIPT commands take no idempotency key";
 
+/** More than any transaction has. Not Infinity: V8 is slow on thousands of plans if some counts are no small integers. */
+const allOutcomes = 2 ** 29;
 const unmetCondition: OutcomeValue = { type: "error", code: "PRECONDITION_FAILED" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
 
@@ -118,7 +120,7 @@ export function flatten(
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);
     }
     // The stored outcomes of a command alone are all its own, also when its hold is long forgotten.
-    const count = isProbed ? probes.length + shares.operations.length : Infinity;
+    const count = isProbed ? probes.length + shares.operations.length : allOutcomes;
     // The spread comes last: V8 takes microseconds to add properties to a copy.
     replies.push({ probes: probes.length, count, ...shares.reply });
     return { operation, assumption };
