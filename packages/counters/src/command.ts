@@ -62,11 +62,28 @@ export interface SessionCommand {
 
 export type Command = Operation | TransactionCommand | OnceCommand | SessionCommand | SplitCommand | TransactionStep;
 
-/** The part of a request's steps that the command may spend, from 0 to 1. */
+/** Keys spend no steps, but each takes as long as so many. Fewer than `costlyKeysMin` are not worth counting. */
+const keySteps = 60;
+const costlyKeysMin = 1_024;
+
+/** How long the command may take, from 0 to 1 for all steps of a request. */
 export function costOf(command: Command): number {
   let steps = 0;
-  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
+  let keys = 0;
+  for (const operation of operationsOf(command)) {
+    steps += stepsMaxOf(operation);
+    keys += keyCountOf(operation);
+  }
+  // A session's batches are the usual way to send many commands, and stay fast only if several are in progress.
+  if (keys >= costlyKeysMin && command.type !== "session") steps += keys * keySteps;
   return Math.min(1, steps / defaultLimits.requestStepsMax);
+}
+
+/** About how many keys the operation names. */
+function keyCountOf(operation: Operation): number {
+  if ("keys" in operation) return operation.keys.length;
+  if ("pairs" in operation) return operation.pairs.length;
+  return operation.type === "hold" ? operation.amounts.length : 1;
 }
 
 /** The operations in a command. */

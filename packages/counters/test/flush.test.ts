@@ -78,7 +78,7 @@ const count = notedKeysMax + 1;
 /** Counters, and holds on them and on names. */
 function filled(): Feed {
   const feed = new Feed();
-  const holdOf = (index: number): Operation => hold(`h${index}`, 1e6, { [`k${index}`]: -1, [`name${index}`]: 1 });
+  const holdOf = (index: number): Operation => hold(`{k${index}}h`, 1e6, { [`k${index}`]: -1, [`{k${index}}name`]: 1 });
   feed.apply([...many(count, (index) => add(`k${index}`, 5)), ...many(100, holdOf)], epochMs);
   return feed;
 }
@@ -91,7 +91,10 @@ test("a large flush changes no counter and no hold, and all are gone at once", (
   feed.apply([flushAll], epochMs);
   expect(changes).toBe(0);
   const size = { type: "databaseSize", database: 0 } as const;
-  const replies = feed.apply([size, get("k1"), add("k2", 1), settle("h2"), get("k2"), get("name2"), size], epochMs);
+  const replies = feed.apply(
+    [size, get("k1"), add("k2", 1), settle("{k2}h"), get("k2"), get("{k2}name"), size],
+    epochMs,
+  );
   expect(showAll(replies)).toEqual(["i:0", "nil", "i:1", "[b:GONE,nil,nil]", "i:1", "nil", "i:1"]);
   const hash = feed.machine.stateHash();
   expect([feed.machine.hasBacklog, restoreFrom(feed.machine.snapshot()).stateHash()]).toEqual([false, hash]);

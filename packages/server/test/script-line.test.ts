@@ -13,14 +13,14 @@ const long = [
 const short = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "n"];
 const times = (count: number, words: Words): Words[] => Array.from({ length: count }, () => words);
 
-async function started(): Promise<MemoryNode> {
-  const node = new MemoryNode({ shards: 1, nowMs: 1e12, requestBytesMax: 20_000, thrown: [], mutation: undefined });
+async function started(requestBytesMax = 20_000): Promise<MemoryNode> {
+  const node = new MemoryNode({ shards: 1, nowMs: 1e12, requestBytesMax, thrown: [], mutation: undefined });
   await node.start();
   return node;
 }
 
-/** The number of scripts in each record that has some from now on. */
-function scriptsByRecord(node: MemoryNode): readonly number[] {
+/** How much each record from now on adds to the key `n`. */
+function additionsByRecord(node: MemoryNode): readonly number[] {
   const counts: number[] = [];
   const [machine] = node.machines;
   const key = Uint8Array.of(0x6e);
@@ -37,7 +37,7 @@ function scriptsByRecord(node: MemoryNode): readonly number[] {
 
 test("long scripts get a record each, also behind short ones that have opened the window", async () => {
   const node = await started();
-  const counts = scriptsByRecord(node);
+  const counts = additionsByRecord(node);
   await node.send("admin", times(400, short));
   expect(Math.max(...counts)).toBe(64);
   const before = counts.length;
@@ -48,9 +48,15 @@ test("long scripts get a record each, also behind short ones that have opened th
 
 test("also if they come from several connections at once", async () => {
   const node = await started();
-  const counts = scriptsByRecord(node);
-  await Promise.all(
-    (["admin", "visitor", "cluster-visitor"] as const).slice(0, 2).map((client) => node.send(client, [long])),
-  );
+  const counts = additionsByRecord(node);
+  await Promise.all((["admin", "visitor"] as const).map((client) => node.send(client, [long])));
   expect(counts).toEqual([1, 1]);
+});
+
+test("a connection does not begin with several requests of thousands of keys in one record", async () => {
+  const node = await started(600_000);
+  const counts = additionsByRecord(node);
+  const request = (value: number): Words => ["MSET", ...times(8_500, ["n", `${value}`]).flat()];
+  await node.send("admin", [1, 2, 3, 4].map(request));
+  expect(counts[0]).toBeLessThanOrEqual(2);
 });
