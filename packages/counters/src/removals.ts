@@ -43,6 +43,8 @@ export class Removals implements StateTable, TrackedEntries {
   readonly #writer: ByteWriter;
   readonly tracker: ChangeTracker;
   readonly recent: RecentRemovals = new RecentRemovals();
+  /** The record of the last {@link Removals.addAll} on this replica. */
+  allRemovedAt = 0;
 
   constructor(writer: ByteWriter, sum: HashSum) {
     this.#writer = writer;
@@ -55,8 +57,16 @@ export class Removals implements StateTable, TrackedEntries {
 
   /** The key is removed now. */
   add(name: KeyName, lsn: number, index: number): void {
-    this.recent.add({ ...name, lsn: lsn as Lsn });
+    // Without a spread: V8 takes microseconds to add a property to the copy.
+    this.recent.add({ database: name.database, key: name.key, lsn: lsn as Lsn });
     this.set(removalPlace(name), lsn, index);
+  }
+
+  /** Too many keys are removed now to name them, so any key may be among them. */
+  addAll(lsn: number, index: number): void {
+    this.recent.since = lsn;
+    this.allRemovedAt = lsn;
+    for (let place = 0; place < placeCount; place++) this.set(place, lsn, index);
   }
 
   set(place: number, lsn: number, index: number): void {

@@ -1,0 +1,62 @@
+/** Long scripts go to the log one after another, so that the commands of other clients wait for one of them, not for all. */
+import { expect, test } from "vitest";
+import { MemoryNode } from "./fuzz/memory-node.ts";
+import type { Words } from "./fuzz/request.ts";
+
+/** Takes 600,000 steps, and little time. */
+const long = [
+  "EVAL",
+  "local s = ('x'):rep(1e6) for i = 1, 19 do s:len() end return redis.call('INCR', KEYS[1])",
+  "1",
+  "n",
+];
+const short = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "n"];
+const times = (count: number, words: Words): Words[] => Array.from({ length: count }, () => words);
+
+async function started(requestBytesMax = 20_000): Promise<MemoryNode> {
+  const node = new MemoryNode({ shards: 1, nowMs: 1e12, requestBytesMax, thrown: [], mutation: undefined });
+  await node.start();
+  return node;
+}
+
+/** How much each record from now on adds to the key `n`. */
+function additionsByRecord(node: MemoryNode): readonly number[] {
+  const counts: number[] = [];
+  const [machine] = node.machines;
+  const key = Uint8Array.of(0x6e);
+  let before = Number(machine?.lastChangeOf({ database: 0, key }).value);
+  machine?.watch({
+    wants: () => true,
+    applied({ changes: [change] }) {
+      counts.push(Number(change?.value) - before);
+      before = Number(change?.value);
+    },
+  });
+  return counts;
+}
+
+test("long scripts get a record each, also behind short ones that have opened the window", async () => {
+  const node = await started();
+  const counts = additionsByRecord(node);
+  await node.send("admin", times(400, short));
+  expect(Math.max(...counts)).toBe(64);
+  const before = counts.length;
+  const replies = await node.send("admin", [...times(8, long), ["GET", "n"]]);
+  expect(counts.slice(before)).toEqual(times(8, long).map(() => 1));
+  expect(replies?.length).toBe(9);
+});
+
+test("also if they come from several connections at once", async () => {
+  const node = await started();
+  const counts = additionsByRecord(node);
+  await Promise.all((["admin", "visitor"] as const).map((client) => node.send(client, [long])));
+  expect(counts).toEqual([1, 1]);
+});
+
+test("a connection does not begin with several requests of thousands of keys in one record", async () => {
+  const node = await started(600_000);
+  const counts = additionsByRecord(node);
+  const request = (value: number): Words => ["MSET", ...times(8_500, ["n", `${value}`]).flat()];
+  await node.send("admin", [1, 2, 3, 4].map(request));
+  expect(counts[0]).toBeLessThanOrEqual(2);
+});
