@@ -347,18 +347,20 @@ describe("what a replica cell has stored", () => {
   test("reads each log once more when all have passed the moment, for late finishes of its transactions", async () => {
     const cell = await cellOf(2);
     const replica = await Replica.of(cell);
+    await cell.run(3_000);
     let pass = (): void => undefined;
     const passed = new Promise<void>((resolve) => (pass = resolve));
-    replica.link.beforePassing = (shard) => (shard === 0 ? passed : Promise.resolve());
-    const finished = replica.follower.finish();
+    replica.link.beforePassing = (shard) => (shard === 1 ? passed : Promise.resolve());
+    const countKeys = (): number =>
+      replica.follower.shards.reduce((sum, { machine }) => sum + machine.statistics.keys, 0);
+    const keys = replica.follower.finish().then(countKeys);
     await cell.run(300);
-    expect(replica.follower.door(1).machine.logTimeMs).toBeGreaterThan(replica.follower.completeMs);
+    expect(replica.follower.door(0).machine.logTimeMs).toBeGreaterThan(replica.follower.completeMs);
     await addToAll(cell);
+    expect(countKeys()).toBe(0);
     replica.link.beforePassing = undefined;
     pass();
-    await during(cell, finished);
-    const keys = replica.follower.shards.reduce((sum, { machine }) => sum + machine.statistics.keys, 0);
-    expect(keys).toBe(accounts.length);
+    expect(await during(cell, keys)).toBe(accounts.length);
   });
 
   test("has all acknowledged changes after finish(), also if the replica was behind", async () => {
