@@ -1,12 +1,6 @@
 /**
  * `npm run fuzz`: runs generated commands on nodes in this process, and on redis-server if it is installed (docs/testing.md). It goes on
  * after a failure, and prints the first failure of each kind, shrunk. Then the exit code is 1.
- *
- *   npm run fuzz -- --minutes 30          fresh seeds for this long; by default one minute
- *   npm run fuzz -- --seed 17             one scenario
- *   npm run fuzz -- --seed 17 --minutes 2 the seeds from 17 on
- *   npm run fuzz -- --no-shrink           prints the last commands before a failure instead, which is faster
- *   npm run fuzz -- --write-page          only writes docs/differences.md
  */
 import { randomInt } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -19,6 +13,12 @@ import { runScenario } from "../packages/server/test/fuzz/run.ts";
 import { report, shrink } from "../packages/server/test/fuzz/shrink.ts";
 import { startWatchdog } from "../packages/server/test/fuzz/watchdog.ts";
 
+const usage = `npm run fuzz -- --minutes 30           fresh seeds for this long; by default one minute
+npm run fuzz -- --seed 17              one scenario
+npm run fuzz -- --seed 17 --minutes 2  the seeds from 17 on
+npm run fuzz -- --no-shrink            prints the last commands before a failure instead of shrinking it, which is faster
+npm run fuzz -- --write-page           only writes docs/differences.md`;
+
 const print = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const { values } = parseArgs({
@@ -27,8 +27,13 @@ const { values } = parseArgs({
     minutes: { type: "string" },
     "no-shrink": { type: "boolean" },
     "write-page": { type: "boolean" },
+    help: { type: "boolean", short: "h" },
   },
 });
+if (values.help === true) {
+  print(usage);
+  process.exit(0);
+}
 if (values["write-page"] === true) {
   writeFileSync(differencesPageUrl, differencesPage());
   process.exit(0);

@@ -158,3 +158,4 @@ export { type ChangeEvent, type EventQuery, type GapEvent, parsePositions, type 
 export type { EventReader } from "./events/event-reader.ts";
 export { KeyEvents, type KeyEventsOptions, watchedShards, type WatchedShards } from "./events/key-events.ts";
 export { WriteGate } from "./write-gate.ts";
+export { divideMulti } from "./router/whole-in-multi.ts";

@@ -123,7 +123,11 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "TRYAGAIN",
     "Other transactions reserved the same counters for too long, or the state of the cell does not allow it; nothing changed.",
   ),
-  CROSS_SLOT: definite(400, "CROSSSLOT", "The keys of a script are on different shards; give them the same hash tag."),
+  CROSS_SLOT: definite(
+    400,
+    "CROSSSLOT",
+    "The keys of a script are on different shards, or those of a hold in a batch in different slots; give them the same hash tag.",
+  ),
   NO_SCRIPT: definite(400, "NOSCRIPT", "No matching script. Please use EVAL."),
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),
   KEY_TOO_LARGE: definite(400, "ERR", "The key is longer than the limit."),

@@ -2,7 +2,7 @@
 import type { ErrorCode } from "@quipu/core";
 import type { SessionCommand } from "./command.ts";
 import { positionText } from "./keys.ts";
-import { applyOperation } from "./operations.ts";
+import { applyOperation, type Operation } from "./operations.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { array, failure, textOutcome, zero } from "./outcomes.ts";
 import { encodeReply, repeatReply } from "./session-reply.ts";
@@ -51,8 +51,13 @@ function refusalOfSession(state: State, command: SessionCommand): ErrorCode | nu
 /** Applies the operations and stores the reply under the batch's number. */
 function execute(state: State, command: SessionCommand, session: number): OutcomeValue {
   const position = textOutcome(positionText(state.lsn, state.index + 1));
-  const outcomes = command.operations.map((operation) => applyOperation(state, operation));
+  const outcomes = command.operations.map((operation) => applyOperation(state, inBatch(operation)));
   state.sessions.acknowledge(session, command.lowestOpen);
   state.sessions.addReply(session, command.number, encodeReply(position.value, command.operations, outcomes));
   return array([position, zero, array(outcomes)]);
+}
+
+function inBatch(operation: Operation): Operation {
+  const { type } = operation;
+  return type === "settle" || type === "release" || type === "extend" ? { ...operation, isInBatch: true } : operation;
 }

@@ -125,11 +125,6 @@ export abstract class MachineView {
     return scripts.hasRoomForEval && scripts.get(hash) === undefined;
   }
 
-  /** True if this replica knows that all counters of the hold are on its shard. */
-  isHoldWhole(database: number, id: Uint8Array): boolean {
-    return this.state.holds.isWhole(database, id);
-  }
-
   /** Whether a machine that follows only this slot needs an entry of a state. The large tables have their entries by slot. */
   needsEntry(slot: number, storeKey: Uint8Array): boolean {
     const { counters, idempotency } = this.state;

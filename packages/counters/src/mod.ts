@@ -59,7 +59,7 @@ export {
 export { ApplyFailure, linePlaceText } from "./apply-failure.ts";
 export { removalPlace } from "./removals.ts";
 export { readBehindCut } from "./restore/cut.ts";
-export { type Breach, BreachSearch } from "./rules/breach-search.ts";
+export { type Breach, BreachSearch, firstBreaches } from "./rules/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./watch/least-left.ts";
 export { type OldHold, OldestHoldsSearch } from "./watch/oldest-holds.ts";
 export { type OnlyUpCounter, OnlyUpSearch } from "./rules/only-up-search.ts";
@@ -76,7 +76,7 @@ export {
   type RuleProperties,
   rulesMax,
 } from "./rules/rule.ts";
-export { partName } from "./holds/hold.ts";
+export { sharesOfHold } from "./holds/hold.ts";
 export { holdFingerprint } from "./holds/open-hold.ts";
 export type { LinePlace, Resumed } from "./resumed.ts";
 export { commandOf, commandsOf } from "./sent-commands.ts";

@@ -30,11 +30,11 @@ describe("a part", () => {
       { name: { database: 0, key: bytes("\0{1}cart") }, anchor: { database: 0, key: bytes("cart") } },
     ]);
     const follow = { type: "followAnchor", database: 0, key: bytes("\0{1}cart") } as const;
-    expect(bench.run({ ...follow, endsAtMs: bench.timeMs + 50 })).toBe("OK");
+    expect(bench.run({ ...follow, isOpen: true, endsAtMs: bench.timeMs + 50 })).toBe("OK");
     expect([...bench.machine.overdueHoldParts]).toEqual([]);
     bench.tick(60);
     expect([...bench.machine.overdueHoldParts]).toHaveLength(1);
-    expect(bench.run({ ...follow, endsAtMs: null })).toBe("OK");
+    expect(bench.run({ ...follow, isOpen: false, endsAtMs: bench.timeMs })).toBe("OK");
     expect(available(bench, "stock")).toBe("5");
     // The customer pays late, and the anchor has said so.
     expect(bench.run(settle("\0{1}cart"))).toEqual(["LATE", "3"]);
@@ -97,7 +97,7 @@ describe("a transaction over shards", () => {
   test("that sets a counter makes a settle wait that does not name it, also after a restart", () => {
     const shard = new ShardBench();
     shard.run(add("stock", 5));
-    for (const id of ["cart1", "cart2", "cart3", "cart4"]) shard.run(hold(id, 9_000, { stock: -1 }));
+    for (const id of ["cart1", "cart2", "cart3", "{stock}4"]) shard.run(hold(id, 9_000, { stock: -1 }));
     shard.step(prepare(1, [set("stock", "4")]));
     expect(shard.run(settle("cart1"))).toBe("waits");
     const inTransaction = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
@@ -105,7 +105,7 @@ describe("a transaction over shards", () => {
     const once = { type: "once", id: bytes("x"), retentionMs: hourMs, bornAtMs: null } as const;
     expect(shard.run({ ...once, command: settle("cart3") })).toBe("waits");
     const session = { type: "session", session: bytes("s"), expiresAtMs: hourMs, number: 1, lowestOpen: 1 } as const;
-    expect(shard.run({ ...session, operations: [settle("cart4")] })).toBe("waits");
+    expect(shard.run({ ...session, operations: [settle("{stock}4")] })).toBe("waits");
     const copy = shard.restored();
     expect(copy.machine.stateHash()).toBe(shard.machine.stateHash());
     for (const each of [shard, copy]) {

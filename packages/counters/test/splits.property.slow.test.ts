@@ -418,7 +418,8 @@ test.each(["x", "cart"])(
       const ends = [...feed.machine.overdueHoldParts].map(({ name }): Command => ({
         type: "followAnchor",
         ...name,
-        endsAtMs: null,
+        isOpen: false,
+        endsAtMs: 1_510,
       }));
       expect(ends).toHaveLength(1);
       feed.apply(isFollowed ? ends : [], 1_510);

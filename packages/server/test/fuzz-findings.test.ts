@@ -2,12 +2,21 @@
 import { expect, test } from "vitest";
 import { plain, type Step } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";
+import { session } from "./fuzz/values.ts";
 
 /** Sends the lines as one pipeline. */
 function send(...lines: readonly string[]): Step {
   return { type: "send", client: "admin", requests: lines.map((line) => plain(...line.split(" "))) };
 }
 
+const sleep = (ms: number): Step => ({ type: "sleep", ms });
+
+function multi(...lines: readonly string[]): Step {
+  const parts = lines.map((line) => plain(...line.split(" ")));
+  return { type: "send", client: "admin", requests: [{ type: "multi", parts }] };
+}
+
+// Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   {
     name: "Q.SETTLE keeps its order with commands on the counters of its hold",
@@ -18,11 +27,112 @@ test.each([
     steps: [send("Q.HOLD a 60000 ADD b -5", "Q.RELEASE a", "GETDEL b")],
   },
   {
-    name: "a repeated RANDOMKEY is the same request",
-    shards: 1,
-    steps: [send("SET a 1"), send("Q.ONCE 1 RANDOMKEY"), send("Q.ONCE 1 RANDOMKEY")],
+    name: "Q.SETTLE under Q.ONCE does so too",
+    steps: [send("Q.HOLD a 60000 ADD b -5"), send("Q.ONCE 1 Q.SETTLE a", "GETDEL b")],
   },
-])("$name", async ({ steps, shards = 4 }) => {
-  const failed = await runScenario({ shards, isForRedis: false, steps }, { hasEnding: false });
+  {
+    name: "Q.SETTLE of a hold on one shard does not overtake a transaction on its counter",
+    steps: [send("Q.HOLD f 60000 ADD b -5"), send("MSET a 1 b 7", "Q.SETTLE f", "GET b")],
+  },
+  {
+    name: "a hold expires while a pipeline waits for a lock",
+    steps: [send("Q.HOLD a 1050 ADD b -5", "Q.LOCK job 50"), send("Q.LOCK job 50 WAIT 5000", "Q.AVAILABLE b")],
+  },
+  {
+    name: "the replies of EXEC are paired with their commands after a WATCH in the MULTI",
+    steps: [send("INCR a", "INCR b"), multi("WATCH a", "Q.INFO b")],
+  },
+  {
+    name: "all counters of a hold learn of Q.EXTEND",
+    steps: [
+      send("Q.BOUND b MAX 5", "Q.HOLD a 60000 ADD b 5"),
+      send("Q.EXTEND a 600000", "INCR b", "Q.HOLDS KEY b"),
+      multi("Q.EXTEND a 700000", "INCR b"),
+      send("Q.ONCE 1 Q.EXTEND a 800000", "Q.HOLDS KEY b"),
+    ],
+  },
+  {
+    name: "the id of a hold is free an hour after its end, also if the node was paused then",
+    steps: [send("Q.HOLD a 500 ADD b 1"), sleep(70_000), sleep(3_540_000), send("Q.HOLD a 500 ADD b 1")],
+  },
+  {
+    name: "it is free at once if the pause took longer than that",
+    steps: [send("Q.HOLD a 500 ADD b 1"), sleep(4_000_000), send("Q.HOLD a 500 ADD b 1")],
+  },
+  {
+    name: "of several counters that refuse a hold, the same one gives the error",
+    steps: [send("Q.RULE SET  MIN 0"), send("Q.HOLD a 60000 ADD b -1 ADD a -1")],
+  },
+  {
+    name: "of several counters that refuse Q.SETTLE, too",
+    steps: [
+      send("Q.RULE SET  MIN 0"),
+      send("Q.HOLD a 60000 ADD b 1 ADD c 1"),
+      send("Q.SETTLE a ADD d -1 ADD c -1 ADD b -1"),
+    ],
+  },
+  {
+    name: "MSETNX with a key that exists and a key under ONLYUP",
+    steps: [send("SET a 1", "Q.RULE SET b ONLYUP"), send("MSETNX a 1 b 1", "MSETNX c 1 b 1")],
+  },
+  {
+    name: "the error of a new rule has the same examples",
+    steps: [send("MSET g x a x b x c x d x e x f x"), send("Q.RULE SET  MAX 100")],
+  },
+  {
+    name: "Q.HOLDS has the same order of holds and of counters",
+    steps: [
+      send("Q.HOLD e 60000 ADD a 1 ADD b 1 ADD c 1", "Q.HOLD c 60000 ADD b 1", "Q.HOLD d 60000 ADD d 1"),
+      send("Q.HOLDS"),
+    ],
+  },
+  {
+    name: "Q.HOLDS COUNT counts holds, and not their parts",
+    steps: [send("Q.HOLD e 60000 ADD b 1 ADD f 1", "Q.HOLD a 60000 ADD f 1 ADD b 1"), send("Q.HOLDS COUNT 1")],
+  },
+  {
+    name: "Q.HOLDS KEY of a hold with counters on several shards",
+    steps: [send("Q.HOLD e 60000 ADD b 1 ADD c 1"), send("Q.HOLDS KEY b")],
+  },
+  {
+    name: "the first refusal under Q.ONCE has its details",
+    steps: [send("Q.ONCE 1 Q.SETTLE a"), send("Q.ONCE 1 Q.SETTLE a"), send("Q.ONCE 2 Q.FENCE a 5 INCR b")],
+  },
+  {
+    name: "a batch takes a hold only if its counters are in the slot of its id",
+    steps: [
+      send("Q.HOLD cart 60000 ADD a 1 ADD b 1", "Q.HOLD {a}cart 60000 ADD a 1"),
+      ...["Q.EXTEND cart 70000", "Q.SETTLE cart", "Q.RELEASE cart", "Q.SETTLE {a}cart"].map((words, at): Step => ({
+        type: "send",
+        client: "admin",
+        requests: [
+          { type: "list", words: ["Q.BATCH", session, `${at + 1}`, "1"], parts: [plain(...words.split(" "))] },
+        ],
+      })),
+    ],
+  },
+  {
+    name: "a MULTI of commands on whole databases",
+    steps: [
+      send("MSET a 1 b 1"),
+      multi("DBSIZE", "SCAN 0 MATCH a", "FLUSHDB", "DBSIZE", "SCRIPT FLUSH", "SCRIPT LOAD return"),
+    ],
+  },
+  {
+    name: "a MULTI that begins and ends with reads of whole databases",
+    steps: [multi("DBSIZE", "INCR a", "INCR b", "KEYS b", "DBSIZE"), send("WATCH a", "INCR a"), multi("DBSIZE")],
+  },
+  {
+    name: "what several shards cannot do with whole databases, one shard refuses too",
+    steps: [
+      multi("INCR a", "DBSIZE", "INCR a"),
+      multi("INCR a", "FLUSHALL"),
+      send("WATCH a"),
+      multi("SCRIPT FLUSH"),
+      send("Q.ONCE 1 DBSIZE", "Q.ONCE 2 SCRIPT LOAD return", "MULTI", "FLUSHDB", "Q.ONCE 3 EXEC"),
+    ],
+  },
+])("$name", async ({ steps }) => {
+  const failed = await runScenario({ shards: 4, isForRedis: false, steps }, { hasEnding: false });
   expect(failed?.failure).toBeUndefined();
 });

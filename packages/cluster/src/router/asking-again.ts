@@ -3,7 +3,14 @@
  * part is asked for: the others may be done, and the caller's later commands may be on their way there.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
-import { isRead, type Operation, type OutcomeValue, type SessionCommand } from "@quipu/counters";
+import {
+  type DatabaseOperation,
+  isRead,
+  type Operation,
+  operationsOf,
+  type OutcomeValue,
+  type SessionCommand,
+} from "@quipu/counters";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
 import { SentBack } from "../sent-back.ts";
@@ -12,7 +19,8 @@ import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathe
 import { isWhole, onlyShard, type Request, reachOf } from "./reach.ts";
 import { isFencedOnce } from "./requests.ts";
 import { joinSession, sessionShares, type Share } from "./shares.ts";
-import { spread } from "./whole-operations.ts";
+import { spreadTogether } from "./whole-in-multi.ts";
+import { type Spread, spread } from "./whole-operations.ts";
 
 type Answered = Parameters<AskAgain>[2];
 
@@ -46,14 +54,16 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
   const askNow = (request: DoorRequest<Lsn>, slots: SlotSet, answered: Answered): boolean => {
     if (request.type !== "write" && request.type !== "readInOrder" && request.type !== "read") return false;
     const command = (request.type === "write" ? request.command : request.operation) as Request;
-    if (isWhole(command)) {
+    const onDatabases = operationsOf(command).filter(isWhole);
+    if (onDatabases.length > 0) {
       // The cursor of a scan says nothing about one shard alone.
-      if (command.type === "scan") return false;
+      if (onDatabases.some(({ type }) => type === "scan")) return false;
       const present = map();
       // It may have been split again since.
       const owners = present.shards.filter((shard) => present.rangesOf(shard).some(({ first }) => slots.has(first)));
-      const { requests, combine } = spread(present, owners, command, () => 0);
-      ask(requests, (answers) => joinAnswers(answers, !isRead(command), combine), answered);
+      const spreadOf = (operation: DatabaseOperation): Spread => spread(present, owners, operation, () => 0);
+      const { requests, combine } = isWhole(command) ? spreadOf(command) : spreadTogether(onDatabases, spreadOf);
+      ask<Request>(requests, (answers) => joinAnswers(answers, !onDatabases.every(isRead), combine), answered);
       return true;
     }
     const only = onlyShard(reachOf(map(), command));

@@ -46,8 +46,9 @@ interface Line {
 
 /** Not in a line yet: it is on many slots and has to wait, or it came after such a command. */
 interface Parked {
-  readonly slots: readonly number[] | number;
-  readonly begin: () => void;
+  /** Undefined: they are not known yet. */
+  slots: readonly number[] | number | undefined;
+  begin: () => void;
   readonly kind: Kind;
 }
 
@@ -105,6 +106,18 @@ export class Crossings {
     this.#parked.push({ slots, begin, kind: commutes ? "commuting" : "crossing" });
     this.#release();
     this.#beginReady();
+  }
+
+  /** Keeps the place of a crossing whose slots are not known yet. Later commands wait until the returned function is called. */
+  crossLater(): (slots: readonly number[], begin: () => void) => void {
+    const parked: Parked = { slots: undefined, begin: () => undefined, kind: "crossing" };
+    this.#parked.push(parked);
+    return (slots, begin) => {
+      parked.slots = slots;
+      parked.begin = begin;
+      this.#release();
+      this.#beginReady();
+    };
   }
 
   /** A command on one slot, or on many slots of one shard, has its answer. */
@@ -173,6 +186,7 @@ export class Crossings {
   #release(): void {
     for (let first = this.#parked[0]; first !== undefined; first = this.#parked[0]) {
       const { slots, begin, kind } = first;
+      if (slots === undefined) return;
       if (slots === slotMany ? this.#crossings > 0 : typeof slots !== "number" && this.#manyUnderWay > 0) return;
       this.#parked.shift();
       if (typeof slots !== "number") {

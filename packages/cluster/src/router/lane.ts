@@ -161,6 +161,11 @@ export class Lane implements Caller {
     this.#openCrossings().cross(slots, begin, commutes);
   }
 
+  /** See {@link Crossings.crossLater}. */
+  crossLater(): (slots: readonly number[], begin: () => void) => void {
+    return this.#openCrossings().crossLater();
+  }
+
   /** The command over these slots has its answer. */
   crossed(slots: readonly number[]): void {
     const crossings = this.#crossings;

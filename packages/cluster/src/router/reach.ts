@@ -35,7 +35,7 @@ export function isWhole(command: Command): command is DatabaseOperation {
 /** An operation that changes one key. Commands on holds may change others. */
 export type KeyOperation = Exclude<
   Extract<Operation, { readonly key: Uint8Array }>,
-  { readonly type: "rename" | "hold" | "settle" | "release" }
+  { readonly type: "rename" | "hold" | "settle" | "release" | "extend" }
 >;
 
 export function isOnOneKey(command: Command): command is KeyOperation {
@@ -43,7 +43,7 @@ export function isOnOneKey(command: Command): command is KeyOperation {
   return !onSeveral.has(command.type);
 }
 
-const onSeveral: ReadonlySet<string> = new Set(["rename", "hold", "settle", "release"]);
+const onSeveral: ReadonlySet<string> = new Set(["rename", "hold", "settle", "release", "extend"]);
 
 /** Undefined: several shards. */
 export function onlyShard({ shards, isWhole: hasWhole }: Reach): number | undefined {
@@ -52,7 +52,7 @@ export function onlyShard({ shards, isWhole: hasWhole }: Reach): number | undefi
 }
 
 /** In whose line the command waits. */
-export function slotOf({ slots }: Reach): number {
+export function slotOf({ slots }: Pick<Reach, "slots">): number {
   return slots.length === 1 ? (slots[0] as number) : slotMany;
 }
 

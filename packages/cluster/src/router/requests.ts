@@ -1,6 +1,6 @@
 /** What the requests of a door ask for. */
 import type { Lsn } from "@quipu/core";
-import { type Command, type OnceCommand, type Operation, operationsOf, type TransactionCommand } from "@quipu/counters";
+import type { Command, OnceCommand, Operation, TransactionCommand } from "@quipu/counters";
 import type { DoorRequest } from "../caller.ts";
 import type { Request } from "./reach.ts";
 
@@ -29,23 +29,4 @@ export function commandOf(request: Exclude<DoorRequest<Lsn>, { readonly type: "r
 export function isFencedOnce(command: Command): command is OnceCommand {
   if (command.type !== "once" || command.command.type !== "transaction") return false;
   return command.command.conditions.some(({ type }) => type === "locked");
-}
-
-/**
- * Q.SETTLE and Q.RELEASE change counters that they do not name, so they keep their order with all commands of their caller.
- * Under an idempotency key they do not: the SDK sends them like that, many at once.
- */
-export function needsWholeLane(command: Command): boolean {
-  return command.type !== "once" && operationsOf(command).some(({ type }) => type === "settle" || type === "release");
-}
-
-/**
- * Additions commute. A client that retries under an idempotency key does not rely on the order of its connection, so
- * such transactions do not wait for each other. Without a key they do, because each reply has to include the additions
- * before it.
- */
-export function commutes(command: TransactionalCommand): boolean {
-  if (command.type !== "once" || command.command.type !== "transaction") return false;
-  const { watches, conditions, operations } = command.command;
-  return watches.length === 0 && conditions.length === 0 && operations.every(({ type }) => type === "add");
 }

@@ -6,7 +6,7 @@
  *   a batch of an SDK session     → its share to each shard
  *   DBSIZE, SCAN, FLUSHALL …      → to every shard, not atomic
  *
- * A caller gets its replies in the order of its requests (`lane.ts`), and its commands on one key run in that order (`crossings.ts`).
+ * A caller gets its replies in the order of its requests (`lane.ts`), and its commands on one key run in that order (`order.ts`, `crossings.ts`).
  */
 import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import {
@@ -15,6 +15,7 @@ import {
   type DatabaseOperation,
   isRead,
   isStep,
+  type KeyName,
   type OnceCommand,
   operationsOf,
   type OutcomeValue,
@@ -35,7 +36,8 @@ import {
   summaryOf,
 } from "../caller.ts";
 import type { SearchResult, ShardSearch } from "../shard-search.ts";
-import { wholeInTransaction } from "../transactions/flat-transaction.ts";
+import { Copier } from "../transactions/flat-transaction.ts";
+import { askHold, isHoldCommand } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import { SentBack } from "../sent-back.ts";
 import type { TakenBack } from "../taken-back.ts";
@@ -45,23 +47,15 @@ import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathe
 import { ParkedCommands } from "./parked-commands.ts";
 import { askingAgain, joinShares } from "./asking-again.ts";
 import { Lane, type LaneOwner } from "./lane.ts";
-import { commandOf, commutes, needsWholeLane, type TransactionalCommand } from "./requests.ts";
+import { commutes, holdsLookedAtMax, lastingHold, slotsWithHolds } from "./order.ts";
+import { commandOf, type TransactionalCommand } from "./requests.ts";
 import type { RouterOptions, Submit, SubmitRead } from "./router-options.ts";
 import { resend, sendAgain, type Ways } from "./sending-again.ts";
-import {
-  isOnOneKey,
-  isWhole,
-  onlyShard,
-  type Reach,
-  reachOf,
-  type Request,
-  shardOfKey,
-  slotOf,
-  systemShard,
-} from "./reach.ts";
+import { isOnOneKey, isWhole, onlyShard, type Reach, reachOf, shardOfKey, slotOf, systemShard } from "./reach.ts";
 import type { ShardSet } from "./shard-set.ts";
 import { joinReads, readShares, sessionShares, type Share } from "./shares.ts";
-import { spread } from "./whole-operations.ts";
+import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
+import { type Spread, spread } from "./whole-operations.ts";
 
 const severalKeysInBatch =
   "in a cell with several shards, each operation of a batch names keys of one shard; use a transaction for others";
@@ -159,28 +153,74 @@ export class Router implements CounterDoor, LaneOwner {
       `the router was given a command for a shard: ${command.type}`,
     );
     const reach = reachOf(this.#presentMap(), command);
+    // A batch takes only holds whose counters are in the slot of their id.
+    if (command.type !== "session") {
+      if (reach.isWhole) return this.#alone(lane, lane.take(tag, slotNone), command);
+      const onHolds = operationsOf(command).filter(isHoldCommand);
+      if (onHolds.length > 0) return this.#writeOnHolds(lane, tag, command, reach, onHolds);
+    }
     const only = onlyShard(reach);
-    if (only !== undefined && !this.#mayHaveParts(command, only)) {
+    if (only !== undefined) {
       const slot = slotOf(reach);
       if (slot === slotMany && lane.hasCrossings) return this.#crossWithin(lane, tag, command, reach.slots);
       this.#writeTo(only, lane, lane.take(tag, slot), slot, command);
     } else if (command.type === "session") {
       this.#writeSession(lane, tag, command);
     } else {
-      this.#cross(lane, lane.take(tag, slotNone), command, reach);
+      this.#cross(lane, lane.take(tag, slotNone), command, reach.slots);
     }
   }
 
-  /** True if the command settles or releases a hold that has counters on other shards, as far as this node knows. */
-  #mayHaveParts(command: Request, shard: number): boolean {
-    // In a session, the shard refuses what it cannot do alone.
-    if (command.type === "session") return false;
-    const machine = this.#doors[shard]?.machine;
-    return operationsOf(command).some((operation) => {
-      if (operation.type !== "settle" && operation.type !== "release") return false;
-      // A repetition must go the same way as the first request, whatever is known of the hold by then.
-      return command.type === "once" || machine?.isHoldWhole(operation.database, operation.key) !== true;
+  /** A command that changes counters which it does not name: see `order.ts`. */
+  #writeOnHolds(lane: Lane, tag: number, command: TransactionalCommand, reach: Reach, names: readonly KeyName[]): void {
+    if (names.length > holdsLookedAtMax) return this.#alone(lane, lane.take(tag, slotNone), command);
+    const holds = names.flatMap((name) => {
+      const door = this.#doorOf(name.database, keySlot(name.key));
+      return lastingHold(door.machine?.read(askHold(name)), door.stampNowMs()) ?? [];
     });
+    if (holds.length < names.length) return this.#askForHolds(lane, lane.take(tag, slotNone), command, reach, names);
+    const slots = slotsWithHolds(reach.slots, holds);
+    const slot = slotOf({ slots });
+    // A repetition must go the same way as the first request, whatever is known of the hold by then.
+    const needsCoordinator = command.type === "once" || holds.some(({ parts }) => parts.length > 0);
+    const only = needsCoordinator || (slot === slotMany && lane.hasCrossings) ? undefined : onlyShard(reach);
+    if (only === undefined) this.#cross(lane, lane.take(tag, slotNone), command, slots);
+    else this.#writeTo(only, lane, lane.take(tag, slot), slot, command);
+  }
+
+  /** This node does not know the holds. Later commands wait for the answers, but the questions of a pipeline travel together. */
+  #askForHolds(
+    lane: Lane,
+    place: number,
+    command: TransactionalCommand,
+    reach: Reach,
+    names: readonly KeyName[],
+  ): void {
+    const take = this.#parked.keep(command);
+    const cross = lane.crossLater();
+    const finish = (answers: readonly ShardAnswer[]): void => {
+      const holds = answers.flatMap(({ shard, outcome }) =>
+        outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#presentDoor(shard).stampNowMs()) ?? []),
+      );
+      if (holds.length === names.length) {
+        const slots = slotsWithHolds(reach.slots, holds);
+        const begin = (): void => this.#run(lane, place, take(), () => lane.crossed(slots));
+        return cross(slots, () => lane.sendInTurn(place, begin));
+      }
+      const copy = take();
+      // If a shard does not answer, the caller's commands on its holds should not find that out one after another.
+      const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
+      if (failure === undefined || failure instanceof SentBack) this.#alone(lane, place, copy);
+      else lane.fail(place, failure);
+      cross([], () => lane.crossed([]));
+    };
+    const requests = names.map(({ database, key }) => ({
+      shard: shardOfKey(this.#presentMap(), database, keySlot(key)),
+      request: askHold({ database, key: key.slice() }),
+    }));
+    new Gathering(requests, guarded(lane, finish), () => lane.flush()).ask(lane.user, (shard, from, request) =>
+      this.#read(shard, from, 0, request),
+    );
   }
 
   #ride(caller: Caller, tag: number): void {
@@ -195,7 +235,7 @@ export class Router implements CounterDoor, LaneOwner {
     if (isWhole(operation)) return this.#spreadInOrder(lane, lane.take(tag, slotMany), operation);
     const reach = reachOf(this.#presentMap(), operation);
     const only = onlyShard(reach);
-    if (only === undefined) return this.#cross(lane, lane.take(tag, slotNone), operation, reach);
+    if (only === undefined) return this.#cross(lane, lane.take(tag, slotNone), operation, reach.slots);
     const slot = slotOf(reach);
     const place = lane.take(tag, slot);
     if (lane.admits(slot)) return lane.send(this.#presentDoor(only), place, request);
@@ -331,7 +371,7 @@ export class Router implements CounterDoor, LaneOwner {
       if (shares === undefined) this.#refuse(lane, place, severalKeysInBatch);
       else this.#writeShares(lane, place, shares);
     },
-    asTransaction: (lane, place, command) => this.#run(lane, place, command, () => undefined),
+    asTransaction: (lane, place, command) => this.#runAlone(lane, place, command),
   };
 
   // Shards and their doors
@@ -384,20 +424,45 @@ export class Router implements CounterDoor, LaneOwner {
 
   // Commands over several shards
 
-  #cross(lane: Lane, place: number, command: TransactionalCommand, { slots, isWhole: hasWhole }: Reach): void {
-    // The coordinator refuses it too, but looks for the reply to an earlier request first.
-    if (hasWhole && command.type !== "once") return this.#refuse(lane, place, wholeInTransaction);
+  #cross(lane: Lane, place: number, command: TransactionalCommand, slots: readonly number[]): void {
     let take = (): TransactionalCommand => command;
     let hasBegun = false;
-    const isAlone = needsWholeLane(command);
     const begin = (): void => {
       hasBegun = true;
-      this.#run(lane, place, take(), () => (isAlone ? undefined : lane.crossed(slots)));
+      this.#run(lane, place, take(), () => lane.crossed(slots));
     };
-    if (isAlone) lane.sendAlone(place, begin);
-    else lane.cross(slots, () => lane.sendInTurn(place, begin), commutes(command));
+    lane.cross(slots, () => lane.sendInTurn(place, begin), commutes(command));
     // The command may have views of a buffer that the caller uses again after this call.
     if (!hasBegun) take = this.#parked.keep(command);
+  }
+
+  /** For a command that may be on any key. */
+  #alone(lane: Lane, place: number, command: TransactionalCommand): void {
+    const take = this.#parked.keep(command);
+    lane.sendAlone(place, () => this.#runAlone(lane, place, take()));
+  }
+
+  #runAlone(lane: Lane, place: number, command: TransactionalCommand): void {
+    const hasWhole = command.type === "transaction" && command.operations.some(isWhole);
+    const divided = hasWhole ? divideMulti(new Copier().copy(command)) : undefined;
+    // The coordinator refuses what cannot be divided.
+    if (divided === undefined) return this.#run(lane, place, command, () => undefined);
+    const ways: MultiWays = {
+      toEveryShard: (operations, answered) => {
+        const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(operation));
+        const finish = guarded(lane, (answers) => {
+          if (answers.some(({ outcome }) => outcome instanceof SentBack)) ways.toEveryShard(operations, answered);
+          else answered(joinAnswers(answers, !operations.every(isRead), combine));
+        });
+        new Gathering(requests, finish, () => undefined, this.#askAgain(lane, place)).ask(lane.user, this.#submitShare);
+      },
+      asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, lane.user),
+    };
+    runDivided(divided, ways, (outcome) => {
+      if (outcome instanceof QuipuError) lane.fail(place, outcome);
+      else lane.deliver(place, outcome);
+      lane.flush();
+    });
   }
 
   #refuse(lane: Lane, place: number, why: string): void {
@@ -461,13 +526,15 @@ export class Router implements CounterDoor, LaneOwner {
   }
 
   #spread(lane: Lane, place: number, operation: DatabaseOperation, submit: Submit): void {
-    const database = operation.database ?? 0;
-    const { requests, combine } = spread(this.#presentMap(), this.#asked(operation), operation, (shard) =>
-      this.#sizeOf(shard, database),
-    );
+    const { requests, combine } = this.#spreadOf(operation);
     const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError =>
       joinAnswers(answers, !isRead(operation), combine);
     this.#gather(lane, place, requests, submit, join, () => this.#spread(lane, place, operation, submit));
+  }
+
+  #spreadOf(operation: DatabaseOperation): Spread {
+    const sizeOf = (shard: number): number => this.#sizeOf(shard, operation.database ?? 0);
+    return spread(this.#presentMap(), this.#asked(operation), operation, sizeOf);
   }
 
   /** Changes go to every shard. */
@@ -497,7 +564,7 @@ export class Router implements CounterDoor, LaneOwner {
     }
   }
 
-  readonly #submitShare = (shard: number, from: Caller, command: SessionCommand): void =>
+  readonly #submitShare = (shard: number, from: Caller, command: Command): void =>
     this.#presentDoor(shard).submit(from, 0, { type: "write", command });
 
   #writeShares(lane: Lane, place: number, shares: readonly Share<SessionCommand>[]): void {
@@ -514,17 +581,26 @@ export class Router implements CounterDoor, LaneOwner {
     join: (answers: readonly ShardAnswer[]) => OutcomeValue | QuipuError,
     again?: () => void,
   ): void {
-    const finish = (answers: readonly ShardAnswer[]): void => {
-      try {
-        // One of the shards was split.
-        if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
-        const joined = join(answers);
-        if (joined instanceof QuipuError) lane.fail(place, joined);
-        else lane.deliver(place, joined);
-      } catch (error) {
-        lane.abort(error);
-      }
-    };
+    const finish = guarded(lane, (answers) => {
+      // One of the shards was split.
+      if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
+      const joined = join(answers);
+      if (joined instanceof QuipuError) lane.fail(place, joined);
+      else lane.deliver(place, joined);
+    });
     new Gathering(requests, finish, () => lane.flush(), this.#askAgain(lane, place)).ask(lane.user, submit);
   }
+}
+
+type Finish = (answers: readonly ShardAnswer[]) => void;
+
+/** An exception must not reach the replica that gives the last answer. */
+function guarded(lane: Lane, finish: Finish): Finish {
+  return (answers) => {
+    try {
+      finish(answers);
+    } catch (error) {
+      lane.abort(error);
+    }
+  };
 }

@@ -8,10 +8,11 @@ import type { ShardMap, SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
 import { SentBack } from "../sent-back.ts";
 import { isOfNode, type TakenBack } from "../taken-back.ts";
+import { isHoldCommand } from "../transactions/hold-shares.ts";
 import { slotNone } from "./crossings.ts";
 import { Lane, type LaneOwner } from "./lane.ts";
 import { commandOf, type TransactionalCommand } from "./requests.ts";
-import { isWhole, onlyShard, type Request, reachOf } from "./reach.ts";
+import { isWhole, onlyShard, reachOf } from "./reach.ts";
 
 /** The ways of the router. Each answers at `place`. */
 export interface Ways {
@@ -55,15 +56,12 @@ export function resend(ways: Ways, lane: Lane, place: number, request: DoorReque
   if (request.type === "ride") return lane.ride(place);
   const command = commandOf(request);
   if (isWhole(command)) return lane.sendAlone(place, () => ways.toEveryShard(lane, place, command));
-  const only = isOnHold(command) ? undefined : onlyShard(reachOf(ways.map(), command));
+  // A hold may have got parts on the other shard. Those that a batch takes have all counters in one slot.
+  const isOnHold = command.type !== "session" && operationsOf(command).some(isHoldCommand);
+  const only = isOnHold ? undefined : onlyShard(reachOf(ways.map(), command));
   if (only !== undefined) return ways.toShard(only, lane, place, request);
   lane.sendAlone(place, () => {
     if (command.type === "session") ways.asShares(lane, place, command);
     else ways.asTransaction(lane, place, command);
   });
-}
-
-/** The hold may have got parts on the other shard. */
-function isOnHold(command: Request): boolean {
-  return operationsOf(command).some(({ type }) => type === "settle" || type === "release");
 }

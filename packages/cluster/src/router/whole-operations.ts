@@ -12,8 +12,8 @@ import {
 } from "@quipu/counters";
 import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routing";
 
-export interface Spread {
-  readonly requests: readonly { readonly shard: number; readonly request: Operation }[];
+export interface Spread<Request = Operation> {
+  readonly requests: readonly { readonly shard: number; readonly request: Request }[];
   /** Makes one outcome of theirs, none of which is an error, in the order of the requests. */
   readonly combine: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
@@ -133,8 +133,8 @@ function joined(outcomes: readonly OutcomeValue[]): OutcomeValue {
 }
 
 /**
- * Holds as [id, owner, opened at, ends at, counter, amount, …], the oldest first. A hold with counters on several shards
- * comes in parts with the same id. Its own shard knows best when it ends, which may be later than the others know.
+ * Holds as [id, owner, opened at, ends at, counter, amount, …], the oldest first, then by id. A hold with counters in several slots comes
+ * in parts with the same id. Their times can differ a little, because each shard has its own.
  */
 function oldestOf(outcomes: readonly OutcomeValue[], count: number): OutcomeValue {
   const all = joined(outcomes);
@@ -146,18 +146,21 @@ function oldestOf(outcomes: readonly OutcomeValue[], count: number): OutcomeValu
     holds.set(id, known === undefined ? hold : together(known, hold));
   }
   const openedAtMs = (hold: readonly OutcomeValue[]): number => numberOf(hold[2]);
-  const sorted = [...holds.values()].sort((left, right) => openedAtMs(left) - openedAtMs(right));
-  return { type: "array", items: sorted.slice(0, count).map((items) => ({ type: "array", items })) };
+  const sorted = [...holds.values()].sort(
+    (left, right) => openedAtMs(left) - openedAtMs(right) || compareFirst(left, right),
+  );
+  return { type: "array", items: sorted.slice(0, count).map(withCountersInOrder) };
 }
 
 /** Holders and waiters as [name, token, …]. Each shard has its own locks in order. */
 function byName(outcomes: readonly OutcomeValue[], count: number): OutcomeValue {
-  const nameOf = (place: OutcomeValue): Uint8Array => {
-    const [name] = itemsOf(place);
-    return name?.type === "bytes" ? name.value : new Uint8Array(0);
-  };
-  const items = outcomes.flatMap(itemsOf).sort((left, right) => Buffer.compare(nameOf(left), nameOf(right)));
+  const items = outcomes.flatMap(itemsOf).sort((left, right) => compareFirst(itemsOf(left), itemsOf(right)));
   return { type: "array", items: items.slice(0, count) };
+}
+
+/** Compares lists that begin with a name. */
+function compareFirst([left]: readonly OutcomeValue[], [right]: readonly OutcomeValue[]): number {
+  return left?.type === "bytes" && right?.type === "bytes" ? Buffer.compare(left.value, right.value) : 0;
 }
 
 function together(left: readonly OutcomeValue[], right: readonly OutcomeValue[]): readonly OutcomeValue[] {
@@ -171,6 +174,12 @@ function together(left: readonly OutcomeValue[], right: readonly OutcomeValue[])
   const ends = Math.max(numberOf(endsAtMs), numberOf(right[3]));
   const times = [opened, ends].map((value) => ({ type: "integer", value }) as const);
   return [id, owner, ...times, ...amounts, ...right.slice(4)];
+}
+
+function withCountersInOrder(hold: readonly OutcomeValue[]): OutcomeValue {
+  const amounts: (readonly OutcomeValue[])[] = [];
+  for (let at = 4; at < hold.length; at += 2) amounts.push(hold.slice(at, at + 2));
+  return { type: "array", items: [...hold.slice(0, 4), ...amounts.sort(compareFirst).flat()] };
 }
 
 /**

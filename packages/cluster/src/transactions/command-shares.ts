@@ -1,14 +1,22 @@
 /**
  * Divides one command of a client into operations that each have their keys on one shard.
  *
- * What some commands do on one shard depends on what another shard has: RENAME, MSETNX, Q.SETTLE and Q.RELEASE. Their
+ * What some commands do on one shard depends on what another shard has: RENAME, MSETNX, Q.SETTLE, Q.RELEASE, Q.EXTEND. Their
  * shares begin with *probes*, operations that change nothing and return those facts. The other operations are those
  * that fit the outcomes which the probes are assumed to have (`assumptions.ts`).
  */
 import type { Int64 } from "@quipu/core";
 import { eachKey, type Operation, type OutcomeValue } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
-import { askHold, knownHoldOf, shareHold, shareRelease, shareSettle } from "./hold-shares.ts";
+import {
+  askHold,
+  isHoldCommand,
+  knownHoldOf,
+  shareExtend,
+  shareHold,
+  shareRelease,
+  shareSettle,
+} from "./hold-shares.ts";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
 import { refusalOfRename, type Shares } from "./reply-plan.ts";
 
@@ -26,7 +34,7 @@ export function slotsOf(operation: Operation): readonly number[] {
 
 /** The probes of a command in a transaction. They depend on nothing but the command. */
 export function probesOf(operation: Operation): readonly Operation[] {
-  if (operation.type === "settle" || operation.type === "release") return [askHold(operation)];
+  if (isHoldCommand(operation)) return [askHold(operation)];
   const isSetIfNone = operation.type === "setMany" && operation.ifNoneExists;
   if ((operation.type !== "rename" && !isSetIfNone) || slotsOf(operation).length === 1) return [];
   const { database } = operation;
@@ -51,6 +59,8 @@ export function sharesOf(operation: Operation, probed: Probed, isOnOneShard: boo
       return shareSettle(operation, knownHoldOf(probed[0]));
     case "release":
       return shareRelease(operation, knownHoldOf(probed[0]));
+    case "extend":
+      return shareExtend(operation, knownHoldOf(probed[0]));
     case "delete":
     case "exists":
     case "getMany":

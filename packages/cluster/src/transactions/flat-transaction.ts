@@ -49,10 +49,6 @@ export interface FlatTransaction {
   readonly unmet: OutcomeValue;
 }
 
-export const wholeInTransaction: string =
-  "a cell with several shards accepts commands that go to all of them (DBSIZE, KEYS, SCAN, RANDOMKEY, Q.HOLDS, Q.LOCKS, " +
-  "FLUSHDB, FLUSHALL, SCRIPT FLUSH) only outside of transactions; these and other SCRIPT commands take no idempotency key";
-
 const unmetCondition: OutcomeValue = { type: "error", code: "PRECONDITION_FAILED" };
 const zero: OutcomeValue = { type: "integer", value: 0 };
 
@@ -105,14 +101,14 @@ export function flatten(
   let keys = isArray ? watches.length + conditions.length : 0;
   const commands = operationsOf(command).map((operation, index) => {
     if (!eachKey(operation, () => void keys++)) {
-      throw refused(wholeInTransaction);
+      throw refused("a transaction over several shards has no commands on whole databases (DBSIZE, KEYS, FLUSHALL, …)");
     }
     if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index, operations.length, probes.length);
     const shares = sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);
     // The command does not name the counters of a hold.
-    if (operation.type === "settle" || operation.type === "release") keys += shares.operations.length;
+    if (isHoldCommand(operation)) keys += shares.operations.length;
     for (const probe of probes) operations.push(probe);
     for (const [at, each] of shares.operations.entries()) {
       operations.push(assumption.withheld[at] === true ? withhold(each) : each);

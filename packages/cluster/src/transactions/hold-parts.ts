@@ -80,7 +80,7 @@ export class HoldParts {
       const head = heads[at];
       if (head === undefined || head.type === "error") return [];
       const hold = knownHoldOf(head);
-      return [{ type: "followAnchor", ...name, endsAtMs: hold?.isOpen === true ? hold.endsAtMs : null }];
+      return [{ type: "followAnchor", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
     });
     if (answers.length > 0) await steps.ask(keySlot(first.name.key), each(answers));
   }

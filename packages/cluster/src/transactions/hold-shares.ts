@@ -7,15 +7,21 @@
  *
  * Parts do not end by themselves: see hold-parts.ts.
  */
-import { holdFingerprint, type KeyName, type Operation, type OutcomeValue, partName } from "@quipu/counters";
-import { keySlot, slotCount } from "@quipu/routing";
+import {
+  holdFingerprint,
+  type KeyName,
+  type Operation,
+  type OutcomeValue,
+  type ReadOperation,
+  sharesOfHold,
+} from "@quipu/counters";
+import { slotCount } from "@quipu/routing";
 import type { Shares } from "./reply-plan.ts";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
 
 type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
-type Amount = Variant<"hold">["amounts"][number];
 
-export type HoldCommand = Variant<"settle" | "release">;
+export type HoldCommand = Variant<"settle" | "release" | "extend">;
 
 /** What the anchor says of its hold. */
 export interface KnownHold {
@@ -32,24 +38,12 @@ export interface KnownHold {
 
 /** These commands do not name all keys that they change, so the coordinator has to look at the hold first. */
 export function isHoldCommand(operation: Operation): operation is HoldCommand {
-  return operation.type === "settle" || operation.type === "release";
+  return operation.type === "settle" || operation.type === "release" || operation.type === "extend";
 }
 
 export function shareHold(operation: Variant<"hold">): Shares {
   const { key: id, amounts } = operation;
-  const own = keySlot(id);
-  const bySlot = new Map<number, { readonly amounts: Amount[]; readonly places: number[] }>([
-    [own, { amounts: [], places: [] }],
-  ]);
-  for (const [place, amount] of amounts.entries()) {
-    const of = keySlot(amount.key);
-    const share = bySlot.get(of) ?? { amounts: [], places: [] };
-    bySlot.set(of, share);
-    share.amounts.push(amount);
-    share.places.push(place);
-  }
-  const [anchor, ...others] = [...bySlot].map(([of, share]) => ({ key: of === own ? id : partName(of, id), ...share }));
-  if (anchor === undefined) return { operations: [operation], reply: { type: "same" } };
+  const [anchor, ...others] = sharesOfHold(id, amounts);
   const request = holdFingerprint(operation);
   const parts = others.map((part) => ({ ...part, counters: part.amounts.map(({ key }) => key) }));
   return {
@@ -82,6 +76,12 @@ export function shareRelease(operation: Variant<"release">, known: KnownHold | n
     operations: [{ ...operation, parts: parts.length }, ...parts.map(({ key }) => ({ ...operation, key, parts: 0 }))],
     reply: { type: "sum", isWrite: true },
   };
+}
+
+/** Only the anchor says when the hold ends. The parts learn of it so that Q.HOLDS and errors give the right time. */
+export function shareExtend(operation: Variant<"extend">, known: KnownHold | null): Shares {
+  const parts = known?.parts ?? [];
+  return { operations: [operation, ...parts.map(({ key }) => ({ ...operation, key }))], reply: { type: "same" } };
 }
 
 export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): Shares {
@@ -133,7 +133,7 @@ export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null
 }
 
 /** The operation that asks for it. */
-export function askHold({ database, key }: KeyName): Operation {
+export function askHold({ database, key }: KeyName): ReadOperation {
   return { type: "holdHead", database, key };
 }
 

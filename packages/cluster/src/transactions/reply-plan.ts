@@ -11,7 +11,7 @@ import { itemsOf, numberOf } from "./outcome-parts.ts";
 
 /** How the outcomes of a command's operations become its reply. */
 type Combination =
-  /** The only outcome. */
+  /** The first outcome. Only Q.EXTEND has more than one. */
   | { readonly type: "same" }
   /** DEL, EXISTS, Q.RELEASE. */
   | { readonly type: "sum"; readonly isWrite: boolean }

@@ -281,6 +281,13 @@ export class Request {
       { type: "refuse", transaction, once, reply },
       this.untilMs,
     );
+    // The step carries only the code of an error. As on one shard, the first request gets the details too.
+    const isOwn =
+      result.type === "replied" &&
+      result.reply.type === "error" &&
+      reply.type === "error" &&
+      result.reply.code === reply.code;
+    if (isOwn) return await this.#isRefused({ ...result, reply });
     if (result.type === "replied" || result.type === "pending") return await this.#isRefused(result);
     this.#fail(
       this.#unanswered,

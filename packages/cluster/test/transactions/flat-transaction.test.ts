@@ -44,7 +44,9 @@ test("commands on a whole database, and ones that are too large, are refused", (
     atomicity: "each",
     operations: [operation],
   });
-  expect(() => flatten(inTransaction({ type: "flush", database: 0 }), limits)).toThrow(/go to all of them/);
+  expect(() => flatten(inTransaction({ type: "flush", database: 0 }), limits)).toThrow(
+    /no commands on whole databases/,
+  );
   const keys = ["a", "b", "c"].map(bytes);
   const small = { keysMax: 2 };
   expect(() => flatten({ type: "getMany", database: 0, keys }, small)).toThrow(/at most 2 keys/);

@@ -321,7 +321,7 @@ export class KeyHistory {
     for (let database = 0; database < databaseCount; database++) {
       if (database === systemDatabase) continue;
       const holds = this.#openHolds(database, null);
-      if (holds === undefined || holds.length === holdsLookedAtMax) return true;
+      if (holds === undefined || holds.length >= holdsLookedAtMax) return true;
       for (const { id, counters } of holds) {
         if (counters.some(isHere) && ![id, ...counters].every(isHere)) return true;
       }

@@ -1,6 +1,7 @@
 /** The operations that make and settle a hold; their encodings are in `operations/`. */
 import type { KeyName } from "../keys.ts";
 import type { Amount, SharedRequest, Spread } from "./hold.ts";
+import type { MayBeInBatch } from "./known-hold.ts";
 import type { LimitedToWritable } from "./writable.ts";
 
 /** `key`: the id of the hold. */
@@ -17,7 +18,7 @@ export interface Hold extends KeyName {
 }
 
 /** `key`: the id of the hold. */
-export interface Settle extends KeyName, LimitedToWritable {
+export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "settle";
   /** Null: exactly what was held. Otherwise the rest of the hold comes back. Each counter once. */
   readonly amounts: readonly Amount[] | null;

@@ -178,12 +178,6 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#words.word(id, fieldLow) === low && this.#words.word(id, fieldHigh) === high;
   }
 
-  /** True if the hold is known and has no counters on other shards. */
-  isWhole(database: number, name: Uint8Array): boolean {
-    const id = this.find(database, name);
-    return id >= 0 && (!this.hasContent(id) || this.content(id).spread === null);
-  }
-
   /** The content of an open or expired hold. */
   content(id: number): HoldContent {
     this.#reader.reset(this.#contents.get(id));

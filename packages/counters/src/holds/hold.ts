@@ -1,6 +1,6 @@
 /** A hold: amounts of counters that are taken for a while, and its encoding. */
 import { type ByteReader, type ByteWriter, DecodeError, type Int64 } from "@quipu/core";
-import { slot, tagOfSlot } from "@quipu/routing";
+import { keySlot, slot, tagOfSlot } from "@quipu/routing";
 import {
   itemsMax,
   readKeys,
@@ -49,7 +49,7 @@ export interface HoldPart {
 export const partMark = 0;
 
 /** The name of the part for the counters in a slot: its hash tag puts it there. */
-export function partName(of: number, id: Uint8Array): Uint8Array {
+function partName(of: number, id: Uint8Array): Uint8Array {
   const tag = tagOfSlot(slot(of));
   const name = new Uint8Array(tag.length + 3 + id.length);
   name[0] = partMark;
@@ -58,6 +58,31 @@ export function partName(of: number, id: Uint8Array): Uint8Array {
   name[tag.length + 2] = closingBrace;
   name.set(id, tag.length + 3);
   return name;
+}
+
+/** The amounts of one entry of a hold, and their places in the request. */
+export interface HoldShare<Each extends Amount> {
+  /** The name of the entry. */
+  readonly key: Uint8Array;
+  readonly amounts: Each[];
+  readonly places: number[];
+}
+
+/** Divides amounts by slot. The share of the anchor comes first, also if it is empty; then the parts, in the order of their first counters. */
+export function sharesOfHold<Each extends Amount>(
+  id: Uint8Array,
+  amounts: readonly Each[],
+): readonly [HoldShare<Each>, ...HoldShare<Each>[]] {
+  const anchor: HoldShare<Each> = { key: id, amounts: [], places: [] };
+  const bySlot = new Map<number, HoldShare<Each>>([[keySlot(id), anchor]]);
+  for (const [place, amount] of amounts.entries()) {
+    const of = keySlot(amount.key);
+    const share = bySlot.get(of) ?? { key: partName(of, id), amounts: [], places: [] };
+    bySlot.set(of, share);
+    share.amounts.push(amount);
+    share.places.push(place);
+  }
+  return [anchor, ...[...bySlot.values()].slice(1)];
 }
 
 /** The id in the name of a part; undefined: it is no such name. */

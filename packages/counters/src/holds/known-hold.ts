@@ -1,9 +1,10 @@
 /** Finds the hold that a command names, and says why an ended one is refused. */
+import { keySlot } from "@quipu/routing";
 import type { KeyName } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { failure } from "../outcomes.ts";
 import type { State } from "../state.ts";
-import { holdReleased, holdSettled, partMark } from "./hold.ts";
+import { holdReleased, holdSettled, partMark, partsOf } from "./hold.ts";
 
 /** The entry of a hold, open or ended, or -1. If many holds end at once, this one may still have to be ended. */
 export function findHold(state: State, database: number, name: Uint8Array): number {
@@ -20,6 +21,22 @@ const counterStepsMax = 600;
 export function spendOnHold({ holds, budget }: State, id: number): void {
   const bytes = holds.contentBytes(id);
   if (bytes > smallContentBytesMax) budget.spend(Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5));
+}
+
+export interface MayBeInBatch {
+  /** Set while the batch is applied, and not encoded. */
+  readonly isInBatch?: true;
+}
+
+/**
+ * A batch is no transaction over shards, so it takes a hold only if all its counters are in the slot of its id. That is so on one shard too,
+ * where a split could part them. The hold must have its content.
+ */
+export function isTooWideForBatch({ holds }: State, id: number, { key, isInBatch }: KeyName & MayBeInBatch): boolean {
+  if (isInBatch !== true) return false;
+  const { amounts, spread } = holds.content(id);
+  const slot = keySlot(key);
+  return partsOf(spread) > 0 || amounts.some((amount) => keySlot(amount.key) !== slot);
 }
 
 /** A transaction over shards no longer claims this name. If it was the id of a hold whose time is over, that ends now. */

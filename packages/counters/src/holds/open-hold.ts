@@ -11,7 +11,7 @@ import type { State } from "../state.ts";
 import { compareBytes } from "../store-key.ts";
 import type { Hold } from "./commands.ts";
 import { endIn } from "./hold-ends.ts";
-import { type Amount, type HeldAmount, holdOpen, partMark, type SharedRequest } from "./hold.ts";
+import { type Amount, type HeldAmount, holdOpen, partMark, type SharedRequest, sharesOfHold } from "./hold.ts";
 import { endedHold, findHold, goneCounter, mismatchedHold } from "./known-hold.ts";
 import { refusalOfAmount } from "./refusal.ts";
 
@@ -33,11 +33,11 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   const amounts: Amount[] = [];
   let newKeys = 0;
   let newBytes = name.length + (owner?.length ?? 0);
-  for (const { key, delta: wanted } of operation.amounts) {
-    const id = counters.lookup(database, key, 0, key.length);
-    const delta = operation.upTo ? upTo(state, { database, key }, id, wanted) : wanted;
-    const refusal = delta === 0 ? "OUT_OF_BOUNDS" : refusalOfAdd(state, id, { database, key, delta });
-    if (refusal !== null) return refusalOfAmount(state, id, { key, delta: wanted }, refusal);
+  for (const wanted of operation.amounts) {
+    const { key } = wanted;
+    const taken = tryAmount(state, operation, wanted);
+    if ("type" in taken) return firstRefusal(state, operation) ?? taken;
+    const { id, delta } = taken;
     const isNew = id < 0 || !counters.isPresent(id);
     if (isNew) newKeys++;
     newBytes += key.length * (isNew ? 2 : 1) + amountBytes;
@@ -51,6 +51,25 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
   const { spread } = operation;
   holds.add(database, name, { owner, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint });
   return outcome;
+}
+
+/** How much can be held of the counter, whose entry is `id`; or an error. */
+function tryAmount(
+  state: State,
+  { database, upTo: isUpTo }: Hold,
+  { key, delta: wanted }: Amount,
+): { readonly id: number; readonly delta: Int64 } | OutcomeValue {
+  const id = state.counters.lookup(database, key, 0, key.length);
+  const delta = isUpTo ? upTo(state, { database, key }, id, wanted) : wanted;
+  const refusal = delta === 0 ? "OUT_OF_BOUNDS" : refusalOfAdd(state, id, { database, key, delta });
+  return refusal === null ? { id, delta } : refusalOfAmount(state, id, { key, delta: wanted }, refusal);
+}
+
+/** Several shards find the refusals share by share, so one shard reports the first in that order too. */
+function firstRefusal(state: State, operation: Hold): OutcomeValue | undefined {
+  if (operation.amounts.length === 1) return undefined;
+  const inOrder = sharesOfHold(operation.key, operation.amounts).flatMap(({ amounts }) => amounts);
+  return inOrder.map((amount) => tryAmount(state, operation, amount)).find((tried) => "type" in tried);
 }
 
 /** What is held of each counter. With UPTO it may be less than was asked for. */

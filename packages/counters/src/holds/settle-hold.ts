@@ -13,8 +13,16 @@ import { ensureCounter } from "../rules/windows.ts";
 import type { State } from "../state.ts";
 import { compareBytes } from "../store-key.ts";
 import type { Settle } from "./commands.ts";
-import { type Amount, type HeldAmount, holdExpired, holdOpen, holdSettled, partsOf } from "./hold.ts";
-import { endedHold, findHold, forbiddenHold, spendOnHold, spreadHold, unknownHold } from "./known-hold.ts";
+import { type Amount, type HeldAmount, holdExpired, holdOpen, holdSettled, partsOf, sharesOfHold } from "./hold.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  spendOnHold,
+  spreadHold,
+  unknownHold,
+} from "./known-hold.ts";
 import { areDistinct } from "./open-hold.ts";
 import { refusalOfAmount } from "./refusal.ts";
 import { mayChangeAll } from "./writable.ts";
@@ -36,9 +44,14 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   spendOnHold(state, id);
   if (!mayChangeAll(state, id, operation)) return forbiddenHold(name);
   const { amounts: held, spread } = holds.content(id);
+  if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
   if (partsOf(spread) !== parts) return spreadHold(name);
   if (before === holdOpen) holds.giveBack(id, held);
-  const bookings = plan(state, database, amounts ?? held, { id, held });
+  const wanted = amounts ?? held;
+  let bookings = plan(state, database, wanted, { id, held });
+  if (!Array.isArray(bookings) && wanted.length > 1) {
+    bookings = plan(state, database, inOrderOfShares(name, held, wanted), { id, held });
+  }
   const outcome = Array.isArray(bookings)
     ? outcomeOf(before === holdExpired, bookings, places)
     : (bookings as OutcomeValue);
@@ -50,6 +63,19 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   for (const booking of bookings) book(state, database, booking);
   holds.close(id, holdSettled, state.clockMs);
   return outcome;
+}
+
+/**
+ * If several counters refuse a command, the first one in this order gives the error, on any number of shards: share by share of the hold `id`,
+ * which takes `held`, and then the counters that it does not hold.
+ */
+function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: readonly Amount[]): readonly Amount[] {
+  const shares = sharesOfHold(id, held);
+  const ranked = amounts.map((amount) => {
+    const rank = shares.findIndex((share) => share.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
+    return { amount, rank: rank < 0 ? shares.length : rank };
+  });
+  return ranked.sort((left, right) => left.rank - right.rank).map(({ amount }) => amount);
 }
 
 /** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */

@@ -1,14 +1,22 @@
 /** Q.EXTEND: integer, when the hold ends now (Unix time in ms) | error. Never shortens it, so a retry is harmless. */
 import { endIn } from "../holds/hold-ends.ts";
 import { holdOpen } from "../holds/hold.ts";
-import { endedHold, findHold, forbiddenHold, spendOnHold, unknownHold } from "../holds/known-hold.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  type MayBeInBatch,
+  spendOnHold,
+  unknownHold,
+} from "../holds/known-hold.ts";
 import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
 import type { KeyName } from "../keys.ts";
 import { failure, integer } from "../outcomes.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 /** `key`: the id of the hold. */
-export interface Extend extends KeyName, LimitedToWritable {
+export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "extend";
   /** From now. */
   readonly lifetimeMs: number;
@@ -42,6 +50,7 @@ export const extend: WriteKind<Extend> = {
     if (holds.state(id) !== holdOpen) return endedHold(state, id);
     spendOnHold(state, id);
     if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
+    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
     holds.extend(id, wanted);
     return integer(holds.endsAtMs(id));
   },

@@ -12,8 +12,9 @@ import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 /** `key`: the name of the part. */
 export interface FollowAnchor extends KeyName {
   readonly type: "followAnchor";
-  /** When to ask again. Null: the hold has ended. */
-  readonly endsAtMs: number | null;
+  readonly isOpen: boolean;
+  /** When to ask again, or when the hold has ended: the part is forgotten together with its anchor. 0: that is forgotten already. */
+  readonly endsAtMs: number;
 }
 
 export const followAnchor: WriteKind<FollowAnchor> = {
@@ -26,22 +27,22 @@ export const followAnchor: WriteKind<FollowAnchor> = {
   growsOnly: () => true,
   write(writer, operation) {
     writeName(writer, operation);
-    writeFlag(writer, operation.endsAtMs !== null);
-    if (operation.endsAtMs !== null) writer.varint(operation.endsAtMs);
+    writeFlag(writer, operation.isOpen);
+    writer.varint(operation.endsAtMs);
   },
   read(reader) {
     const { database, key } = readName(reader);
-    return { type: "followAnchor", database, key, endsAtMs: readFlag(reader) ? reader.varint() : null };
+    return { type: "followAnchor", database, key, isOpen: readFlag(reader), endsAtMs: reader.varint() };
   },
-  apply(state, { database, key, endsAtMs }) {
+  apply(state, { database, key, isOpen, endsAtMs }) {
     const { holds } = state;
     const id = holds.find(database, key);
     if (id < 0 || holds.state(id) !== holdOpen) return ok;
     if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
-    if (endsAtMs !== null) holds.extend(id, endAt(endsAtMs));
+    if (isOpen) holds.extend(id, endAt(endsAtMs));
     else {
       holds.giveBack(id, holds.content(id).amounts);
-      holds.close(id, holdExpired, state.clockMs);
+      holds.close(id, holdExpired, Math.min(endsAtMs, state.clockMs));
     }
     return ok;
   },

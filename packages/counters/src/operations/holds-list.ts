@@ -1,11 +1,13 @@
 /**
- * Q.HOLDS: open holds of a database, the oldest first. array of arrays [id, owner | nil, opened at, ends at, counter,
- * amount, counter, amount, …]. It looks at every hold.
+ * Q.HOLDS: open holds of a database, the oldest first, then by id. array of arrays [id, owner | nil, opened at, ends at, counter,
+ * amount, counter, amount, …], with the counters in the order of their keys. Each part of a hold over shards has an array of its own. It looks
+ * at every hold.
  */
 import { tableWalkSteps } from "../budget.ts";
 import { readDatabase, readOptionalBytes, writeDatabase, writeOptionalBytes } from "../codec-fields.ts";
 import { FirstOf } from "../first-of.ts";
-import type { HoldContent } from "../holds/hold.ts";
+import type { HoldStore } from "../holds/hold-store.ts";
+import { type HoldContent, idOfPart } from "../holds/hold.ts";
 import type { Database } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, bytes, failure, integer, nil, outcomeBytes } from "../outcomes.ts";
@@ -16,7 +18,7 @@ import type { ReadKind } from "./kind.ts";
 export interface HoldsList {
   readonly type: "holdsList";
   readonly database: Database;
-  /** Only those on this counter. */
+  /** Only those on this counter, and only their amount of it: the part of a hold on its shard knows no others. */
   readonly counter: Uint8Array | null;
   readonly owner: Uint8Array | null;
   /** Only those that have been open for at least this long. */
@@ -49,7 +51,7 @@ export const holdsList: ReadKind<HoldsList> = {
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
     for (const id of oldest(state, operation, nowMs)) {
-      const item = describeHold(state, id);
+      const item = describeHold(state, id, operation.counter);
       const size = outcomeBytes(item);
       state.budget.spend(size >> 2);
       bytesLeft -= size;
@@ -67,14 +69,22 @@ const candidateSteps = 20;
 function oldest(state: State, operation: HoldsList, nowMs: number): readonly number[] {
   const { holds, budget } = state;
   const { count, counter, owner } = operation;
-  for (let most = count + (counter === null && owner === null ? 0 : 1_000); ; most *= 8) {
+  for (let most = count + (counter === null && owner === null ? 1 : 1_000); ; most *= 8) {
     budget.spend(tableWalkSteps + (holds.size >> 2) + Math.min(most, holds.openCount) * candidateSteps);
     const candidates = oldestCandidates(state, operation, nowMs, most);
     const found = candidates.filter((id) => {
       budget.spend(holds.contentBytes(id) >> 3);
       return isWanted(holds.content(id), operation);
     });
-    if (found.length >= count || candidates.length < most) return found.slice(0, count);
+    // The parts of one hold come one after another, and count as one.
+    let seen = 0;
+    const end = found.findIndex(
+      (id, at) => (at === 0 || compareIds(holds, found[at - 1] as number, id) !== 0) && ++seen > count,
+    );
+    if (end >= 0) return found.slice(0, end);
+    const [last, lastCandidate] = [found.at(-1), candidates.at(-1) as number];
+    const isComplete = seen === count && (last === undefined || compareIds(holds, last, lastCandidate) !== 0);
+    if (candidates.length < most || isComplete) return found;
   }
 }
 
@@ -85,7 +95,9 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
   const first = new FirstOf<number>(
     most,
     (left, right) =>
-      holds.openedAtMs(left) - holds.openedAtMs(right) || compareBytes(holds.name(left), holds.name(right)),
+      holds.openedAtMs(left) - holds.openedAtMs(right) ||
+      compareIds(holds, left, right) ||
+      compareBytes(holds.name(left), holds.name(right)),
   );
   for (let id = 0; id < holds.idLimit; id++) {
     if (!holds.isOpen(id) || !mayBeWanted(id) || first.isLate(id) || holds.database(id) !== database) continue;
@@ -94,15 +106,24 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
   return first.sorted();
 }
 
+/** Compares the ids that clients gave. */
+function compareIds(holds: HoldStore, left: number, right: number): number {
+  const [one, other] = [holds.name(left), holds.name(right)];
+  return compareBytes(idOfPart(one) ?? one, idOfPart(other) ?? other);
+}
+
 function isWanted({ owner, amounts }: HoldContent, operation: HoldsList): boolean {
   const { counter } = operation;
   if (operation.owner !== null && (owner === null || compareBytes(owner, operation.owner) !== 0)) return false;
   return counter === null || amounts.some(({ key }) => compareBytes(key, counter) === 0);
 }
 
-/** An item of the reply. */
-export function describeHold({ holds }: State, id: number): OutcomeValue {
-  const { owner, amounts, spread } = holds.content(id);
+/** An item of the reply. `counter`: the only one to show. */
+export function describeHold({ holds }: State, id: number, counter: Uint8Array | null = null): OutcomeValue {
+  const { owner, amounts: all, spread } = holds.content(id);
+  const amounts = all
+    .filter(({ key }) => counter === null || compareBytes(key, counter) === 0)
+    .sort((left, right) => compareBytes(left.key, right.key));
   return array([
     bytes(spread?.type === "part" ? spread.anchor.slice() : holds.name(id)),
     owner === null ? nil : bytes(owner.slice()),

@@ -3,14 +3,23 @@
  * number of counters that got something back | error.
  */
 import { holdExpired, holdReleased, partsOf } from "../holds/hold.ts";
-import { endedHold, findHold, forbiddenHold, spendOnHold, spreadHold, unknownHold } from "../holds/known-hold.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  type MayBeInBatch,
+  spendOnHold,
+  spreadHold,
+  unknownHold,
+} from "../holds/known-hold.ts";
 import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
 import type { KeyName } from "../keys.ts";
-import { integer } from "../outcomes.ts";
+import { failure, integer } from "../outcomes.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 /** `key`: the id of the hold. */
-export interface Release extends KeyName, LimitedToWritable {
+export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
   readonly type: "release";
   /** Parts of the hold that get the same command in the same transaction. */
   readonly parts: number;
@@ -43,6 +52,7 @@ export const release: WriteKind<Release> = {
     spendOnHold(state, id);
     if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
     const { amounts, spread } = holds.content(id);
+    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
     if (partsOf(spread) !== parts) return spreadHold(key);
     // A counter that has gone meanwhile gets nothing back.
     const count = isOpen ? holds.giveBack(id, amounts) : 0;

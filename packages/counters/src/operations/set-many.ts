@@ -24,6 +24,8 @@ export const setMany: WriteKind<SetMany> = {
   level: 1,
   mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
+  // MSETNX checks this itself, after it has looked for the keys: that is the order on several shards.
+  growsOnly: ({ ifNoneExists }) => ifNoneExists,
   write(writer, { database, pairs, ifNoneExists }) {
     writeDatabase(writer, database);
     writeFlag(writer, ifNoneExists);
@@ -45,6 +47,7 @@ export const setMany: WriteKind<SetMany> = {
     const { counters } = state;
     const { database, pairs, ifNoneExists } = operation;
     if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return zero;
+    if (ifNoneExists && pairs.some(({ key }) => counters.rules.find(database, key).onlyUp)) return failure("ONLY_UP");
     const refusal = refusalOf(state, operation);
     if (refusal !== null) return refusal;
     // Each pair was checked against the value before. If a key comes twice, the last value counts.

@@ -8,6 +8,7 @@ import type { CounterStore } from "../counter-store.ts";
 import { clientDatabaseOf, isLeftoverDatabase, shownKey } from "../hashes/field-name.ts";
 import type { KeyName } from "../keys.ts";
 import type { State } from "../state.ts";
+import { compareBytes } from "../store-key.ts";
 import type { Int64 } from "@quipu/core";
 import type { RuleList } from "./rule.ts";
 import { RuleSet } from "./rule-set.ts";
@@ -25,9 +26,14 @@ const sliceEntries = 5_000;
 /** Enough to see what is wrong. */
 const examplesMax = 5;
 
+/** The examples for an error: the first ones by key, so that they do not depend on tables and shards. */
+export function firstBreaches(breaches: readonly Breach[]): readonly Breach[] {
+  return breaches.toSorted((left, right) => compareBytes(left.key, right.key)).slice(0, examplesMax);
+}
+
 export class BreachSearch {
   count = 0;
-  readonly examples: Breach[] = [];
+  examples: readonly Breach[] = [];
   readonly #database: number;
   readonly #present: RuleSet;
   readonly #next: RuleSet;
@@ -50,14 +56,12 @@ export class BreachSearch {
       const key = counters.key(id);
       if (!this.#leaves(counters, id, { database, key })) continue;
       this.count++;
-      if (this.examples.length >= examplesMax) continue;
+      const shown = shownKey({ database, key });
+      const last = this.examples[examplesMax - 1];
+      if (last !== undefined && compareBytes(last.key, shown) < 0) continue;
       const held = [counters.held.sum(id, minimumEnd), counters.held.sum(id, maximumEnd)] as const;
-      this.examples.push({
-        key: shownKey({ database, key }),
-        value: counters.value(id),
-        held,
-        expires: counters.expiresAt(id) >= 0,
-      });
+      const breach = { key: shown, value: counters.value(id), held, expires: counters.expiresAt(id) >= 0 };
+      this.examples = firstBreaches([...this.examples, breach]);
     }
     return this.#id < counters.idLimit;
   }

@@ -55,7 +55,7 @@ export function openHoldsOn(state: Holds, place: Place): readonly ModelHold[] {
   );
 }
 
-const slotOf = (key: string): number => keySlot(bytesOf(key));
+export const slotOf = (key: string): number => keySlot(bytesOf(key));
 
 /** True if the hold's id and all counters that it took from are in these slots. What has ended for good took nothing. */
 export function isIn({ id, amounts, state, spread }: ModelHold, has: (slot: number) => boolean): boolean {

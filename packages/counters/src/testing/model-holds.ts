@@ -1,7 +1,7 @@
 /** What the commands on holds do and answer, naively. */
 import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations.ts";
-import { heldOf, type ModelHold, openHoldsOn, type Place } from "./model-held.ts";
+import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
 import { ruled } from "./model-rules.ts";
 import { type Counter, fits, type ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, ok, text, valueReply } from "./replies.ts";
@@ -67,6 +67,21 @@ function partCount({ spread }: ModelHold): number {
   return spread?.type === "anchor" ? spread.parts.length : 0;
 }
 
+function hasSeveralSlots(hold: ModelHold): boolean {
+  return partCount(hold) > 0 || hold.amounts.some(({ key }) => slotOf(key) !== slotOf(hold.id));
+}
+
+/** Of several refusals, that of the id's slot counts; then the slots in the order of the held counters; then other counters. */
+function firstRefusal(
+  id: string,
+  held: readonly string[],
+  refusals: ReadonlyMap<string, Expected>,
+): Expected | undefined {
+  const slots = [id, ...held].map(slotOf);
+  const rank = (key: string): number => (held.includes(key) ? slots.indexOf(slotOf(key)) : slots.length);
+  return [...refusals].sort(([left], [right]) => rank(left) - rank(right))[0]?.[1];
+}
+
 function isDistinct(amounts: readonly { readonly key: Uint8Array }[]): boolean {
   return new Set(amounts.map(({ key }) => textOf(key))).size === amounts.length;
 }
@@ -91,13 +106,20 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
   if (known !== undefined) return array(...known.amounts.map(({ delta }) => integer(delta)));
 
   const taken: { readonly key: string; readonly delta: bigint }[] = [];
+  const refusals = new Map<string, Expected>();
   for (const { key, delta: wanted } of amounts) {
     const name = textOf(key);
     const delta = operation.upTo ? atMost(state, database, name, BigInt(wanted)) : BigInt(wanted);
     const refused = delta === 0n ? error("OUT_OF_BOUNDS") : refusalOfAdd(state, database, name, delta);
-    if (refused !== undefined) return refused;
-    taken.push({ key: textOf(key), delta });
+    if (refused !== undefined) refusals.set(name, refused);
+    taken.push({ key: name, delta });
   }
+  const refusal = firstRefusal(
+    id,
+    taken.map(({ key }) => key),
+    refusals,
+  );
+  if (refusal !== undefined) return refusal;
   const held = taken.map(({ key, delta }) => ({ key, delta, born: state.get(database, key)?.born ?? null }));
   state.holds.set(`${database}/${id}`, {
     database,
@@ -133,11 +155,13 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   if (known === undefined) return error("NO_HOLD");
   if (known.state === "settled" || known.state === "released") return error("HOLD_ENDED");
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
+  if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   if (partCount(known) !== parts) return error("CONFLICT");
   state.holds.set(name, { ...known, state: "settled" }); // From here on, what it held is available again.
   const booked = amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ?? known.amounts;
   const values: Expected[] = [];
   const changes: (() => void)[] = [];
+  const refusals = new Map<string, Expected>();
   for (const { key: counterKey, delta } of booked) {
     const counter = state.get(database, counterKey);
     const own = known.amounts.find((amount) => amount.key === counterKey);
@@ -150,12 +174,21 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
     const isPromised = known.state === "open" && isHeld && (counter !== undefined || delta === 0n);
     const refused = isPromised ? undefined : refusalOfAdd(state, database, counterKey, delta);
     if (refused !== undefined && !mayOverdraw(state, database, counterKey, delta, refused)) {
-      state.holds.set(name, known);
-      return refused;
+      refusals.set(counterKey, refused);
+      continue;
     }
     const next = ((counter?.value ?? 0n) as bigint) + delta;
     values.push(integer(next));
     if (delta !== 0n) changes.push(() => state.put(database, counterKey, next, counter?.expiresAtMs));
+  }
+  const refusal = firstRefusal(
+    known.id,
+    known.amounts.map((amount) => amount.key),
+    refusals,
+  );
+  if (refusal !== undefined) {
+    state.holds.set(name, known);
+    return refusal;
   }
   for (const change of changes) change();
   state.holds.set(name, closed(known, "settled", state));
@@ -205,6 +238,7 @@ export function release(state: ModelState, operation: Variant<"release">): Expec
   if (known === undefined) return error("NO_HOLD");
   if (known.state !== "open" && known.state !== "expired") return error("HOLD_ENDED");
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
+  if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   if (partCount(known) !== parts) return error("CONFLICT");
   state.holds.set(name, closed(known, "released", state));
   if (known.state === "expired") return integer(0);
@@ -218,18 +252,22 @@ export function extend(state: ModelState, operation: Variant<"extend">): Expecte
   const known = openHold(state, name);
   if ("type" in known) return known;
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
+  if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   const longer = extended(known, state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs);
   state.holds.set(name, longer);
   return integer(longer.endsAtMs);
 }
 
-export function followAnchor(state: ModelState, { database, key, endsAtMs }: Variant<"followAnchor">): Expected {
+export function followAnchor(
+  state: ModelState,
+  { database, key, isOpen, endsAtMs }: Variant<"followAnchor">,
+): Expected {
   const name = `${database}/${textOf(key)}`;
   const known = openHold(state, name);
   if ("type" in known) return ok;
   if (known.spread?.type !== "part") return error("INVALID_ARGUMENT");
-  if (endsAtMs === null) state.holds.set(name, closed(known, "expired", state));
-  else state.holds.set(name, extended(known, endsAtMs, endsAtMs, 0));
+  if (isOpen) state.holds.set(name, extended(known, endsAtMs, endsAtMs, 0));
+  else state.holds.set(name, { ...closed(known, "expired", state), endsAtMs: Math.min(endsAtMs, state.clockMs) });
   return ok;
 }
 
@@ -269,17 +307,26 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
       (owner === null || each.owner === textOf(owner)) &&
       (counter === null || each.amounts.some((amount) => amount.key === textOf(counter))),
   );
-  wanted.sort((left, right) => left.openedAtMs - right.openedAtMs || (left.id < right.id ? -1 : 1));
+  const idOf = (each: ModelHold): string =>
+    each.id.startsWith("\0") ? each.id.slice(each.id.indexOf("}") + 1) : each.id;
+  const byText = (left: string, right: string): number => Number(left > right) - Number(left < right);
+  wanted.sort(
+    (left, right) => left.openedAtMs - right.openedAtMs || byText(idOf(left), idOf(right)) || byText(left.id, right.id),
+  );
+  const listed = [...new Set(wanted.map(idOf))].slice(0, count);
   return array(
     ...wanted
-      .slice(0, count)
+      .filter((each) => listed.includes(idOf(each)))
       .map((each) =>
         array(
           text(each.spread?.type === "part" ? textOf(each.spread.anchor) : each.id),
           each.owner === undefined ? nil : text(each.owner),
           integer(each.openedAtMs),
           integer(each.endsAtMs),
-          ...each.amounts.flatMap(({ key, delta }) => [text(key), integer(delta)]),
+          ...each.amounts
+            .filter(({ key }) => counter === null || key === textOf(counter))
+            .sort((left, right) => byText(left.key, right.key))
+            .flatMap(({ key, delta }) => [text(key), integer(delta)]),
         ),
       ),
   );

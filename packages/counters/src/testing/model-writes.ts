@@ -38,6 +38,8 @@ function isForbidden(state: ModelState, operation: WriteOperation): boolean {
   if (freeTypes.includes(operation.type)) return false;
   if (operation.type === "addWithin" && operation.expiry.type === "keep") return false;
   const { database } = operation;
+  const exists = (key: Uint8Array): boolean => state.get(database as number, textOf(key)) !== undefined;
+  if (operation.type === "setMany" && operation.ifNoneExists && keysOf(operation).some(exists)) return false;
   return keysOf(operation).some((key) => ruled(state.rules, database as number, textOf(key), "onlyUp") === true);
 }
 

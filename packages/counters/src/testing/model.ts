@@ -270,7 +270,11 @@ export class Model {
     for (const number of [...session.replies.keys()]) if (number < session.lowestOpen) session.replies.delete(number);
     const position = `${this.#lsn}-${this.#index + 1}`; // Of its first operation.
     const outcomes = command.operations.map((operation, place) => {
-      return { type: operation.type, slot: shapes[place]?.slot, outcome: this.#operation(operation, place) };
+      return {
+        type: operation.type,
+        slot: shapes[place]?.slot,
+        outcome: this.#operation({ ...operation, ...{ isInBatch: true } }, place),
+      };
     });
     session.replies.set(command.number, { position, outcomes });
     return array(text(position), integer(0), array(...outcomes.map(({ outcome }) => outcome)));

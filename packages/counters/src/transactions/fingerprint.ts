@@ -19,9 +19,8 @@ export function hasIgnoredParts(command: OnceCommand["command"]): boolean {
   return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
 }
 
-/** EVAL and EVALSHA of one script are the same request. So are two RANDOMKEYs, whatever the node has drawn for them. */
+/** EVAL and EVALSHA of one script are the same request. */
 function asAsked(operation: Operation): Operation {
-  if (operation.type === "randomKey") return { ...operation, choice: 0 };
   const isScript = operation.type === "runScript" || operation.type === "readScript";
   return isScript && operation.source !== null ? { ...operation, source: null } : operation;
 }

@@ -171,7 +171,8 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
       arbitrary: fc.record({
         type: fc.constant("followAnchor" as const),
         ...on,
-        endsAtMs: orNull(fields.timeMs.map((ms) => Math.max(0, ms))),
+        isOpen: fc.boolean(),
+        endsAtMs: fields.timeMs.map((ms) => Math.max(0, ms)),
       }),
     },
   ];

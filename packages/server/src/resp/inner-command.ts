@@ -3,7 +3,7 @@
  *
  *   Q.ONCE payment-17 Q.FENCE job:7 12 DECRBY credit 5
  */
-import { type Condition, eachKey, type Operation, type TransactionCommand } from "@quipu/counters";
+import { type Condition, isOnDatabase, type Operation, type TransactionCommand } from "@quipu/counters";
 import { type CommandArguments, isWord, nameAt } from "./command-arguments.ts";
 import { hasArity, hasFlag, keyIndexes } from "./command.ts";
 import { lockNameAt, tokenAt } from "./commands/locks.ts";
@@ -66,7 +66,7 @@ export function readInner(
   const start = afterFences(words, 0);
   if (start === 0) return readUnfenced(table, connection, words, outer);
   const fences = readFences(connection, words, start);
-  return fenced(fences, readUnfenced(table, connection, words.slice(start), "Q.FENCE"), nameAt(words, start));
+  return fenced(fences, readUnfenced(table, connection, words.slice(start), "Q.FENCE"));
 }
 
 function readUnfenced(
@@ -80,7 +80,7 @@ function readUnfenced(
   const { client, transaction } = connection;
   if (isWord(first, "exec")) {
     if (words.length > 1) throw new Refusal(wrongArity("exec"));
-    const { command, context } = takeTransaction(connection, "EXEC");
+    const { command, context } = takeTransaction(connection, outer);
     return { command, context, format: formatByContext };
   }
   if (isWord(first, strictTransactionName)) {
@@ -97,6 +97,8 @@ function readUnfenced(
   const isPossible = entry.action.type === "state" && !(outer === "Q.FENCE" && hasFlag(entry, "no_multi"));
   if (entry.action.type !== "state" || !isPossible) throw new Refusal(`ERR ${outer} cannot run '${entry.name}'`);
   const { operation, format, show } = entry.action.plan(words, planContextOf(connection));
+  // It would go to every shard, and no shard could check a lock or store the reply for all of them.
+  if (isOnDatabase(operation)) throw new Refusal(`ERR ${outer} cannot run '${nameAt(words, 0)}', which is on no key`);
   return { command: operation, format, context: show === undefined ? undefined : contextOf(show) };
 }
 
@@ -112,16 +114,9 @@ function readFences({ client }: RespConnection, words: CommandArguments, end: nu
 }
 
 /** The command becomes a transaction that is done only if all tokens hold their locks. */
-function fenced(
-  fences: readonly Condition[],
-  { command, format, context }: InnerCommand,
-  name: string | undefined,
-): InnerCommand {
+function fenced(fences: readonly Condition[], { command, format, context }: InnerCommand): InnerCommand {
   if (command.type === "transaction") {
     return { command: { ...command, conditions: [...fences, ...command.conditions] }, format, context };
-  }
-  if (!eachKey(command, () => undefined)) {
-    throw new Refusal(`ERR Q.FENCE cannot run '${name}', which is on no key`);
   }
   const alone = { watches: [], conditions: fences, atomicity: "all", operations: [command] } as const;
   return { command: { type: "transaction", ...alone }, format: formatByContext, context: onlyReply(context ?? format) };

@@ -12,7 +12,15 @@ import {
   summariesOf,
 } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/counters";
+import {
+  firstBreaches,
+  decodeRules,
+  type Rule,
+  type RuleList,
+  RuleSet,
+  rulesMax,
+  systemDatabase,
+} from "@quipu/counters";
 import { readNow, submit } from "../promise-caller.ts";
 import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.ts";
 
@@ -101,7 +109,7 @@ async function refuseOutside(port: RulesPort, database: number, present: RuleLis
   const searches = await searchEveryShard(port, { type: "breaches", database, present, next });
   const count = searches.reduce((sum, search) => sum + search.count, 0);
   if (count === 0) return;
-  const examples = searches.flatMap((search) => search.examples).slice(0, 5);
+  const examples = firstBreaches(searches.flatMap((search) => search.examples));
   const names = examples.map(({ key, value, held: [down, up], expires }) => {
     const about = [typeof value === "object" ? "text" : String(value)];
     if (down !== 0) about.push(`${down} held`);

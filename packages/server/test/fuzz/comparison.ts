@@ -3,6 +3,11 @@ import type { StoredKey } from "@quipu/counters/testing";
 import { areEqual, isAggregate, isError, type Reply } from "./reply.ts";
 import { abridged, headOf, partsOf, type Request } from "./request.ts";
 
+/** WATCH in a MULTI is refused at once and the transaction goes on, so the reply of EXEC has no item for it. */
+function executedPartsOf(request: Request): readonly Request[] {
+  return partsOf(request).filter((part) => request.type !== "multi" || headOf(part) !== "watch");
+}
+
 /** The replies to the parts of a request. Undefined: the reply is one for the whole request, such as an error. */
 export function repliesOfParts(request: Request, reply: Reply): readonly Reply[] | undefined {
   if (request.type === "plain") return undefined;
@@ -10,7 +15,9 @@ export function repliesOfParts(request: Request, reply: Reply): readonly Reply[]
   if (request.type === "script" && !request.ending.endsWith("return r")) return undefined;
   // A batch replies with its position, whether it was repeated, and the replies.
   const list = headOf(request) === "q.batch" ? reply.items[2] : reply;
-  return list !== undefined && isAggregate(list) && list.items.length === request.parts.length ? list.items : undefined;
+  return list !== undefined && isAggregate(list) && list.items.length === executedPartsOf(request).length
+    ? list.items
+    : undefined;
 }
 
 /** A request or a part of one, with its reply. */
@@ -25,7 +32,7 @@ export interface Answered {
 export function innermost(request: Request, reply: Reply, around: readonly Request[] = []): readonly Answered[] {
   const replies = repliesOfParts(request, reply);
   if (replies === undefined || replies.length === 0) return [{ request, reply, around }];
-  return partsOf(request).flatMap((part, at) => innermost(part, replies[at] as Reply, [...around, request]));
+  return executedPartsOf(request).flatMap((part, at) => innermost(part, replies[at] as Reply, [...around, request]));
 }
 
 export interface Difference extends Answered {
@@ -43,7 +50,7 @@ export function differences(
   if (areEqual(reply, expected)) return [];
   const [ours, theirs] = [repliesOfParts(request, reply), repliesOfParts(request, expected)];
   if (ours === undefined || theirs === undefined) return [{ request, reply, expected, around }];
-  return partsOf(request).flatMap((part, at) =>
+  return executedPartsOf(request).flatMap((part, at) =>
     differences(part, ours[at] as Reply, theirs[at] as Reply, [...around, request]),
   );
 }

@@ -226,8 +226,7 @@ class Generator {
   }
 
   #multi(): Request {
-    // WATCH is refused without ending the transaction. The replies of EXEC would no longer pair with the parts.
-    return { type: "multi", parts: this.#several(5, () => this.#part()).filter((part) => headOf(part) !== "watch") };
+    return { type: "multi", parts: this.#several(5, () => this.#part()) };
   }
 
   #request(entry: CommandEntry): Request {
@@ -308,11 +307,7 @@ class Generator {
       return [this.#send([{ type: "list", words, parts }])];
     }
     if (dice < 42) return [this.#nextOfTable()];
-    const requests = dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()];
-    // A known difference: these do not keep their order in a pipeline.
-    const isUnordered = (request: Request): boolean =>
-      headOf(request) === "q.once" && treeOf(request).some((part) => /^q\.(settle|release)$/.test(headOf(part)));
-    return requests.some(isUnordered) ? requests.map((request) => this.#send([request])) : [this.#send(requests)];
+    return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }
 
   scenario(length: number): Scenario {

@@ -3,7 +3,6 @@
  * made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that it hides no other fault.
  */
 import { defaultLimits, fieldNameBytes } from "@quipu/counters";
-import { keySlot } from "@quipu/routing";
 import type { Difference } from "./comparison.ts";
 import { areEqual, isAggregate, isError, type Reply, shown } from "./reply.ts";
 import {
@@ -25,10 +24,6 @@ export interface Context {
   shardOf(this: void, key: string): number;
   /** The key was a hash before the step, or the step has a command that can make it one. */
   mayBeHash(this: void, key: string): boolean;
-  /** Time since the scenario began. */
-  elapsedMs(this: void): number;
-  /** Time has passed during the step, while there were holds. */
-  hasWaitedWithHolds(this: void): boolean;
 }
 
 export interface KnownDifference {
@@ -69,7 +64,6 @@ const has = (difference: Difference, names: string): boolean => named(difference
 const is = ({ request }: Difference, names: string): boolean => names.split(" ").includes(headOf(request));
 const fails = (reply: Reply, text: RegExp): boolean => isError(reply) && text.test(reply.text);
 const isOverShards = (keys: Words, { shardOf }: Context): boolean => new Set(keys.map(shardOf)).size > 1;
-const slotOf = (key: string): number => keySlot(Buffer.from(key, "latin1"));
 const bothSucceed = ({ reply, expected }: Difference): boolean => !isError(reply) && !isError(expected);
 
 /** The items of an array, in groups of `size`, in an order that does not depend on the given one. */
@@ -119,38 +113,8 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
-    subject: "Refused",
-    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, so the reply is not one moment of the whole cell. You cannot use them inside `MULTI` and `Q.ONCE`.",
-    example: [multi(command("DBSIZE"))],
-    changesState: true,
-    matches: (difference) =>
-      fails(difference.reply, /DBSIZE/) &&
-      has(difference, "dbsize keys scan randomkey q.holds q.locks q.rule|list flushdb flushall"),
-  },
-  {
-    from: "shards",
-    subject: "Refused",
-    text: "`SCRIPT FLUSH` cannot be in a `MULTI`, and no `SCRIPT` command can be under `Q.ONCE`.",
-    example: [multi(command("SCRIPT FLUSH"))],
-    changesState: true,
-    matches: (difference) =>
-      fails(difference.reply, /SCRIPT FLUSH/) &&
-      (has(difference, "script|flush") ||
-        (is(difference, "script|load script|exists") && difference.around.some((each) => headOf(each) === "q.once"))),
-  },
-  {
-    from: "shards",
-    subject: "Refused",
-    text: "A `Q.BATCH` cannot settle or release a hold whose id and counters are on several shards. The SDK sends these commands alone.",
-    example: [
-      command("Q.HOLD cart 60000 ADD a 1 ADD b 1"),
-      { type: "list", words: ["Q.BATCH", session, "1", "1"], parts: commands("Q.RELEASE cart") },
-    ],
-    changesState: true,
-    matches: (difference) =>
-      is(difference, "q.settle q.release") &&
-      difference.around.map(headOf).includes("q.batch") &&
-      fails(difference.reply, /^TRYAGAIN/),
+    subject: "Other replies",
+    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cell.",
   },
   {
     from: "shards",
@@ -188,102 +152,12 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "`Q.HOLDS` lists the counters of a hold shard by shard, and holds of the same millisecond in another order.",
-    example: commands("Q.HOLD cart 60000 ADD a 1 ADD b 1 ADD c 1", "Q.HOLDS"),
-    matches: (difference) => {
-      const holds = ({ items }: Reply): string =>
-        items
-          .map((hold) => sorted(hold, 2))
-          .toSorted()
-          .join();
-      return (
-        is(difference, "q.holds") && bothSucceed(difference) && holds(difference.reply) === holds(difference.expected)
-      );
-    },
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
     text: "When a hold expires, counters in other slots than its id get their amounts back up to a second later.",
-    changesState: true,
-    matches: (_, context) => context.hasWaitedWithHolds(),
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "After `Q.EXTEND`, `Q.HOLDS KEY` and errors that say until when an amount is held may still give the earlier time. The hold ends at the later one.",
-    matches: (difference) => {
-      const { reply, expected } = difference;
-      const withoutEnds = ({ items }: Reply): string =>
-        items
-          .map((hold) => sorted(without(hold, 3), 1))
-          .toSorted()
-          .join();
-      if (named(difference, "q.holds").some((words) => words.includes("KEY"))) {
-        return bothSucceed(difference) && withoutEnds(reply) === withoutEnds(expected);
-      }
-      const [ours, theirs] = [reply, expected].map(({ text }) => text.replace(/held until [-\d :]+UTC/, ""));
-      return isError(reply) && ours === theirs && reply.text < expected.text;
-    },
   },
   {
     from: "shards",
     subject: "Other replies",
     text: "While a transaction over shards is open, its additions count against the bounds. So another addition can get `OUTOFBOUNDS` although that transaction then fails. If its node dies, this lasts for some seconds, also for a retry of the same request.",
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "The id of an expired hold stays in use for an hour. If its counters are on other shards, that hour begins when they have come back: up to a second later, or after a downtime.",
-    changesState: true,
-    matches: (difference, context) =>
-      fails(difference.reply, /^HOLDENDED/) &&
-      context.elapsedMs() > defaultLimits.holdRetentionMs &&
-      named(difference, "q.hold").some((words) => new Set(keysOf(words).map(slotOf)).size > 1),
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "If several counters break a new rule, the error gives their number, and names other ones or has them in another order.",
-    example: commands("SET a x", "SET b x", "SET c x", "Q.RULE SET  MAX 100"),
-    matches: ({ reply, expected }) => {
-      const [start] = /^\w+ \d+ counters break the rule: /.exec(expected.text) ?? [];
-      return start !== undefined && isError(reply) && reply.text.startsWith(start);
-    },
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "If several counters refuse a hold, the error may be that of another one of them.",
-    example: commands("Q.RULE SET  MIN 0", "Q.HOLD a 60000 ADD b -1 ADD a -1"),
-    matches: (difference) =>
-      is(difference, "q.hold") &&
-      [difference.reply, difference.expected].every((reply) => fails(reply, /^(OUTOFBOUNDS|ONLYUP|WRONGTYPE|ERR)/)) &&
-      named(difference, "q.hold").some((words) => new Set(keysOf(words).slice(1).map(slotOf)).size > 1),
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "`MSETNX` with a key that exists and a key under `ONLYUP` replies 0, and not `ONLYUP`.",
-    example: commands("SET a 1", "Q.RULE SET b ONLYUP", "MSETNX a 1 b 1"),
-    matches: (difference) =>
-      is(difference, "msetnx") && difference.reply.text === "0" && fails(difference.expected, /^ONLYUP/),
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "In a pipeline, `Q.SETTLE` and `Q.RELEASE` under `Q.ONCE` can change places with commands on counters of the hold that they do not name. Wait for the reply if the order matters.",
-  },
-  {
-    from: "shards",
-    subject: "Other replies",
-    text: "Of a refusal under `Q.ONCE`, Quipu stores the first word but not the details, such as which hold is unknown. With one shard only a repeated request gets the general text; with several the first one may get it too.",
-    example: commands("Q.ONCE 1 Q.FENCE a 5 INCR b"),
-    matches: ({ request, around, reply, expected }) => {
-      const [code = ""] = expected.text.split(" ");
-      const isOnce = headOf(around[0] ?? request) === "q.once";
-      return isOnce && isError(expected) && code !== "ERR" && fails(reply, new RegExp(`^${code} [A-Z]`));
-    },
   },
   {
     from: "shards",
@@ -495,6 +369,14 @@ const transactions = about("Transactions", [
   },
   {
     text: "After `WATCH` of a key that does not exist, `EXEC` can return nil although the key did not change: with a chance of 1 in 16,384 for each other key that is deleted in between. Retry, as after any nil.",
+  },
+  {
+    text: "In a `MULTI`, commands on whole databases (`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`) can stand before and after the commands on keys and the scripts, but not between them. `FLUSHDB`, `FLUSHALL` and `SCRIPT FLUSH` cannot be together with those, or with `WATCH`. Otherwise `EXEC` replies `EXECABORT`, because several shards could not do it.",
+    example: [multi(...commands("INCR a", "DBSIZE", "INCR a"))],
+    changesState: true,
+    matches: (difference) =>
+      fails(difference.reply, /^EXECABORT .* whole databases/) &&
+      has(difference, "dbsize keys scan randomkey flushdb flushall script|flush"),
   },
   { text: "In a `MULTI`, `EXEC` checks the rights on keys, not each command." },
   {

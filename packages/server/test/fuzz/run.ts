@@ -54,6 +54,9 @@ const retentionMs = { reply: 600_000, refusal: 60_000 };
 /** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
 const waitMsMax = 65_000;
 
+const asksToWait = (request: Request): boolean =>
+  linesOf(request).some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
+
 const storedKeysOf = (node: MemoryNode): readonly StoredKey[] =>
   node.entries.flat().flatMap(({ content }) => content ?? []);
 
@@ -127,7 +130,7 @@ class CheckedNode {
     const [before, beforeMs] = [node.entries, node.nowMs];
     const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
     const lines = linesByRequest.flat();
-    const mayWait = lines.some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
+    const mayWait = requests.some(asksToWait);
     const replies = await node.send(client, lines, mayWait ? waitMsMax : 0);
     if (replies === undefined) {
       if (mayWait) throw new EndOfScenario();
@@ -280,13 +283,10 @@ class Run {
   /** False after a known difference has given the nodes different states. */
   #areNodesAlike = true;
   #client = "admin";
-  #hasWaitedWithHolds = false;
   #hashes: ReadonlySet<string> = new Set();
   readonly #context: Context = {
     shardOf: (key) => this.#sharded.node.shardOf(key),
     mayBeHash: (key) => this.#hashes.has(key),
-    elapsedMs: () => this.#single.node.nowMs - startMs,
-    hasWaitedWithHolds: () => this.#hasWaitedWithHolds,
   };
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
@@ -324,7 +324,7 @@ class Run {
 
   async step(step: Step): Promise<void> {
     const { coverage } = this.#options;
-    if (step.type === "send") await this.#send(step);
+    if (step.type === "send") await this.#sendInPieces(step);
     else if (step.type === "sleep") this.transcript.push(`# ${step.ms} ms pass`);
     else if (step.type === "split") {
       this.transcript.push(`# the shard of ${printed([step.key])} is split at the slot of this key`);
@@ -355,6 +355,23 @@ class Run {
     }
   }
 
+  /**
+   * A hold may expire while a request waits, and its amounts come back on other shards a moment later. So if there are holds, the rest of
+   * the pipeline is sent after that moment.
+   */
+  async #sendInPieces(step: SendStep): Promise<void> {
+    const { requests, client } = step;
+    const end = requests.findIndex(asksToWait) + 1;
+    const hasHolds = (): boolean =>
+      this.#single.node.entries.flat().some(({ table }) => table === "h") ||
+      requests.slice(0, end).flatMap(linesOf).flat().includes("Q.HOLD");
+    if (end === 0 || end === requests.length || client.endsWith("visitor") || !hasHolds())
+      return await this.#send(step);
+    await this.#send({ ...step, requests: requests.slice(0, end) });
+    await this.#sleep(0);
+    await this.#sendInPieces({ ...step, requests: requests.slice(end) });
+  }
+
   async #send(step: SendStep): Promise<void> {
     if (step.client !== this.#client || step.client.endsWith("visitor")) this.transcript.push(`# as ${step.client}`);
     this.#client = step.client;
@@ -367,11 +384,7 @@ class Run {
         .flatMap(treeOf)
         .flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
     ]);
-    const beforeMs = this.#single.node.nowMs;
-    const hasHolds =
-      storedKeysOf(this.#single.node).some(({ held }) => held !== "0") || lines.flat().includes("Q.HOLD");
     const single = await this.#single.send(step);
-    this.#hasWaitedWithHolds = hasHolds && this.#single.node.nowMs > beforeMs;
     const sharded = await this.#sharded.send(step);
     if (this.#areNodesAlike) {
       this.#areNodesAlike = this.#compare("shards", step, sharded, single);

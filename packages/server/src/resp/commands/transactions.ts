@@ -1,6 +1,7 @@
 /** MULTI, EXEC, DISCARD, WATCH, UNWATCH: one transaction is one record (https://redis.io/docs/latest/develop/using-commands/transactions/). */
+import { divideMulti } from "@quipu/cluster";
 import { lsn, type QuipuError } from "@quipu/core";
-import type { OutcomeValue, Position, TransactionCommand } from "@quipu/counters";
+import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/counters";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, keysFrom } from "../command-arguments.ts";
 import type { CommandFlag } from "../command.ts";
@@ -35,7 +36,7 @@ function discard(connection: RespConnection): void {
 }
 
 function exec(connection: RespConnection): void {
-  const { command, context, isLocal } = takeTransaction(connection, "EXEC");
+  const { command, context, isLocal } = takeTransaction(connection);
   if (isLocal) {
     // There is nothing to write to the log.
     connection.replyLocally((reply) => context.write(reply, { type: "array", items: [] }));
@@ -44,20 +45,34 @@ function exec(connection: RespConnection): void {
   }
 }
 
-/** Ends the open MULTI and makes one command of it, for EXEC and `Q.ONCE key EXEC`. */
-export function takeTransaction(connection: RespConnection, name: string): BuiltTransaction {
+/** Ends the open MULTI and makes one command of it. `outer`: Q.ONCE or Q.FENCE, if EXEC is inside one of them. */
+export function takeTransaction(connection: RespConnection, outer?: string): BuiltTransaction {
   const { transaction } = connection;
-  if (!transaction.isOpen) throw new Refusal(`ERR ${name} without MULTI`);
+  if (!transaction.isOpen) throw new Refusal("ERR EXEC without MULTI");
   const { plan } = transaction;
   transaction.end();
   connection.transactionChanged();
   if (plan === undefined) throw new Refusal("EXECABORT Transaction discarded because of previous errors.");
   const { operations, replies, watches, databaseBefore } = plan;
   const command = { type: "transaction", watches, conditions: [], atomicity: "each", operations } as const;
+  const refusal = refusalOfWhole(command, outer);
+  if (refusal !== undefined) {
+    connection.client.database = databaseBefore;
+    connection.transactionChanged();
+    throw new Refusal(`EXECABORT Transaction discarded because of: ${refusal}`);
+  }
   const context = transactionReply(replies);
   const isSelecting = connection.client.database !== databaseBefore;
   const isLocal = watches.length === 0 && replies.every((reply) => reply instanceof Uint8Array);
   return { command, isLocal, context: isSelecting ? selectingContext(connection, databaseBefore, context) : context };
+}
+
+/** What several shards cannot do is refused on one shard too, so that a split breaks no application (decision 0069). */
+function refusalOfWhole(command: TransactionCommand, outer: string | undefined): string | undefined {
+  if (!command.operations.some(isOnDatabase)) return undefined;
+  if (outer !== undefined) return `${outer} takes no commands on whole databases`;
+  if (divideMulti(command) !== undefined) return undefined;
+  return "reads of whole databases (DBSIZE, KEYS, SCAN) cannot stand between commands on keys; FLUSHDB, FLUSHALL and SCRIPT FLUSH cannot be together with commands on keys, or with WATCH";
 }
 
 /** If EXEC does nothing, a SELECT inside the transaction has no effect either. */

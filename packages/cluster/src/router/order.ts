@@ -1,0 +1,45 @@
+/**
+ * Decides which commands of one caller have to keep their order. Usually those that name keys in the same slot; `crossings.ts` makes them
+ * wait for each other. There are two exceptions:
+ *
+ * - Additions under an idempotency key need no order.
+ * - Q.SETTLE, Q.RELEASE and Q.EXTEND change counters that they do not name, so the router looks at the hold first. If that does not tell
+ *   it the counters, the command keeps its order with all others.
+ */
+import { defaultLimits, type OutcomeValue } from "@quipu/counters";
+import { keySlot } from "@quipu/routing";
+import { type KnownHold, knownHoldOf } from "../transactions/hold-shares.ts";
+import type { TransactionalCommand } from "./requests.ts";
+
+/**
+ * Additions commute. A client that retries under an idempotency key does not rely on the order of its connection, so
+ * such transactions do not wait for each other. Without a key they do, because each reply has to include the additions
+ * before it.
+ */
+export function commutes(command: TransactionalCommand): boolean {
+  if (command.type !== "once" || command.command.type !== "transaction") return false;
+  const { watches, conditions, operations } = command.command;
+  return watches.length === 0 && conditions.length === 0 && operations.every(({ type }) => type === "add");
+}
+
+/** Holds of one command that the router looks at. It has no budget of steps for this, and a hold may have long keys. */
+export const holdsLookedAtMax = 16;
+
+/**
+ * Reads the outcome of `holdHead`. The counters of a hold never change, but its id can be used again when the hold is forgotten. Undefined:
+ * there is no such hold, or it ended so long ago that the id may be that of another one by the time the command runs.
+ */
+export function lastingHold(head: OutcomeValue | undefined, nowMs: number): KnownHold | undefined {
+  const hold = knownHoldOf(head);
+  return hold !== null && nowMs < hold.endsAtMs + defaultLimits.holdRetentionMs / 2 ? hold : undefined;
+}
+
+/** The slots that a command names, and those of the counters of its holds. Each once. */
+export function slotsWithHolds(named: readonly number[], holds: readonly KnownHold[]): readonly number[] {
+  const slots = new Set(named);
+  for (const { counters, parts } of holds) {
+    for (const { key } of parts) slots.add(keySlot(key));
+    for (const counter of counters) slots.add(keySlot(counter));
+  }
+  return [...slots];
+}
