@@ -1,6 +1,6 @@
 import { lsn } from "@quipu/core";
 import { type Command, type OutcomeValue, type ReadOperation, scanCursorEnd } from "@quipu/counters";
-import { keySlot } from "@quipu/routing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { Router } from "../src/mod.ts";
 import { memoryShards, type MemoryShards, type MemoryShardsOptions } from "./memory-shards.ts";
@@ -320,6 +320,23 @@ describe("whole databases", () => {
     router.submit(flushing, 10, { type: "readInOrder", operation: { type: "databaseSize", database: 0 } });
     await shards.clock.settle();
     expect(flushing.replies).toEqual(["9:ok", "10:0"]);
+  });
+
+  test("a MULTI of DBSIZE and FLUSHDB runs once on each shard, also if one is split meanwhile", async () => {
+    const { shards, router, add } = await world(2);
+    shards.sendAgain = (takenBack, slots) => router.sendAgain(takenBack, slots);
+    const caller = new RecordingCaller();
+    for (let number = 0; number < 40; number++) add(new RecordingCaller(), 0, `k${number}`);
+    await shards.clock.settle();
+    shards.split(0, SlotSet.of([[4_096, 8_191]]));
+    const size = { type: "databaseSize", database: 0 } as const;
+    const operations = [size, { type: "flush", database: 0 }, size] as const;
+    const command = { type: "transaction", watches: [], conditions: [], atomicity: "each", operations } as const;
+    router.submit(caller, 1, { type: "write", command });
+    add(caller, 2, "k1");
+    await shards.clock.settle();
+    expect(shards.map.shards).toHaveLength(3);
+    expect(caller.replies).toEqual(["1:[40 ok 0]", "2:1"]);
   });
 
   test("ports that report some shards report every key exactly once together, and any port changes all", async () => {

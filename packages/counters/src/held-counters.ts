@@ -30,6 +30,10 @@ export function amountHeld(held: Pick<HeldCounters, "sum">, id: number, end: Bou
 export class HeldCounters {
   readonly #fields = new Float64Column(fields);
   readonly #sums = new ReservedSums();
+  /** While an undo journal is open: what {@link HeldCounters.untilMs} was before each change. */
+  #earlierEnds: { readonly id: number; readonly untilMs: number }[] = [];
+  /** For each open journal, the length of that list at its start. */
+  readonly #journals: number[] = [];
 
   /** The position of the counter's first hold. */
   mark(id: number): Position {
@@ -52,7 +56,7 @@ export class HeldCounters {
     this.#sums.change(id, delta, sign);
     const holds = this.#fields.get(id, fieldHolds) + sign;
     this.#fields.set(id, holds, fieldHolds);
-    if (holds === 0) this.#fields.set(id, 0, fieldUntilMs);
+    if (holds === 0) this.#setUntil(id, 0);
   }
 
   /** Open holds on the counter. */
@@ -62,7 +66,25 @@ export class HeldCounters {
 
   /** A hold on the counter ends at this time. */
   noteEnd(id: number, endsAtMs: number): void {
-    if (endsAtMs > this.untilMs(id)) this.#fields.set(id, endsAtMs, fieldUntilMs);
+    if (endsAtMs > this.untilMs(id)) this.#setUntil(id, endsAtMs);
+  }
+
+  #setUntil(id: number, untilMs: number): void {
+    if (this.#journals.length > 0) this.#earlierEnds.push({ id, untilMs: this.untilMs(id) });
+    this.#fields.set(id, untilMs, fieldUntilMs);
+  }
+
+  openJournal(): void {
+    this.#journals.push(this.#earlierEnds.length);
+  }
+
+  /** The sums come back with the holds. But a time cannot be subtracted, so the end of a hold that was taken back would stay in messages. */
+  closeJournal(isRolledBack: boolean): void {
+    const start = this.#journals.pop();
+    for (const { id, untilMs } of isRolledBack ? this.#earlierEnds.splice(start ?? 0).reverse() : []) {
+      if (untilMs > 0 && this.holds(id) > 0) this.#fields.set(id, untilMs, fieldUntilMs);
+    }
+    if (this.#journals.length === 0 && this.#earlierEnds.length > 0) this.#earlierEnds = [];
   }
 
   /**
@@ -88,7 +110,7 @@ export class HeldCounters {
   }
 }
 
-/** What holds have taken of the counters themselves and of their names together, for reading. */
+/** What holds have taken of the counters themselves and of their names together. */
 export class HeldTotals {
   readonly #ofCounters: HeldCounters;
   readonly #ofNames: HeldCounters;
@@ -96,6 +118,16 @@ export class HeldTotals {
   constructor(ofCounters: HeldCounters, ofNames: HeldCounters) {
     this.#ofCounters = ofCounters;
     this.#ofNames = ofNames;
+  }
+
+  openJournal(): void {
+    this.#ofCounters.openJournal();
+    this.#ofNames.openJournal();
+  }
+
+  closeJournal(isRolledBack: boolean): void {
+    this.#ofCounters.closeJournal(isRolledBack);
+    this.#ofNames.closeJournal(isRolledBack);
   }
 
   holds(id: number): number {

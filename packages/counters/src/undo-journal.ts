@@ -123,11 +123,12 @@ export class UndoJournal {
     this.#counters.open();
     this.#holds.open();
     this.#removals.open();
+    this.#counterStore.held.openJournal();
   }
 
   /** Keeps the changes. A journal around this one can still take them back. */
   commit(): void {
-    this.#close();
+    this.#close(false);
   }
 
   /** Takes back every change since the matching `begin`. The state hash is then the same as it was. */
@@ -147,10 +148,11 @@ export class UndoJournal {
       if (before !== null) holds.putImage(holds.database(id), holds.name(id), before);
     }
     for (const [place, { before }] of this.#removals.saved) counters.removals.set(place, before.lsn, before.index);
-    this.#close();
+    this.#close(true);
   }
 
-  #close(): void {
+  #close(isRolledBack: boolean): void {
+    this.#counterStore.held.closeJournal(isRolledBack);
     this.#holds.close();
     this.#removals.close();
     this.#counters.close();

@@ -52,6 +52,13 @@ test.each([
     ],
   },
   {
+    name: "a hold that another shard refuses leaves no time in the errors of its counters",
+    steps: [
+      send("Q.RULE SET  MIN 0 MAX 5"),
+      send("Q.HOLD d 3000 ADD b 4", "Q.HOLD e 60000 ADD b 1 ADD c -1", "INCRBY b 3"),
+    ],
+  },
+  {
     name: "the id of a hold is free an hour after its end, also if the node was paused then",
     steps: [send("Q.HOLD a 500 ADD b 1"), sleep(70_000), sleep(3_540_000), send("Q.HOLD a 500 ADD b 1")],
   },

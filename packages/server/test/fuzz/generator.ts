@@ -283,6 +283,19 @@ class Generator {
     return step;
   }
 
+  /** By chance alone, few commands would meet an open hold, and fewer in a pipeline with commands on its counters. */
+  #lifeOfHold(): readonly Step[] {
+    const hold = this.#plain(this.#named("q.hold"));
+    const [, id = ""] = hold.words;
+    const requests = this.#several(2, (): readonly Request[] => {
+      const { words } = this.#plain(this.#named(this.#pick(["q.extend", "q.settle", "q.release"])));
+      const inner = plain(...words.toSpliced(1, 1, id));
+      const once = { type: "wrapper", words: this.#words(this.#named("q.once")), inner } as const;
+      return [this.#onKey(), this.#random.chance(1, 2) ? once : inner, this.#onKey()];
+    }).flat();
+    return this.#random.chance(1, 3) ? [this.#send([hold, ...requests])] : [this.#send([hold]), this.#send(requests)];
+  }
+
   #steps(): readonly Step[] {
     const dice = this.#random.below(100);
     if (dice < 2) return [{ type: "split", key: this.#pick(this.#values.keys) }];
@@ -306,6 +319,7 @@ class Generator {
       const parts = outer.name === "q.batch" ? this.#inOneSlot([command]) : [command];
       return [this.#send([{ type: "list", words, parts }])];
     }
+    if (dice < 23 && !this.#isForRedis) return this.#lifeOfHold();
     if (dice < 42) return [this.#nextOfTable()];
     return [this.#send(dice < 52 ? this.#several(5, () => this.#any()) : [this.#any()])];
   }

@@ -24,6 +24,8 @@ export interface Context {
   shardOf(this: void, key: string): number;
   /** The key was a hash before the step, or the step has a command that can make it one. */
   mayBeHash(this: void, key: string): boolean;
+  /** This step or an earlier one has a Q.SETTLE or a Q.RELEASE. */
+  mayHaveEndedHold(this: void): boolean;
 }
 
 export interface KnownDifference {
@@ -157,12 +159,29 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
+    text: "An error that says until when amounts are held may give the end of a later hold that is already settled or released. A restart, a split or a transaction over shards can correct that time.",
+    example: commands(
+      "Q.BOUND b MAX 5",
+      "Q.HOLD a 60000 ADD b 4",
+      "Q.HOLD c 90000 ADD b 1",
+      "Q.RELEASE c",
+      "Q.EXTEND a 70000",
+      "INCRBY b 2",
+    ),
+    matches: ({ reply, expected }, { mayHaveEndedHold }) => {
+      const [ours, theirs] = [reply, expected].map(({ text }) => text.replace(/held until [-\d :]+UTC/, ""));
+      return mayHaveEndedHold() && isError(reply) && ours === theirs && reply.text < expected.text;
+    },
+  },
+  {
+    from: "shards",
+    subject: "Other replies",
     text: "While a transaction over shards is open, its additions count against the bounds. So another addition can get `OUTOFBOUNDS` although that transaction then fails. If its node dies, this lasts for some seconds, also for a retry of the same request.",
   },
   {
     from: "shards",
     subject: "Other replies",
-    text: "Each shard remembers only its own part of a `Q.BATCH`. If you use the number of a batch again for other operations, you get `IDEMPOTENCYMISMATCH` only from shards that had a part of the first one. Others apply their part. The SDK never does this.",
+    text: "Each shard remembers only its own part of a `Q.BATCH`. If you use the number of a batch again for other operations, only shards that had a part of the first one refuse it. Others apply their part; if both happens, you get `INDOUBT`. The SDK never does this.",
     example: commands(`Q.BATCH ${session} 1 1 INCR a`, `Q.BATCH ${session} 1 1 INCR b`),
     changesState: true,
     matches: (difference) => is(difference, "q.batch") && fails(difference.expected, /^IDEMPOTENCYMISMATCH/),

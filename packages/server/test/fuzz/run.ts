@@ -152,9 +152,9 @@ class CheckedNode {
       const reply = replies[(end += own.length) - 1] as Reply;
       const isRepeated = this.#checkRepetition(client, request, own, reply);
       const parts = innermost(request, reply);
-      // A known difference: only some shards refuse a batch that has the number of another one.
+      // A known difference: only some shards refuse a batch that has the number of another one. The reply must admit that.
       const isHalfRefused =
-        node.machines.length > 1 && headOf(request) === "q.batch" && /IDEMPOTENCY_?MISMATCH/.test(reply.text);
+        node.machines.length > 1 && headOf(request) === "q.batch" && /^INDOUBT.*IDEMPOTENCY_MISMATCH/.test(reply.text);
       mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
       hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
       for (const part of parts) this.#note(client, part);
@@ -287,6 +287,7 @@ class Run {
   readonly #context: Context = {
     shardOf: (key) => this.#sharded.node.shardOf(key),
     mayBeHash: (key) => this.#hashes.has(key),
+    mayHaveEndedHold: () => this.transcript.some((line) => /Q\.(SETTLE|RELEASE)/.test(line)),
   };
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
