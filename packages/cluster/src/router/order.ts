@@ -6,9 +6,8 @@
  * - Q.SETTLE, Q.RELEASE and Q.EXTEND change counters that they do not name, so the router looks at the hold first. If that does not tell
  *   it the counters, the command keeps its order with all others.
  */
-import { defaultLimits, type OutcomeValue } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
-import { type KnownHold, knownHoldOf } from "../transactions/hold-shares.ts";
+import type { KnownHold } from "../transactions/hold-shares.ts";
 import type { TransactionalCommand } from "./requests.ts";
 
 /**
@@ -24,15 +23,6 @@ export function commutes(command: TransactionalCommand): boolean {
 
 /** Holds of one command that the router looks at. It has no budget of steps for this, and a hold may have long keys. */
 export const holdsLookedAtMax = 16;
-
-/**
- * Reads the outcome of `holdHead`. The counters of a hold never change, but its id can be used again when the hold is forgotten. Undefined:
- * there is no such hold, or it ended so long ago that the id may be that of another one by the time the command runs.
- */
-export function lastingHold(head: OutcomeValue | undefined, nowMs: number): KnownHold | undefined {
-  const hold = knownHoldOf(head);
-  return hold !== null && nowMs < hold.endsAtMs + defaultLimits.holdRetentionMs / 2 ? hold : undefined;
-}
 
 /** The slots that a command names, and those of the counters of its holds. Each once. */
 export function slotsWithHolds(named: readonly number[], holds: readonly KnownHold[]): readonly number[] {

@@ -37,7 +37,7 @@ import {
 } from "../caller.ts";
 import type { SearchResult, ShardSearch } from "../shard-search.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
-import { askHold, isHoldCommand } from "../transactions/hold-shares.ts";
+import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import { SentBack } from "../sent-back.ts";
 import type { TakenBack } from "../taken-back.ts";
@@ -47,7 +47,7 @@ import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathe
 import { ParkedCommands } from "./parked-commands.ts";
 import { askingAgain, joinShares } from "./asking-again.ts";
 import { Lane, type LaneOwner } from "./lane.ts";
-import { commutes, holdsLookedAtMax, lastingHold, slotsWithHolds } from "./order.ts";
+import { commutes, holdsLookedAtMax, slotsWithHolds } from "./order.ts";
 import { commandOf, type TransactionalCommand } from "./requests.ts";
 import type { RouterOptions, Submit, SubmitRead } from "./router-options.ts";
 import { resend, sendAgain, type Ways } from "./sending-again.ts";

@@ -8,6 +8,7 @@
  * Parts do not end by themselves: see hold-parts.ts.
  */
 import {
+  defaultLimits,
   holdFingerprint,
   type KeyName,
   type Operation,
@@ -130,6 +131,15 @@ export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null
       return { key: bytesOf(key), counters: itemsOf(own).map(bytesOf), places: itemsOf(at).map(numberOf) };
     }),
   };
+}
+
+/**
+ * The same for an outcome that may be stale. The counters of a hold never change, but its id can be used again when the hold is forgotten. Undefined:
+ * there is no such hold, or it ended so long ago that the id may be that of another one by the time the command runs.
+ */
+export function lastingHold(head: OutcomeValue | undefined, nowMs: number): KnownHold | undefined {
+  const hold = knownHoldOf(head);
+  return hold !== null && nowMs < hold.endsAtMs + defaultLimits.holdRetentionMs / 2 ? hold : undefined;
 }
 
 /** The operation that asks for it. */

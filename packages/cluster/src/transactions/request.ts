@@ -16,7 +16,7 @@ import { Attempt, type AttemptResult, type No } from "./attempt.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { hasAssumptions, revise } from "./assumptions.ts";
 import { differInValuesOnly, slotsOf } from "./command-shares.ts";
-import { askHold, isHoldCommand } from "./hold-shares.ts";
+import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { type Branch, branchesOf } from "./branches.ts";
 import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes } from "./reply-plan.ts";
@@ -139,7 +139,7 @@ export class Request {
   async #try(): Promise<AttemptResult> {
     const { limits, steps, tidying, once, clock, random, nextId } = this.#options;
     if (this.#command.type !== "transaction" && isHoldCommand(this.#command)) {
-      const head = await steps.ask(keySlot(this.#command.key), askHold(this.#command));
+      const head = await this.#headOf(this.#command);
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
       this.#revised = [{ probed: [head], withheld: [] }];
     }
@@ -175,6 +175,14 @@ export class Request {
     // Reads have no decision. They belong to one moment only if no participant's clock had reached the deadline.
     const isLate = clock.monotonicMs() - beganMs > attemptMs - limits.clocksDifferMs;
     return isReadOnly && isLate && result.type === "done" ? { type: "again", because: "late" } : result;
+  }
+
+  /** The first attempt saves a round if this node knows the hold. If a split has divided the hold since, its shard refuses that attempt. */
+  async #headOf(command: HoldCommand): Promise<OutcomeValue | undefined> {
+    const { steps } = this.#options;
+    const slot = keySlot(command.key);
+    const known = this.#attempt === undefined ? steps.doorOf(slot).machine?.read(askHold(command)) : undefined;
+    return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(slot, askHold(command)) : known;
   }
 
   /** Makes the operations for the next attempt, of what the last one has shown and the present shards. */

@@ -120,7 +120,7 @@ const listedMax = 10_000;
 
 export const holdsQuery: z.ZodType<HoldsQuery> = z.strictObject({
   database: z.coerce.number().int().min(0).max(15).default(0).describe("One of the 16 namespaces"),
-  counter: z.string().min(1).optional().describe("Only holds on this counter"),
+  counter: z.string().min(1).optional().describe("Only holds on this counter, with only their amount of it"),
   owner: z.string().min(1).optional().describe("Only holds of this owner"),
   olderMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open for this time"),
   limit: z.coerce.number().int().min(1).max(listedMax).default(100),
