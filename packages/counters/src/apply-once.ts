@@ -219,12 +219,18 @@ export function answerOnce(state: State, slot: number, once: TransactionOnce): O
   return answer === null ? null : repeated(state, answer, once.first);
 }
 
-/** Stores the reply, unless there is one. */
-export function storeOnce(state: State, slot: number, once: TransactionOnce, reply: OutcomeValue): void {
+/** Stores the reply, unless there is one. `isRefused`: nothing was done, whatever the reply looks like. */
+export function storeOnce(
+  state: State,
+  slot: number,
+  once: TransactionOnce,
+  reply: OutcomeValue,
+  isRefused = false,
+): void {
   takeHead(state, once);
   head.found = state.idempotency.lookup(slot, once.id, 0, once.id.length);
   if (head.found >= 0 && state.idempotency.isPresent(head.found)) return;
-  storeOutcome(state, once.id, slot, reply, isRefusal(undefined, reply));
+  storeOutcome(state, once.id, slot, reply, isRefused || isRefusal(undefined, reply));
 }
 
 function takeHead(state: State, once: TransactionOnce): void {

@@ -106,6 +106,14 @@ test.each([
     steps: [send("Q.ONCE 1 Q.SETTLE a"), send("Q.ONCE 1 Q.SETTLE a"), send("Q.ONCE 2 Q.FENCE a 5 INCR b")],
   },
   {
+    name: "under Q.ONCE, a MULTI whose commands have all failed is forgotten after a minute",
+    steps: [send("MULTI", "Q.SETTLE a", "Q.ONCE 1 EXEC"), sleep(70_000), send("MULTI", "Q.SETTLE a", "Q.ONCE 1 EXEC")],
+  },
+  ...["MSETNX a 1 b 1", "RENAMENX a b"].map((line) => ({
+    name: `so is the 0 of ${line}`,
+    steps: [send("MSET a 1 b 1"), send(`Q.ONCE 1 ${line}`), sleep(70_000), send("DEL a b"), send(`Q.ONCE 1 ${line}`)],
+  })),
+  {
     name: "a batch takes a hold only if its counters are in the slot of its id",
     steps: [
       send("Q.HOLD cart 60000 ADD a 1 ADD b 1", "Q.HOLD {a}cart 60000 ADD a 1"),

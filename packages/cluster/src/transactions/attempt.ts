@@ -15,7 +15,6 @@ import type {
   TransactionOnce,
 } from "@quipu/counters";
 import type { Branch } from "./branches.ts";
-import { storedReply } from "./reply-plan.ts";
 import { isSentBack, type StepResult, type Steps } from "./steps.ts";
 import type { Tidying } from "./tidying.ts";
 
@@ -58,6 +57,8 @@ export interface AttemptOptions {
    * Returns a reason to stop.
    */
   readonly objection: (outcomes: readonly (OutcomeValue | undefined)[]) => No | undefined;
+  /** What is stored under the idempotency key if the transaction commits with these outcomes. */
+  readonly toStore: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
   /** Returns the branches that receive renamed keys, with the values that the other branches have reported in `outcomes`. */
   readonly withValues: (
     targets: readonly Branch[],
@@ -186,7 +187,7 @@ export class Attempt {
     void Promise.all(all.map(({ finished }) => finished)).then(() => {
       if (!isEverywhere) return;
       const remembering = once === null && protocol === "two" ? [] : this.participants.slice(1);
-      tidying.add({ transaction, reply: once === null ? null : storedReply(outcomes), remembering });
+      tidying.add({ transaction, reply: once === null ? null : this.options.toStore(outcomes), remembering });
     });
     return this.#result();
   }

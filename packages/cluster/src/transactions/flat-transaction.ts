@@ -122,7 +122,7 @@ export function flatten(
     ...{ operations, watches, conditions, commands, replies, isArray },
     atomicity: isArray ? command.atomicity : "all",
     anchorSlot: anchorSlotOf(command),
-    unmet: absent.length > 0 ? zero : unmetCondition,
+    unmet: absent.length > 0 || command.type === "rename" ? zero : unmetCondition,
   };
 }
 

@@ -19,7 +19,7 @@ import { differInValuesOnly, slotsOf } from "./command-shares.ts";
 import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { type Branch, branchesOf } from "./branches.ts";
-import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes } from "./reply-plan.ts";
+import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes, storedReply } from "./reply-plan.ts";
 import { type Assumption, Copier, type FlatTransaction, flatten, nothingAssumed } from "./flat-transaction.ts";
 import { threePhase } from "./three-phase.ts";
 import type { Tidying } from "./tidying.ts";
@@ -165,6 +165,7 @@ export class Request {
       once,
       user: this.#options.user,
       objection: (outcomes) => (isJoint ? this.#objection(outcomes) : undefined),
+      toStore: (outcomes) => this.#toStore(outcomes),
       withValues: (targets, outcomes) => this.#withValues(targets, outcomes),
     });
     const { isReadOnly } = this.#attempt;
@@ -216,7 +217,18 @@ export class Request {
   #objection(outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
     const { assumptions, no } = revise(this.#flat, outcomes);
     this.#revised = assumptions;
-    return no;
+    // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
+    const isTaken =
+      this.#command.type === "rename" && this.#flat.replies.every(({ count, probes }) => count === probes);
+    return no ?? (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : undefined);
+  }
+
+  /** A MULTI whose commands have all failed is a refusal, which is forgotten early. The shard sees that in the reply, but not in the outcomes. */
+  #toStore(outcomes: readonly OutcomeValue[]): OutcomeValue {
+    const { isArray, replies, operations } = this.#flat;
+    const items = isArray && outcomes.length === operations.length ? makeReplies(replies, outcomes) : [];
+    const isRefusal = items.length > 0 && items.every(({ type }) => type === "error");
+    return isRefusal ? { type: "array", items } : storedReply(outcomes);
   }
 
   /** False: make a new attempt. */

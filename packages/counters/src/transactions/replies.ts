@@ -33,6 +33,6 @@ export function storeReply(
 export function applyRefuse(state: State, { transaction, once, reply }: RefuseCommand): StepAnswer {
   const known = replyKnown(state, transaction, once);
   if (known !== null) return known;
-  storeReply(state, transaction, once, reply);
+  storeOnce(state, transaction.anchorSlot, once, reply, true);
   return { type: "replied", reply };
 }

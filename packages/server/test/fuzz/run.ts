@@ -54,6 +54,9 @@ const retentionMs = { reply: 600_000, refusal: 60_000 };
 /** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
 const waitMsMax = 65_000;
 
+/** A coordinator stores replies within this time, and their retention begins then. So the clock does not jump before that. */
+const tidyingMs = 300;
+
 const asksToWait = (request: Request): boolean =>
   linesOf(request).some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
 
@@ -336,7 +339,9 @@ class Run {
       await this.#redis?.send([["RESET"]]);
       coverage?.count(step.hasCheckpoint ? "loaded checkpoints" : "replays");
     }
-    await this.#sleep(step.type === "sleep" ? step.ms : 0);
+    const ms = step.type === "sleep" ? step.ms : 0;
+    if (ms > tidyingMs) await this.#sleep(tidyingMs);
+    await this.#sleep(ms > tidyingMs ? ms - tidyingMs : ms);
     const key = this.#areNodesAlike
       ? differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0)
       : undefined;
@@ -419,7 +424,7 @@ class Run {
       request,
     ]);
     for (let at = 0; at < Math.max(replies.length, expected.length); at++) {
-      const [request, reply] = [asked[at] ?? plain("QUIT"), replies[at] ?? none];
+      const [request, reply] = [requestAt(asked, at), replies[at] ?? none];
       const found = differences(request, reply, expected[at] ?? none);
       // Redis keeps what a failed script has done, so the replies after it are about other keys.
       const failed = other === "redis" ? innermost(request, reply).find(isFailedScript) : undefined;
@@ -435,6 +440,14 @@ class Run {
     }
     return true;
   }
+}
+
+/** Visitors send MULTI and EXEC as requests of their own. The reply to such an EXEC is for the requests in between. */
+function requestAt(asked: readonly Request[], at: number): Request {
+  const request = asked[at] ?? plain("QUIT");
+  if (headOf(request) !== "exec") return request;
+  const start = asked.slice(0, at).findLastIndex((each) => each.type === "plain" && headOf(each) === "multi");
+  return start < 0 ? request : { type: "multi", parts: asked.slice(start + 1, at) };
 }
 
 function unknownDifference(other: "shards" | "redis", { request, reply, expected }: Difference): Failure {
