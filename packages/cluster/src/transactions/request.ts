@@ -16,10 +16,10 @@ import { Attempt, type AttemptResult, type No } from "./attempt.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { hasAssumptions, revise } from "./assumptions.ts";
 import { differInValuesOnly, slotsOf } from "./command-shares.ts";
-import { askHold, isHoldCommand } from "./hold-shares.ts";
+import { askHold, type HoldCommand, isHoldCommand, lastingHold } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import { type Branch, branchesOf } from "./branches.ts";
-import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes } from "./reply-plan.ts";
+import { isCheckedByKind, isWholeOrNothing, makeReplies, storedOutcomes, storedReply } from "./reply-plan.ts";
 import { type Assumption, Copier, type FlatTransaction, flatten, nothingAssumed } from "./flat-transaction.ts";
 import { threePhase } from "./three-phase.ts";
 import type { Tidying } from "./tidying.ts";
@@ -139,7 +139,7 @@ export class Request {
   async #try(): Promise<AttemptResult> {
     const { limits, steps, tidying, once, clock, random, nextId } = this.#options;
     if (this.#command.type !== "transaction" && isHoldCommand(this.#command)) {
-      const head = await steps.ask(keySlot(this.#command.key), askHold(this.#command));
+      const head = await this.#headOf(this.#command);
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
       this.#revised = [{ probed: [head], withheld: [] }];
     }
@@ -165,6 +165,7 @@ export class Request {
       once,
       user: this.#options.user,
       objection: (outcomes) => (isJoint ? this.#objection(outcomes) : undefined),
+      toStore: (outcomes) => this.#toStore(outcomes),
       withValues: (targets, outcomes) => this.#withValues(targets, outcomes),
     });
     const { isReadOnly } = this.#attempt;
@@ -175,6 +176,14 @@ export class Request {
     // Reads have no decision. They belong to one moment only if no participant's clock had reached the deadline.
     const isLate = clock.monotonicMs() - beganMs > attemptMs - limits.clocksDifferMs;
     return isReadOnly && isLate && result.type === "done" ? { type: "again", because: "late" } : result;
+  }
+
+  /** The first attempt saves a round if this node knows the hold. If a split has divided the hold since, its shard refuses that attempt. */
+  async #headOf(command: HoldCommand): Promise<OutcomeValue | undefined> {
+    const { steps } = this.#options;
+    const slot = keySlot(command.key);
+    const known = this.#attempt === undefined ? steps.doorOf(slot).machine?.read(askHold(command)) : undefined;
+    return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(slot, askHold(command)) : known;
   }
 
   /** Makes the operations for the next attempt, of what the last one has shown and the present shards. */
@@ -208,7 +217,18 @@ export class Request {
   #objection(outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
     const { assumptions, no } = revise(this.#flat, outcomes);
     this.#revised = assumptions;
-    return no;
+    // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
+    const isTaken =
+      this.#command.type === "rename" && this.#flat.replies.every(({ count, probes }) => count === probes);
+    return no ?? (isTaken ? { type: "refused", place: -1, code: "PRECONDITION_FAILED" } : undefined);
+  }
+
+  /** A MULTI whose commands have all failed is a refusal, which is forgotten early. The shard sees that in the reply, but not in the outcomes. */
+  #toStore(outcomes: readonly OutcomeValue[]): OutcomeValue {
+    const { isArray, replies, operations } = this.#flat;
+    const items = isArray && outcomes.length === operations.length ? makeReplies(replies, outcomes) : [];
+    const isRefusal = items.length > 0 && items.every(({ type }) => type === "error");
+    return isRefusal ? { type: "array", items } : storedReply(outcomes);
   }
 
   /** False: make a new attempt. */
@@ -281,6 +301,13 @@ export class Request {
       { type: "refuse", transaction, once, reply },
       this.untilMs,
     );
+    // The step carries only the code of an error. As on one shard, the first request gets the details too.
+    const isOwn =
+      result.type === "replied" &&
+      result.reply.type === "error" &&
+      reply.type === "error" &&
+      result.reply.code === reply.code;
+    if (isOwn) return await this.#isRefused({ ...result, reply });
     if (result.type === "replied" || result.type === "pending") return await this.#isRefused(result);
     this.#fail(
       this.#unanswered,

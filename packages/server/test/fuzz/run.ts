@@ -54,6 +54,12 @@ const retentionMs = { reply: 600_000, refusal: 60_000 };
 /** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
 const waitMsMax = 65_000;
 
+/** A coordinator stores replies within this time, and their retention begins then. So the clock does not jump before that. */
+const tidyingMs = 300;
+
+const asksToWait = (request: Request): boolean =>
+  linesOf(request).some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
+
 const storedKeysOf = (node: MemoryNode): readonly StoredKey[] =>
   node.entries.flat().flatMap(({ content }) => content ?? []);
 
@@ -127,7 +133,7 @@ class CheckedNode {
     const [before, beforeMs] = [node.entries, node.nowMs];
     const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
     const lines = linesByRequest.flat();
-    const mayWait = lines.some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
+    const mayWait = requests.some(asksToWait);
     const replies = await node.send(client, lines, mayWait ? waitMsMax : 0);
     if (replies === undefined) {
       if (mayWait) throw new EndOfScenario();
@@ -149,9 +155,9 @@ class CheckedNode {
       const reply = replies[(end += own.length) - 1] as Reply;
       const isRepeated = this.#checkRepetition(client, request, own, reply);
       const parts = innermost(request, reply);
-      // A known difference: only some shards refuse a batch that has the number of another one.
+      // A known difference: only some shards refuse a batch that has the number of another one. The reply must admit that.
       const isHalfRefused =
-        node.machines.length > 1 && headOf(request) === "q.batch" && /IDEMPOTENCY_?MISMATCH/.test(reply.text);
+        node.machines.length > 1 && headOf(request) === "q.batch" && /^INDOUBT.*IDEMPOTENCY_MISMATCH/.test(reply.text);
       mustBeUnchanged &&= isRepeated || (!isHalfRefused && parts.every(hasChangedNothing));
       hasUndone ||= parts.some((part) => part.request.type !== "plain" && isError(part.reply));
       for (const part of parts) this.#note(client, part);
@@ -280,13 +286,11 @@ class Run {
   /** False after a known difference has given the nodes different states. */
   #areNodesAlike = true;
   #client = "admin";
-  #hasWaitedWithHolds = false;
   #hashes: ReadonlySet<string> = new Set();
   readonly #context: Context = {
     shardOf: (key) => this.#sharded.node.shardOf(key),
     mayBeHash: (key) => this.#hashes.has(key),
-    elapsedMs: () => this.#single.node.nowMs - startMs,
-    hasWaitedWithHolds: () => this.#hasWaitedWithHolds,
+    mayHaveEndedHold: () => this.transcript.some((line) => /Q\.(SETTLE|RELEASE)/.test(line)),
   };
 
   constructor(scenario: Scenario, options: RunOptions, thrown: unknown[]) {
@@ -324,7 +328,7 @@ class Run {
 
   async step(step: Step): Promise<void> {
     const { coverage } = this.#options;
-    if (step.type === "send") await this.#send(step);
+    if (step.type === "send") await this.#sendInPieces(step);
     else if (step.type === "sleep") this.transcript.push(`# ${step.ms} ms pass`);
     else if (step.type === "split") {
       this.transcript.push(`# the shard of ${printed([step.key])} is split at the slot of this key`);
@@ -335,7 +339,9 @@ class Run {
       await this.#redis?.send([["RESET"]]);
       coverage?.count(step.hasCheckpoint ? "loaded checkpoints" : "replays");
     }
-    await this.#sleep(step.type === "sleep" ? step.ms : 0);
+    const ms = step.type === "sleep" ? step.ms : 0;
+    if (ms > tidyingMs) await this.#sleep(tidyingMs);
+    await this.#sleep(ms > tidyingMs ? ms - tidyingMs : ms);
     const key = this.#areNodesAlike
       ? differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0)
       : undefined;
@@ -355,6 +361,23 @@ class Run {
     }
   }
 
+  /**
+   * A hold may expire while a request waits, and its amounts come back on other shards a moment later. So if there are holds, the rest of
+   * the pipeline is sent after that moment.
+   */
+  async #sendInPieces(step: SendStep): Promise<void> {
+    const { requests, client } = step;
+    const end = requests.findIndex(asksToWait) + 1;
+    const hasHolds = (): boolean =>
+      this.#single.node.entries.flat().some(({ table }) => table === "h") ||
+      requests.slice(0, end).flatMap(linesOf).flat().includes("Q.HOLD");
+    if (end === 0 || end === requests.length || client.endsWith("visitor") || !hasHolds())
+      return await this.#send(step);
+    await this.#send({ ...step, requests: requests.slice(0, end) });
+    await this.#sleep(0);
+    await this.#sendInPieces({ ...step, requests: requests.slice(end) });
+  }
+
   async #send(step: SendStep): Promise<void> {
     if (step.client !== this.#client || step.client.endsWith("visitor")) this.transcript.push(`# as ${step.client}`);
     this.#client = step.client;
@@ -367,11 +390,7 @@ class Run {
         .flatMap(treeOf)
         .flatMap((part) => (part.type === "plain" && /^h(m?set|incr)/.test(headOf(part)) ? keysOf(part.words) : [])),
     ]);
-    const beforeMs = this.#single.node.nowMs;
-    const hasHolds =
-      storedKeysOf(this.#single.node).some(({ held }) => held !== "0") || lines.flat().includes("Q.HOLD");
     const single = await this.#single.send(step);
-    this.#hasWaitedWithHolds = hasHolds && this.#single.node.nowMs > beforeMs;
     const sharded = await this.#sharded.send(step);
     if (this.#areNodesAlike) {
       this.#areNodesAlike = this.#compare("shards", step, sharded, single);
@@ -405,7 +424,7 @@ class Run {
       request,
     ]);
     for (let at = 0; at < Math.max(replies.length, expected.length); at++) {
-      const [request, reply] = [asked[at] ?? plain("QUIT"), replies[at] ?? none];
+      const [request, reply] = [requestAt(asked, at), replies[at] ?? none];
       const found = differences(request, reply, expected[at] ?? none);
       // Redis keeps what a failed script has done, so the replies after it are about other keys.
       const failed = other === "redis" ? innermost(request, reply).find(isFailedScript) : undefined;
@@ -421,6 +440,14 @@ class Run {
     }
     return true;
   }
+}
+
+/** Visitors send MULTI and EXEC as requests of their own. The reply to such an EXEC is for the requests in between. */
+function requestAt(asked: readonly Request[], at: number): Request {
+  const request = asked[at] ?? plain("QUIT");
+  if (headOf(request) !== "exec") return request;
+  const start = asked.slice(0, at).findLastIndex((each) => each.type === "plain" && headOf(each) === "multi");
+  return start < 0 ? request : { type: "multi", parts: asked.slice(start + 1, at) };
 }
 
 function unknownDifference(other: "shards" | "redis", { request, reply, expected }: Difference): Failure {
