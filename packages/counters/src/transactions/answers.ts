@@ -5,7 +5,13 @@
 import type { ErrorCode } from "@quipu/core";
 import type { ErrorDetail, OutcomeValue } from "../outcome.ts";
 import type { CommitProtocol, TransactionId } from "./transaction-id.ts";
-import type { Accepted } from "./commands.ts";
+
+/** The last `preCommit` that a participant has accepted. */
+export interface Accepted {
+  readonly attempt: number;
+  readonly commit: boolean;
+  readonly decidedAtMs: number;
+}
 
 /** The outcome of one operation, with its place in the whole transaction. */
 export interface PlacedOutcome {

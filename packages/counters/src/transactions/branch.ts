@@ -7,10 +7,9 @@ import type { Int64 } from "@quipu/core";
 import type { CounterContent } from "../counter-entry.ts";
 import type { KeyName } from "../keys.ts";
 import type { Age } from "./age.ts";
-import type { PlacedOutcome } from "./answers.ts";
+import type { Accepted, PlacedOutcome } from "./answers.ts";
 import type { CommitProtocol, TransactionId, TransactionOnce } from "./transaction-id.ts";
 import type { OfTransaction } from "./transaction-map.ts";
-import type { Accepted } from "./commands.ts";
 
 /** The change of one counter, hash or field. */
 export interface EntryChange extends KeyName {

@@ -2,8 +2,7 @@
 import { InvariantViolation, unreachable } from "@quipu/core";
 import type { OutcomeValue } from "../outcome.ts";
 import { array, failure, integer, nil, one, zero } from "../outcomes.ts";
-import type { PlacedOutcome, StepAnswer } from "./answers.ts";
-import type { Accepted } from "./commands.ts";
+import type { Accepted, PlacedOutcome, StepAnswer } from "./answers.ts";
 
 /** Stable for ever: answers travel between nodes. */
 const kinds: Readonly<Record<Exclude<StepAnswer["type"], "failed">, number>> = {

@@ -140,9 +140,6 @@ export interface PreCommitCommand extends OfTransaction {
   readonly decidedAtMs: number;
 }
 
-/** The last `preCommit` that a participant has accepted. */
-export type Accepted = Pick<PreCommitCommand, "attempt" | "commit" | "decidedAtMs">;
-
 /** The decision reaches a participant. Reservations become values, or go. */
 export interface FinishCommand extends OfTransaction {
   readonly type: "finish";

@@ -389,7 +389,13 @@ const anyStep: fc.Arbitrary<TransactionStep> = fc.oneof(
   fc.record({ type: fc.constant("decide" as const), ...timed, preparedAtMs: anyCount }),
   fc.record({ type: fc.constant("resolve" as const), ...ofTransaction }),
   fc.record({ type: fc.constant("attempt" as const), ...ofTransaction, attempt: anyCount }),
-  fc.record({ type: fc.constant("preCommit" as const), ...ofTransaction, attempt: anyCount, commit: flag }),
+  fc.record({
+    type: fc.constant("preCommit" as const),
+    ...ofTransaction,
+    attempt: anyCount,
+    commit: flag,
+    decidedAtMs: anyCount,
+  }),
   fc.record({ type: fc.constant("finish" as const), ...ofTransaction, commit: flag, decidedAtMs: anyCount }),
   fc.record({ type: fc.constant("forget" as const), transactions: fc.array(anyTransaction, { maxLength: 3 }) }),
 );
