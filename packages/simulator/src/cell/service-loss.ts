@@ -30,6 +30,7 @@ export const losingSwarm: Partial<CellSwarm> = {
   wipes: 0,
   setBacks: 0,
   bitFlipPercent: 0,
+  misdirectedWrites: 0,
   memberChanges: 0,
   minorityStaysDead: false,
 };
