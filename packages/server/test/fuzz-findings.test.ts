@@ -127,6 +127,10 @@ test.each([
     ],
   },
   {
+    name: "a second Q.SETTLE in a MULTI, after a first one that a counter on another shard refuses",
+    steps: [send("Q.HOLD cart2 60000 ADD a 5"), multi("Q.BOUND c MAX 3", "Q.SETTLE cart2 ADD c 4", "Q.SETTLE cart2")],
+  },
+  {
     name: "a MULTI of commands on whole databases",
     steps: [
       send("MSET a 1 b 1"),
