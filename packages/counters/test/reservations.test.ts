@@ -55,17 +55,17 @@ test("adds go on beside what is reserved for long, on its own key as far as ther
   shard.run(bound("stock", 0, 100));
   shard.step(prepare(1, [add("stock", -7), add("new", 1)]));
   const others = Array.from({ length: 8 }, (_, index) => add(`other ${index}`, 1));
-  for (const operation of [add("stock", -3), add("stock", -1), add("stock", 90), add("new", 2), ...others]) {
+  for (const operation of [add("stock", -3), add("stock", 90), add("new", 2), ...others]) {
     shard.builder.command(operation);
   }
-  expect(shard.applyAll()).toEqual(["7", "OUT_OF_BOUNDS", "97", "2", ...others.map(() => "1")]);
+  expect(shard.applyAll()).toEqual(["7", "97", "2", ...others.map(() => "1")]);
   const once = { type: "once", id: bytes("id"), retentionMs: 1_000, bornAtMs: null } as const;
-  expect(shard.run({ ...once, command: add("stock", -91) })).toBe("OUT_OF_BOUNDS");
   const restored = shard.restored();
   for (const each of [shard, restored]) {
     expect(each.run(add("stock", -90))).toBe("7");
-    expect(each.run(add("stock", -1))).toBe("OUT_OF_BOUNDS");
+    expect(each.run({ ...once, command: add("stock", -1) })).toBe("waits");
     each.step(finish(1, true));
+    expect(each.takeResumed().map(([, outcome]) => outcome)).toEqual(["OUT_OF_BOUNDS"]);
     expect([each.get("stock"), each.get("new"), each.machine.claimedKeys]).toEqual(["0", "3", 0]);
   }
   expect(restored.machine.stateHash()).toBe(shard.machine.stateHash());

@@ -88,7 +88,7 @@ export function shareExtend(operation: Variant<"extend">, known: KnownHold | nul
 export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): Shares {
   const { database, key, amounts } = operation;
   // No amounts and too many parts: if the hold is open after all, its shard refuses this too, and the next attempt knows it.
-  if (known === null || (!known.isOpen && known.counters.length + known.parts.length === 0))
+  if (known === null || (amounts === null && !known.isOpen && known.counters.length + known.parts.length === 0))
     return { operations: [{ ...operation, amounts: [], parts: slotCount }], reply: { type: "settle" } };
   const { counters, places, parts } = known;
   // Only a hold with parts knows the places of its amounts; without, they are in order.
