@@ -54,6 +54,8 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     const branch = branchAt(slot);
     const isScript = operation.type === "runScript" || operation.type === "readScript";
     if (operation.type === "rename") for (const other of others) branchAt(other);
+    // If a split has divided the hold since the coordinator looked at it, the branch is not sent.
+    if (operation.type === "settle") for (const other of others) branch.slots.add(other);
     if (isScript && others.some((other) => branchAt(other) !== branch)) {
       throw new QuipuError("CROSS_SLOT", "the keys of a script are on different shards; give them the same {hash tag}");
     }
