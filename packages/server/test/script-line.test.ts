@@ -53,6 +53,14 @@ test("also if they come from several connections at once", async () => {
   expect(counts).toEqual([1, 1]);
 });
 
+test("connections that are closed leave the line, so that one client cannot make it as long as it likes", async () => {
+  const node = await started();
+  const counts = additionsByRecord(node);
+  await node.sendAndLeave(times(20, long));
+  await node.send("admin", [long]);
+  expect(counts).toEqual([1, 1]);
+});
+
 test("a connection does not begin with several requests of thousands of keys in one record", async () => {
   const node = await started(600_000);
   const counts = additionsByRecord(node);

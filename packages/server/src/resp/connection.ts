@@ -117,7 +117,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     socket.on("end", () => this.#ended());
     // "close" follows. A client that disconnects is not an error.
     socket.on("error", () => socket.destroy());
-    socket.on("close", () => door.connectionClosed(this));
+    socket.on("close", () => this.#closed());
   }
 
   // RespConnection
@@ -226,7 +226,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (!this.#countCost(command) || !scriptLine.concerns(command)) return replica.submit(this, tag, request);
     const silence = this.#silence;
     this.#isInLine = true;
-    scriptLine.enter(command, (turn) => {
+    scriptLine.enter(this, command, (turn) => {
       this.#isInLine = false;
       this.#turns.push({ turn, settled: this.#settled + this.pendingOrdered });
       const later = this.#silence;
@@ -406,6 +406,14 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #ended(): void {
     this.#hasEnded = true;
     this.#closeIfAnswered();
+  }
+
+  #closed(): void {
+    if (this.door.scriptLine.leave(this)) {
+      this.pendingOrdered -= 1;
+      this.door.turns.countPending(this);
+    }
+    this.door.connectionClosed(this);
   }
 
   #drained(): void {

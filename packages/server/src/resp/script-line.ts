@@ -6,7 +6,6 @@
  */
 import type { Clock } from "@quipu/core";
 import { type Command, type CounterMachine, operationsOf, scriptName } from "@quipu/counters";
-import { Fifo } from "./fifo.ts";
 
 /** Expected steps of the requests in progress: some ten milliseconds. A request with more goes alone. */
 const stepsMax = 300_000;
@@ -45,8 +44,8 @@ export class ScriptLine {
   /** What is expected of a script that was never sent here. It halves with each new one that turns out to be short. */
   #stepsOfNew = stepsMax;
   #stepsInProgress = 0;
-  readonly #waiting = new Fifo<Waiting>();
-  #first: Waiting | undefined;
+  /** By connection, in the order of arrival. */
+  readonly #waiting = new Map<object, Waiting>();
   #isScheduled = false;
 
   /** `machines`: the replicas of this node. */
@@ -63,10 +62,15 @@ export class ScriptLine {
     return this.#stepsOf(callsOf(command)) >= shortStepsMax;
   }
 
-  /** Calls `start` when the command may go to the log, perhaps at once. */
-  enter(command: Command, start: (turn: Turn) => void): void {
-    this.#waiting.push({ calls: callsOf(command), start });
-    if (this.#first === undefined && !this.#isScheduled) this.#startNext();
+  /** Calls `start` when the command may go to the log, perhaps at once. A connection has at most one command in the line. */
+  enter(connection: object, command: Command, start: (turn: Turn) => void): void {
+    this.#waiting.set(connection, { calls: callsOf(command), start });
+    if (this.#waiting.size === 1 && !this.#isScheduled) this.#startNext();
+  }
+
+  /** The connection is closed, so its command never starts. Otherwise no limit on clients would limit the line. False: it had none. */
+  leave(connection: object): boolean {
+    return this.#waiting.delete(connection);
   }
 
   #stepsOf(calls: readonly Call[]): number {
@@ -91,11 +95,10 @@ export class ScriptLine {
   }
 
   #startNext(): void {
-    while ((this.#first ??= this.#waiting.shift()) !== undefined) {
-      const { calls, start } = this.#first;
+    for (const [connection, { calls, start }] of this.#waiting) {
       const steps = Math.ceil(this.#stepsOf(calls));
       if (this.#stepsInProgress + steps > stepsMax) return;
-      this.#first = undefined;
+      this.#waiting.delete(connection);
       start(this.#begin(calls, steps));
     }
   }

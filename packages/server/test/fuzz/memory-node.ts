@@ -264,6 +264,18 @@ export class MemoryNode {
     return isVisitor || replies.length === lines.length ? replies.splice(0) : undefined;
   }
 
+  /** Sends each command on a connection of its own, and resets these connections without waiting for a reply. */
+  async sendAndLeave(lines: readonly Words[]): Promise<void> {
+    const { plain, admin } = this.#up;
+    for (const line of lines) {
+      const socket = new MemorySocket();
+      plain.accept(socket, admin);
+      socket.once("data", () => socket.destroy());
+      socket.push(encode([line]));
+    }
+    await this.#settle();
+  }
+
   /** Lets time pass. More than a few seconds pass in one jump, as for a process that was paused. */
   async sleepUntil(untilMs: number): Promise<void> {
     const clock = this.#clock;
