@@ -41,8 +41,15 @@ const itemSteps = 5;
 /** With each run, an earlier long one counts less by this factor. After 170 short runs, a million steps are forgotten. */
 const stepsFading = 31 / 32;
 
+/**
+ * By name, what compiling the last scripts has shown in this process: null, or the mistake. All shards of a node load a script at the same
+ * moment, and only those that run it have to compile it again. It depends on the text alone, so it changes no reply and no steps.
+ */
+const verdicts = new Map<string, string | null>();
+const verdictsMax = 256;
+
 interface Compiled {
-  readonly script: LuaFunction;
+  readonly script: () => LuaFunction;
   readonly isReadOnly: boolean;
   /** The last request that has spent the steps to compile it. */
   request: number;
@@ -129,7 +136,7 @@ export class StateScriptRunner implements ScriptRunner {
     if (compareBytes(sha1(source), hash) !== 0) return failure("INVALID_ARGUMENT");
     try {
       const { text, isReadOnly } = readShebang(stringOfBytes(source));
-      const compiled = { script: this.#lua.compile(text), isReadOnly, request, steps: undefined };
+      const compiled = { script: this.#checked(name, text), isReadOnly, request, steps: undefined };
       this.#compiledBytes += Math.max(source.length, compiledBytesMin);
       this.#compiled.set(name, compiled);
       return compiled;
@@ -139,6 +146,24 @@ export class StateScriptRunner implements ScriptRunner {
       if (!(error instanceof LuaError)) throw error;
       return textOutcome(errorReply(`ERR Error compiling script (new function): ${error.message}`));
     }
+  }
+
+  /** Throws LuaError if the text has a mistake. */
+  #checked(name: string, text: string): () => LuaFunction {
+    let script: LuaFunction | undefined;
+    if (!verdicts.has(name)) {
+      if (verdicts.size >= verdictsMax) verdicts.clear();
+      try {
+        script = this.#lua.compile(text);
+        verdicts.set(name, null);
+      } catch (error) {
+        if (!(error instanceof LuaError)) throw error;
+        verdicts.set(name, error.message);
+      }
+    }
+    const mistake = verdicts.get(name);
+    if (typeof mistake === "string") throw new LuaError(mistake);
+    return () => (script ??= this.#lua.compile(text));
   }
 
   run(call: ScriptCall): OutcomeValue {
@@ -161,7 +186,7 @@ export class StateScriptRunner implements ScriptRunner {
 
   #runCompiled(compiled: Compiled, call: ScriptCall, nowMs: number | undefined): OutcomeValue {
     const state = this.#state;
-    const { script } = compiled;
+    const script = compiled.script();
     const isReadOnly = compiled.isReadOnly || nowMs !== undefined;
     const { spent } = state.budget;
     const { index, outcomeBytesLeft } = state;
