@@ -7,7 +7,9 @@ import type { Command } from "../src/command.ts";
 import { type KeyChange } from "../src/history/key-change.ts";
 import { KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine.ts";
+import { notedKeysMax } from "../src/operations/flush.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
+import { versionAt } from "../src/version.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
 import { holdOperation } from "./support/hold-operations.ts";
@@ -158,6 +160,19 @@ test("a late copy of a batch that the client gave up is not applied, though the 
     history.apply(position, record);
   }
   expect(history.value).toBe(1);
+});
+
+test("a transaction that watches an absent key needs the whole shard, because removals in other slots give it its version", () => {
+  const feed = new Feed();
+  const others = Array.from({ length: notedKeysMax + 1 }, (_, index) => add(`{other}${index}`, 1));
+  const log = [logged(feed, others, 10), logged(feed, [{ type: "flush", database: 0 }], 11)];
+  const name = { database: 0, key: bytesOf("a") };
+  const watches = [{ ...name, version: versionAt(feed.machine["state"], name) }];
+  const operations = [{ type: "add", ...name, delta: 7 }] as const;
+  log.push(logged(feed, [{ type: "transaction", watches, conditions: [], atomicity: "each", operations }], 12));
+  const [part, whole] = [historyOf("a", false), historyOf("a", true)];
+  for (const history of [part, whole]) for (const { position, record } of log) history.apply(position, record);
+  expect((part.isTied ? whole : part).value).toBe(7);
 });
 
 test("records that are void or come twice change nothing", () => {

@@ -169,7 +169,7 @@ export class KeyHistory {
       return machine.pass(this.#reader.position, 1, operationsOf(command).length, batch);
     }
     // The record is applied to its end, as the machine wants it, but nothing of it counts.
-    if (relation === "tied") this.#isTied = true;
+    if (relation === "tied" || this.#watchesAbsentKey(command)) this.#isTied = true;
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
     if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
@@ -179,6 +179,16 @@ export class KeyHistory {
       const cause = this.#takeLater(this.#causeOf(command).transaction ?? "");
       this.#compareNearExpiry(command.commit ? cause : { ...cause, user: null }, expiresAtMs);
     } else if (this.#hasChanged()) this.#compareNearExpiry(this.#causeOf(command), expiresAtMs);
+  }
+
+  /** The version of a key that does not exist depends on what was removed in other slots (removals.ts). */
+  #watchesAbsentKey(command: Command): boolean {
+    if (this.#options.isWhole) return false;
+    const inner = command.type === "once" ? command.command : command;
+    const watches = inner.type === "transaction" ? inner.watches : "work" in inner ? inner.work.watches : [];
+    return watches.some(
+      ({ database, key }) => keySlot(key) === this.#slot && this.#machine.find(database, key, 0, key.length) < 0,
+    );
   }
 
   #noteWaiting(command: Command): void {
