@@ -40,6 +40,13 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
     return (await openTestDoor({}, { wrap: wrap as never })).client;
   }
 
+  test("a MULTI has at most 16 commands that go to every shard", async () => {
+    const client = await (await open())();
+    await multi(client, Array<string>(16).fill("SCRIPT FLUSH"), `*16\r\n${"+OK\r\n".repeat(16)}`);
+    client.lines("MULTI", ...Array<string>(17).fill("SCRIPT FLUSH"), "EXEC", "ECHO end");
+    expect(await client.takeThrough("end\r\n")).toMatch(/-EXECABORT .*at most 16 commands/);
+  });
+
   test("after EVAL, EVALSHA works for all keys: in the same pipeline, and on other connections", async () => {
     const connect = await open();
     const [client, other] = [await connect(), await connect()];

@@ -90,15 +90,14 @@ test.skipIf(etcdMissing() !== undefined)(
   async () => {
     const etcd = await startEtcd();
     onTestFinished(() => etcd.stop());
-    const start = async (name: string): Promise<ChildServer> => {
+    const start = async (name: string, version: Partial<typeof withBug> = withBug): Promise<ChildServer> => {
       const extraArguments = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
-      const server = await ChildServer.start({ dataDirectory: path.join(root, name), extraArguments, ...withBug });
+      const server = await ChildServer.start({ dataDirectory: path.join(root, name), extraArguments, ...version });
       onTestFinished(() => server.killNow());
       return server;
     };
-    const [first, second, lost] = [await start("first"), await start("second"), await start("third")];
+    const [first, second, lost] = [await start("first"), await start("second"), await start("third", {})];
     await ask(first, "SET", "b", "5");
-    await lost.stop("SIGKILL");
     expect(await ask(first, "INCR", "{b}poison")).toContain("INDOUBT");
     const words = [...(await advisedWords(first)), "--accept-loss"];
     await expect
@@ -106,6 +105,8 @@ test.skipIf(etcdMissing() !== undefined)(
       .toMatch(/1 other data directory .*node 3\b/);
     expect(await quipu(first, ...words, "--others-are-lost")).toMatchObject({ code: 0 });
     for (const server of [first, second]) await expect.poll(() => ask(server, "KEYS", "*"), patience).toBe('["b"]');
+    // The third node has no bug. It was not lost either, so it has to end by itself.
+    await expect.poll(() => ask(lost, "PING"), patience).toContain("ECONNREFUSED");
     await expect(lost.restart()).rejects.toThrow("start it with an empty data directory");
     expect(await ask(await start("fourth"), "KEYS", "*")).toBe('["b"]');
 

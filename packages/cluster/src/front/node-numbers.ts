@@ -69,10 +69,7 @@ export class NodeNumbers {
     const { node } = own.identity;
     for (let attempt = 0; attempt < attemptsMax; attempt++) {
       const { version, value } = await this.#starts(node);
-      if (value.isRetired === true) {
-        const why = `node ${node} was given up as lost when a command was voided, and its state may differ from that of the others`;
-        throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${why}; start it with an empty data directory`);
-      }
+      if (value.isRetired === true) throw retired(node);
       const last = Math.max(own.identity.incarnation, value.incarnation);
       if (last >= incarnationMax) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `node ${node} has no number left`);
       const incarnation = last + 1;
@@ -107,6 +104,11 @@ export class NodeNumbers {
       }
     }
     return found;
+  }
+
+  /** Why this node may not go on; undefined unless it was retired. */
+  async retirement(node: number): Promise<QuipuError | undefined> {
+    return (await this.#starts(node)).value.isRetired === true ? retired(node) : undefined;
   }
 
   /** From now on, {@link NodeNumbers.nextIdentity} rejects on this node. */
@@ -163,6 +165,11 @@ export class NodeNumbers {
     const draw = (): string => this.#random.uint32().toString(16).padStart(8, "0");
     return draw() + draw();
   }
+}
+
+function retired(node: number): QuipuError {
+  const why = `node ${node} was given up as lost when a command was voided, and its state may differ from that of the others`;
+  return new QuipuError("DATA_DIRECTORY_UNUSABLE", `${why}; start it with an empty data directory`);
 }
 
 function startsKey(node: number): string {

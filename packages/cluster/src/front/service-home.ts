@@ -18,6 +18,7 @@ import { ShardMap } from "@quipu/routing";
 import type { NodeHome } from "../cell/node-home.ts";
 import type { ReplicaLimits } from "../limits.ts";
 import { isTemporary } from "../log-errors.ts";
+import { Recurring } from "../recurring.ts";
 import type { WriterIdentity } from "../replica-options.ts";
 import { SnapshotRepository } from "../snapshot/repository.ts";
 import { RepositoryLink } from "../snapshot/repository-link.ts";
@@ -59,6 +60,8 @@ const snapshotPrefix = "snapshot/0/";
 
 /** Pause before a service that does not answer is asked again. */
 const retryMs = 500;
+/** An operator may take a node for lost that still runs. It serves for at most this long, once it reaches the service. */
+const retirementCheckMs = 2_000;
 /** The chain may change while its segments are opened. */
 const openAttemptsMax = 5;
 
@@ -67,7 +70,8 @@ export async function openServiceHome(home: ServiceHomeOptions, surroundings: Su
   const { service, metadata } = home;
   const { clock, random, onFatal } = surroundings;
   const numbers = new NodeNumbers({ metadata, registers: service.registers, home, random });
-  const member = memberId(await untilAnswered(surroundings, () => numbers.node()));
+  const node = await untilAnswered(surroundings, () => numbers.node());
+  const member = memberId(node);
   const { blobs, valueBytesMax } = service;
   const repository = new SnapshotRepository({ blobs, valueBytesMax, prefix: snapshotPrefix, clock, random });
   const link = new RepositoryLink(member, repository, onFatal);
@@ -78,6 +82,12 @@ export async function openServiceHome(home: ServiceHomeOptions, surroundings: Su
     await untilAnswered(surroundings, () => stopReports.refresh());
     return identity;
   };
+  const checkRetirement = async (): Promise<void> => {
+    // A service that does not answer is asked again the next time.
+    const retirement = await numbers.retirement(node).catch(() => undefined);
+    if (retirement !== undefined) onFatal(retirement);
+  };
+  const checks = new Recurring({ clock, random, everyMs: retirementCheckMs, run: checkRetirement });
   return {
     member,
     stopReports,
@@ -88,7 +98,10 @@ export async function openServiceHome(home: ServiceHomeOptions, surroundings: Su
     // Also beside segments in another service: a new node looks for snapshots at home.
     snapshots: { placeOf: () => "home", repositoryOf: () => Promise.resolve(repository) },
     suspend: () => undefined,
-    close: () => log.close(),
+    close: () => {
+      void checks.close();
+      return log.close();
+    },
   };
 }
 

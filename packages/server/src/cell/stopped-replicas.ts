@@ -87,7 +87,7 @@ export async function voidCommandInService(node: CellNode | undefined, request: 
     const who = silent.length === 1 ? "1 other data directory" : `${silent.length} other data directories`;
     const problem = `${who} of this log (node ${silent.slice(0, nodesShownMax).join(", ")}) may have applied the command`;
     const todo =
-      "Start each node with this version, and repeat when it has stopped too. If they are lost for good, add --others-are-lost";
+      "Start each node with this version, and repeat when it has stopped too. If one of them serves, it has applied the command: do not void it. If they are lost for good, add --others-are-lost";
     throw new QuipuError("CONFLICT", `${problem}. ${todo}. Nothing was changed`);
   }
   if (acceptLoss) await reports.retire(silent);

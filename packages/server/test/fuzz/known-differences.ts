@@ -390,7 +390,7 @@ const transactions = about("Transactions", [
     text: "After `WATCH` of a key that does not exist, `EXEC` can return nil although the key did not change: with a chance of 1 in 16,384 for each other key that is deleted in between. Retry, as after any nil.",
   },
   {
-    text: "In a `MULTI`, commands on whole databases (`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`) can stand before and after the commands on keys and the scripts, but not between them. `FLUSHDB`, `FLUSHALL` and `SCRIPT FLUSH` cannot be together with those, or with `WATCH`. Otherwise `EXEC` replies `EXECABORT`, because several shards could not do it.",
+    text: "In a `MULTI`, up to 16 commands on whole databases (`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`) can stand before and after the commands on keys and the scripts, but not between them. `FLUSHDB`, `FLUSHALL` and `SCRIPT FLUSH` cannot be together with those, or with `WATCH`. Otherwise `EXEC` replies `EXECABORT`, because several shards could not do it.",
     example: [multi(...commands("INCR a", "DBSIZE", "INCR a"))],
     changesState: true,
     matches: (difference) =>

@@ -67,9 +67,14 @@ export function takeTransaction(connection: RespConnection, outer?: string): Bui
   return { command, isLocal, context: isSelecting ? selectingContext(connection, databaseBefore, context) : context };
 }
 
+/** Each of them goes to every shard. One for each database is more than clients use. */
+const wholeCommandsMax = 16;
+
 /** What several shards cannot do is refused on one shard too, so that a split breaks no application (decision 0069). */
 function refusalOfWhole(command: TransactionCommand, outer: string | undefined): string | undefined {
-  if (!command.operations.some(isOnDatabase)) return undefined;
+  const count = command.operations.filter(isOnDatabase).length;
+  if (count === 0) return undefined;
+  if (count > wholeCommandsMax) return `a MULTI has at most ${wholeCommandsMax} commands on whole databases`;
   if (outer !== undefined) return `${outer} takes no commands on whole databases`;
   if (divideMulti(command) !== undefined) return undefined;
   return "reads of whole databases (DBSIZE, KEYS, SCAN) cannot stand between commands on keys; FLUSHDB, FLUSHALL and SCRIPT FLUSH cannot be together with commands on keys, or with WATCH";
