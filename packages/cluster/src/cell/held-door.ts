@@ -9,6 +9,7 @@ import { noFigures } from "../guest/remote-summary.ts";
 import { defaultReplicaLimits } from "../limits.ts";
 import { ParkedCommands } from "../router/parked-commands.ts";
 import { commandOf } from "../router/requests.ts";
+import type { TakenBack } from "../taken-back.ts";
 
 interface HeldRequest {
   readonly caller: Caller;
@@ -65,6 +66,11 @@ export class HeldDoor implements OneShardDoor {
     this.#target = target;
     this.#cancelWatch?.();
     for (const { caller, tag, take } of this.#held.splice(0)) target.submit(caller, tag, take());
+  }
+
+  /** The shard is split again, so some of the requests may belong to another one. */
+  takeBack(): readonly TakenBack[] {
+    return this.#held.splice(0).map(({ caller, tag, take }) => ({ caller, tag, request: take() }));
   }
 
   /** The node stops. */

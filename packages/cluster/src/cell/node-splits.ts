@@ -116,10 +116,11 @@ export class NodeSplits {
   #divide({ shard, child }: ShardSplit, takenBack: readonly TakenBack[]): void {
     const slots = this.#map.slotsOf(shard);
     const returned = this.#returned.get(shard) ?? [];
+    const held = this.#held.get(shard)?.takeBack() ?? [];
     this.#returned.delete(shard);
     this.#slotsBefore.set(shard, slots);
     this.#map = this.#map.divide(child);
-    this.sendAgain([...takenBack, ...returned], slots);
+    this.sendAgain([...takenBack, ...returned, ...held], slots);
     // The new shard may have been split, too.
     this.#followGuest(child);
     if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
