@@ -355,12 +355,13 @@ const crowd: Favours = {
 const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_000, restartUsMax: 100_000 };
 
 /**
- * Two are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), and no client has two requests
- * under way whose order it could see ("line-overtaken").
+ * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two requests
+ * under way whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see "reservation-refuses-addition".
  */
-const transactions: Readonly<Record<Exclude<TransactionMutation, "reserved-key-expires" | "line-overtaken">, Trap>> = {
+const transactions: Readonly<
+  Record<Exclude<TransactionMutation, "reserved-key-expires" | "line-overtaken" | "reservation-refuses-addition">, Trap>
+> = {
   "escrow-ignores-reservations": ["bounds", crowd],
-  "reservation-refuses-addition": ["reply-differs", { ...killedCoordinators, workloads: ["quotas"] }],
   "finish-applied-twice": ["state-hash", { ...killedCoordinators, frameLost: 500, frameRepeated: 1_000 }],
   "participant-aborts-alone": ["serializability", { ...killedCoordinators, workloads: ["registers"], protocol: "two" }],
   "snapshot-without-reservations": [
