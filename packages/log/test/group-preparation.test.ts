@@ -187,3 +187,12 @@ test("a group of one engine is not opened as one of the other", async () => {
   const opened = cell.node(one).engines.multiPaxos.open(parameters);
   expect(await refused(cell, opened)).toMatchObject({ code: "LOG_CORRUPT" });
 });
+
+test("a node refuses to prepare more groups than its write-ahead log may have, and goes on", async () => {
+  const cell = await TestCell.open({ seed: 1 });
+  await cell.untilLeader();
+  let result: unknown = "";
+  while (typeof result === "string") result = await refused(cell, prepare(cell, one, "raft"));
+  expect(result).toMatchObject({ code: "OVERLOADED" });
+  await cell.untilLeader();
+});

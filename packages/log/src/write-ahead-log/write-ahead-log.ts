@@ -133,6 +133,10 @@ export class WriteAheadLog {
     return this.#limits.frameBytesMax;
   }
 
+  get groupsMax(): number {
+    return this.#limits.groupsMax;
+  }
+
   /** Numbers of all groups, ascending. */
   groups(): readonly number[] {
     return [...this.#tables.groups.keys()].sort((left, right) => left - right);

@@ -27,6 +27,8 @@ export interface ChaosOptions {
   readonly openGroups: () => readonly number[];
   /** Whether the node is to have a part of the group. */
   readonly belongs: (group: number, node: number) => boolean;
+  /** The group was made for a switch, and is newer than all in the chain of its shard. */
+  readonly isAhead: (group: number) => boolean;
   readonly service: CellService | undefined;
   readonly mayDamage: (host: CellHost) => boolean;
   readonly isOn: () => boolean;
@@ -47,6 +49,8 @@ const flapUsMax = 200_000;
 const slowUsMax = 700_000;
 /** A switch takes some elections' time. */
 const switchUsMax = 1_000_000;
+/** Each leaves a group behind until a later one succeeds, and a simulated node has room for 32 groups, not for 4,096. */
+const failedSwitchesMax = 12;
 const outageUsMax = 5_000_000;
 /**
  * A run gets one more shard after each of these shares of its requests: so there are requests before and after each
@@ -351,7 +355,9 @@ export class Chaos {
 
   /** Sometimes two at once; and sometimes the power goes at whoever began it, before long. */
   #switch(host: CellHost): void {
-    const { random, swarm, scheduler, isOn, shards } = this.#options;
+    const { random, swarm, scheduler, isOn, shards, hosts, isAhead } = this.#options;
+    const groups = new Set(hosts.flatMap(({ process }) => process?.groups.map(({ group }) => group) ?? []));
+    if ([...groups].filter(isAhead).length >= failedSwitchesMax) return;
     const draw = (): string => swarm.engines[random.below(swarm.engines.length)] as string;
     const shard = shards() === 1 ? 0 : random.below(shards());
     host.reconfigure(draw(), shard);

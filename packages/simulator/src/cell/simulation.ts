@@ -139,6 +139,7 @@ export class CellSimulation {
       openGroups: () => this.#chains.openGroups,
       belongs: (group, node) => this.#chains.isOn(group, node),
       service: this.#service,
+      isAhead: (group) => this.#chains.isAhead(group),
       mayDamage: (host) => this.#standing.mayDamage(host),
       isOn: () => this.#isFaulty,
       shards: () => this.#histories.length,

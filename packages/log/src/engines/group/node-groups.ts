@@ -24,6 +24,9 @@ import { Sleepers } from "./sleepers.ts";
  */
 const goneMax = 4096;
 
+/** Above this share of the groups that the write-ahead log may have, no new one is prepared. */
+const madeShareMax = 7 / 8;
+
 export class NodeGroups {
   readonly #options: GroupEnginesOptions;
   readonly #settings: GroupSettings;
@@ -118,6 +121,14 @@ export class NodeGroups {
   make(engine: GroupEngine, parameters: GroupParameters): Promise<AnyGroup> {
     const { group } = parameters;
     return this.#inTurn(group, async () => {
+      const { wal } = this.#options;
+      // Switches that fail leave their groups behind until a later one succeeds. The rest is for the groups of the chains.
+      if (wal.hardState(group) === undefined && wal.groups().length >= wal.groupsMax * madeShareMax) {
+        throw new QuipuError(
+          "OVERLOADED",
+          `the write-ahead log of this node has ${wal.groups().length} groups; retry later`,
+        );
+      }
       const driven = this.get(group) ?? (await this.#drive(engine, parameters, false));
       invariant(driven !== undefined, `member ${this.#options.hub.member} is not a founder of group ${group}`);
       return driven;
