@@ -131,6 +131,14 @@ test.each([
     steps: [send("Q.HOLD cart2 60000 ADD a 5"), multi("Q.BOUND c MAX 3", "Q.SETTLE cart2 ADD c 4", "Q.SETTLE cart2")],
   },
   {
+    name: "a Q.SETTLE under Q.ONCE is repeated when its hold is forgotten",
+    steps: [
+      send("Q.HOLD cart2 80000000 ADD b 2", "Q.ONCE 9 Q.SETTLE cart2 ADD b 10"),
+      sleep(4_000_000),
+      send("Q.ONCE 9 Q.SETTLE cart2 ADD b 10"),
+    ],
+  },
+  {
     name: "a MULTI of commands on whole databases",
     steps: [
       send("MSET a 1 b 1"),

@@ -63,8 +63,11 @@ test("long replies that wait for a write are limited, and arrive in order after 
 test("the commands of a transaction share its steps, and those that need none are still executed", async () => {
   const { client } = await openTestDoor();
   const caller = await client();
-  const replies = await caller.ask(`MULTI\r\n${"KEYS none\r\n".repeat(600)}INCR a\r\nEXEC`);
-  expect(replies).toMatch(/\*601\r\n(\*0\r\n){400,}(-ERR The request takes more than 1000000 steps.*\r\n)+:1\r\n$/);
+  for (const prefix of "bcdefg") {
+    await caller.ask(`MSET ${Array.from({ length: 5_000 }, (_, at) => `${prefix}${at} 1`).join(" ")}`);
+  }
+  const replies = await caller.ask(`MULTI\r\n${"KEYS *n*o*n*e*\r\n".repeat(16)}INCR a\r\nEXEC`);
+  expect(replies).toMatch(/\*17\r\n(\*0\r\n)+(-ERR The request takes more than 1000000 steps.*\r\n)+:1\r\n$/);
 });
 
 /** A command whose last `count` words are the same. */

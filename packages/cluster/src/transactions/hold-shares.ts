@@ -88,8 +88,11 @@ export function shareExtend(operation: Variant<"extend">, known: KnownHold | nul
 export function shareSettle(operation: Variant<"settle">, known: KnownHold | null): Shares {
   const { database, key, amounts } = operation;
   // No amounts and too many parts: if the hold is open after all, its shard refuses this too, and the next attempt knows it.
-  if (known === null || (amounts === null && !known.isOpen && known.counters.length + known.parts.length === 0))
-    return { operations: [{ ...operation, amounts: [], parts: slotCount }], reply: { type: "settle" } };
+  if (known === null || (amounts === null && !known.isOpen && known.counters.length + known.parts.length === 0)) {
+    // The reply under an idempotency key outlives the hold, and may be on the shard of a counter.
+    const reads = (amounts ?? []).map((amount) => ({ type: "typeOf", database, key: amount.key }) as const);
+    return { operations: [{ ...operation, amounts: [], parts: slotCount }, ...reads], reply: { type: "settle" } };
+  }
   const { counters, places, parts } = known;
   // Only a hold with parts knows the places of its amounts; without, they are in order.
   const own = { key, counters, places: parts.length === 0 ? counters.map((_, place) => place) : places };
