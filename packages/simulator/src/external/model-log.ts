@@ -35,6 +35,7 @@ export class ModelLog {
   #firstBatch = 1;
   #trimmedUpTo = 0;
   #sealed = false;
+  #hasFailedOver = false;
   /** Counts the writes of the head. */
   #revision = 1;
   #bytes = 0;
@@ -111,6 +112,7 @@ export class ModelLog {
     this.#trimmedUpTo = head.trimmedUpTo;
     this.#sealed = head.sealed;
     this.#past.length = 0;
+    this.#hasFailedOver = true;
     return true;
   }
 
@@ -122,7 +124,10 @@ export class ModelLog {
 
   trim(firstBatch: number, trimmedUpTo: Lsn): void {
     if (firstBatch <= this.#firstBatch) return;
-    invariant(firstBatch <= this.#nextBatch && trimmedUpTo < this.#tail, `trim to ${firstBatch}, ${trimmedUpTo}`);
+    const isWithin = firstBatch <= this.#nextBatch && trimmedUpTo < this.#tail;
+    // The node has seen batches that are lost since. Its request is lost with them.
+    if (!isWithin && this.#hasFailedOver) return;
+    invariant(isWithin, `trim to ${firstBatch}, ${trimmedUpTo}`);
     for (let number = this.#firstBatch; number < firstBatch; number++) this.damage(number, undefined);
     this.#firstBatch = firstBatch;
     this.#trimmedUpTo = trimmedUpTo;
