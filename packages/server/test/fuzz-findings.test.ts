@@ -1,6 +1,6 @@
 /** Scenarios in which the generated test has found a fault, shrunk. They run with all its checks. */
 import { expect, test } from "vitest";
-import { plain, type Step } from "./fuzz/request.ts";
+import { plain, type Request, type Step } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";
 import { session } from "./fuzz/values.ts";
 
@@ -15,6 +15,12 @@ function multi(...lines: readonly string[]): Step {
   const parts = lines.map((line) => plain(...line.split(" ")));
   return { type: "send", client: "admin", requests: [{ type: "multi", parts }] };
 }
+
+const refusedOnce: Request = {
+  type: "wrapper",
+  words: ["Q.ONCE", "2"],
+  inner: { type: "multi", parts: [plain("Q.RELEASE", "cart2")] },
+};
 
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
@@ -136,6 +142,14 @@ test.each([
       send("Q.HOLD cart2 80000000 ADD b 2", "Q.ONCE 9 Q.SETTLE cart2 ADD b 10"),
       sleep(4_000_000),
       send("Q.ONCE 9 Q.SETTLE cart2 ADD b 10"),
+    ],
+  },
+  {
+    name: "a refused MULTI under Q.ONCE is forgotten early, also if its repetition has stored the reply",
+    steps: [
+      { type: "send", client: "admin", requests: [refusedOnce, refusedOnce] },
+      sleep(70_000),
+      { type: "send", client: "admin", requests: [refusedOnce] },
     ],
   },
   {

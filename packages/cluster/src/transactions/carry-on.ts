@@ -26,6 +26,11 @@ export interface CarryOnOptions {
   readonly untilMs: number;
   /** The caller has a reservation of the transaction (`termination.ts`). */
   readonly isPreparedHere: boolean;
+  /**
+   * Makes the reply that is stored under the idempotency key. Only a caller that has the request can tell a refusal, which
+   * is forgotten early. Without it, the outcomes are stored for the whole retention.
+   */
+  readonly toStore?: (outcomes: readonly OutcomeValue[]) => OutcomeValue;
 }
 
 interface Decision extends Verdict {
@@ -49,7 +54,7 @@ export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Pr
   const outcomes = [...decision.outcomes];
   for (const result of results) if (result.type === "committed") outcomes.push(...result.outcomes);
   const isWhole = results.every(({ type }) => type === "committed");
-  return await tidy(abandoned, isWhole ? replyOf(outcomes) : null, options);
+  return await tidy(abandoned, isWhole ? replyOf(outcomes, options) : null, options);
 }
 
 /**
@@ -72,10 +77,10 @@ async function askMajority(abandoned: Abandoned, options: CarryOnOptions): Promi
 }
 
 /** Outcomes by place. Null if some are missing: then no shard has to remember them. */
-function replyOf(placed: readonly PlacedOutcome[]): OutcomeValue | null {
+function replyOf(placed: readonly PlacedOutcome[], { toStore = storedReply }: CarryOnOptions): OutcomeValue | null {
   const items: OutcomeValue[] = [];
   for (const { place, outcome } of placed) items[place] = outcome;
-  return Object.keys(items).length === items.length ? storedReply(items) : null;
+  return Object.keys(items).length === items.length ? toStore(items) : null;
 }
 
 async function tidy(abandoned: Abandoned, reply: OutcomeValue | null, options: CarryOnOptions): Promise<boolean> {

@@ -224,8 +224,7 @@ export class Request {
   }
 
   /** A MULTI whose commands have all failed is a refusal, which is forgotten early. The shard sees that in the reply, but not in the outcomes. */
-  #toStore(outcomes: readonly OutcomeValue[]): OutcomeValue {
-    const { isArray, replies, operations } = this.#flat;
+  #toStore(outcomes: readonly OutcomeValue[], { isArray, replies, operations } = this.#flat): OutcomeValue {
     const items = isArray && outcomes.length === operations.length ? makeReplies(replies, outcomes) : [];
     const isRefusal = items.length > 0 && items.every(({ type }) => type === "error");
     return isRefusal ? { type: "array", items } : storedReply(outcomes);
@@ -321,7 +320,9 @@ export class Request {
    */
   async #carryOn(pending: Extract<No, { readonly type: "pending" }>): Promise<void> {
     if (this.#isPending) {
-      await carryOn(pending, { ...this.#options, untilMs: this.untilMs, isPreparedHere: false });
+      const toStore = (outcomes: readonly OutcomeValue[]): OutcomeValue =>
+        this.#toStore(outcomes, this.#flatOf(outcomes));
+      await carryOn(pending, { ...this.#options, untilMs: this.untilMs, isPreparedHere: false, toStore });
     }
     this.#isPending = true;
   }
@@ -335,14 +336,17 @@ export class Request {
     return outcomes === undefined ? reply : this.#shape([...outcomes, ...description], true);
   }
 
+  /** The operations of the attempt that had these outcomes, which may be one of an earlier request. Its probes say which they were. */
+  #flatOf(outcomes: readonly OutcomeValue[]): FlatTransaction {
+    if (this.#flat.replies.every(({ probes }) => probes === 0)) return this.#flat;
+    return flatten(this.#command, this.#options.limits, (_, place, probes) => ({
+      probed: outcomes.slice(place, place + probes),
+      withheld: [],
+    }));
+  }
+
   #shape(outcomes: readonly OutcomeValue[], isRepeated: boolean): OutcomeValue {
-    // Stored outcomes are those of an earlier request. Its probes say which operations it had.
-    const flat = this.#flat.replies.every(({ probes }) => probes === 0)
-      ? this.#flat
-      : flatten(this.#command, this.#options.limits, (_, place, probes) => ({
-          probed: outcomes.slice(place, place + probes),
-          withheld: [],
-        }));
+    const flat = this.#flatOf(outcomes);
     const items = makeReplies(flat.replies, outcomes);
     if (this.#options.once?.describes === true) {
       const replayed = { type: "integer", value: isRepeated ? 1 : 0 } as const;
