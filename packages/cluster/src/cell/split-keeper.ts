@@ -82,6 +82,12 @@ export class SplitKeeper {
     return register;
   }
 
+  #hasLog(shard: number): boolean {
+    const { logs } = this.#options;
+    if (!logs.has(shard)) this.#open(shard);
+    return logs.has(shard) || this.#opening.has(shard);
+  }
+
   #open(shard: number): void {
     const { open, onLog, shards, chainOf, clock } = this.#options;
     if (this.#opening.has(shard) || this.#looks?.isClosed === true) return;
@@ -151,7 +157,9 @@ export class SplitKeeper {
     if (placement !== undefined) {
       if (isMoving(placement)) return;
       if (!placement.isPinned) await this.#pin(shard, true);
-      await placements.change(child, (present) => present ?? newbornPlacement(placement, shard));
+      // If the shard was placed after the new log was founded, every node has a part in that log, and the new shard stays on all of them.
+      if (!this.#hasLog(child))
+        await placements.change(child, (present) => present ?? newbornPlacement(placement, shard));
     }
     const { base } = await found(child, engine, replica.machine.appliedLsn + gap);
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
