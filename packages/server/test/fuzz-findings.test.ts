@@ -4,16 +4,18 @@ import { plain, type Request, type Step } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";
 import { session } from "./fuzz/values.ts";
 
+const sendRequests = (...requests: readonly Request[]): Step => ({ type: "send", client: "admin", requests });
+
 /** Sends the lines as one pipeline. */
 function send(...lines: readonly string[]): Step {
-  return { type: "send", client: "admin", requests: lines.map((line) => plain(...line.split(" "))) };
+  return sendRequests(...lines.map((line) => plain(...line.split(" "))));
 }
 
 const sleep = (ms: number): Step => ({ type: "sleep", ms });
 
 function multi(...lines: readonly string[]): Step {
   const parts = lines.map((line) => plain(...line.split(" ")));
-  return { type: "send", client: "admin", requests: [{ type: "multi", parts }] };
+  return sendRequests({ type: "multi", parts });
 }
 
 const refusedOnce: Request = {
@@ -146,11 +148,7 @@ test.each([
   },
   {
     name: "a refused MULTI under Q.ONCE is forgotten early, also if its repetition has stored the reply",
-    steps: [
-      { type: "send", client: "admin", requests: [refusedOnce, refusedOnce] },
-      sleep(70_000),
-      { type: "send", client: "admin", requests: [refusedOnce] },
-    ],
+    steps: [sendRequests(refusedOnce, refusedOnce), sleep(70_000), sendRequests(refusedOnce)],
   },
   {
     name: "a MULTI of commands on whole databases",
