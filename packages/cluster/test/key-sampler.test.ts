@@ -33,6 +33,14 @@ test("the busiest counters are found among many, with their shares, and forgotte
   expect(sampler.busiest(1)[0]?.share).toBeCloseTo(0.6, 1);
 });
 
+test("a sample takes only the first keys of a command with thousands", () => {
+  const sampler = new KeySampler({ monotonicMs: () => 0 });
+  const builder = new RecordBuilder();
+  builder.command({ type: "delete", database: 0, keys: Array.from({ length: 5_000 }, (_, at) => bytes(`${at}`)) });
+  sampler.applied(builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
+  expect(sampler.busiest(1)[0]?.share).toBe(1 / 256);
+});
+
 test("names of holds and locks are no counters, and take nothing from their shares", () => {
   const sampler = new KeySampler({ monotonicMs: () => 0 });
   const builder = new RecordBuilder();

@@ -69,14 +69,17 @@ const costlyKeysMin = 1_024;
 /** How long the command may take, from 0 to 1 for all steps of a request. */
 export function costOf(command: Command): number {
   let steps = 0;
-  let keys = 0;
-  for (const operation of operationsOf(command)) {
-    steps += stepsMaxOf(operation);
-    keys += keyCountOf(operation);
-  }
+  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
+  return Math.min(1, steps / defaultLimits.requestStepsMax + costOfKeys(command));
+}
+
+/** The part of {@link costOf} that is certain, because it depends on the number of keys. May be more than 1. */
+export function costOfKeys(command: Command): number {
   // A session's batches are the usual way to send many commands, and stay fast only if several are in progress.
-  if (keys >= costlyKeysMin && command.type !== "session") steps += keys * keySteps;
-  return Math.min(1, steps / defaultLimits.requestStepsMax);
+  if (command.type === "session") return 0;
+  let keys = 0;
+  for (const operation of operationsOf(command)) keys += keyCountOf(operation);
+  return keys < costlyKeysMin ? 0 : (keys * keySteps) / defaultLimits.requestStepsMax;
 }
 
 /** About how many keys the operation names. */

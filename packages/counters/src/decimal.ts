@@ -76,8 +76,12 @@ export const decimalStepsMax: number = 4 * textBytesMax;
 export function stepsOfDecimal(text: Uint8Array): number {
   if (text.length > textBytesMax) return 0;
   const at = Math.max(text.indexOf(codeE), text.indexOf(codeE - lowerCaseBit));
-  const digits = text.length + (at < 0 ? 0 : Math.abs(parseExponent(text, at) ?? 0));
-  return digits <= usualDigitsMax ? 0 : Math.min(4 * digits, decimalStepsMax);
+  return stepsOfDigits(text, text.length + (at < 0 ? 0 : Math.abs(parseExponent(text, at) ?? 0)));
+}
+
+/** Steps for a text that stands for a number with so many digits. */
+export function stepsOfDigits(text: Uint8Array, digits: number): number {
+  return digits <= usualDigitsMax || text.length > textBytesMax ? 0 : Math.min(4 * digits, decimalStepsMax);
 }
 
 function isDigit(byte: number): boolean {

@@ -15,13 +15,13 @@ export class FirstOf<Item> {
     this.#order = order;
   }
 
-  /** True if enough items come before it. */
-  isLate(item: Item): boolean {
-    return this.#last !== undefined && this.#order(item, this.#last) > 0;
+  /** No later item is wanted. Undefined: not known yet. */
+  get last(): Item | undefined {
+    return this.#last;
   }
 
   add(item: Item): void {
-    if (this.isLate(item)) return;
+    if (this.#last !== undefined && this.#order(item, this.#last) > 0) return;
     if (this.#items.push(item) < 2 * this.#count + sortedAtLeast) return;
     this.#items = this.sorted();
     this.#last = this.#items.at(-1);

@@ -24,7 +24,6 @@ const scratches: readonly Uint8Array[] = Array.from({ length: 128 }, (_, length)
 
 /** The keys that one SCAN or KEYS has found. */
 export class Search {
-  readonly found: OutcomeValue[] = [];
   /** Number of keys that were checked, whether they match or not. */
   keys = 0;
   /** Size of all keys that were checked. */
@@ -33,6 +32,9 @@ export class Search {
   readonly #pattern: Uint8Array | null;
   readonly #of: "hash" | "string" | undefined;
   #bytesLeft: number;
+  /** The keys that match, by slot. They are copied only if the search succeeds. */
+  readonly #matching: (readonly number[])[] = [];
+  #matchingBytes = 0;
 
   /** `of`: only hashes, or only counters and strings. */
   constructor(state: State, pattern: Uint8Array | null, bytesMax: number, of?: "hash" | "string") {
@@ -45,7 +47,7 @@ export class Search {
   /** Checks the keys of one slot. False: the reply would be too long. Throws OutOfSteps. */
   take(ids: readonly number[]): boolean {
     const { counters, budget } = this.#state;
-    const matching: Uint8Array[] = [];
+    const matching: number[] = [];
     for (const id of ids) {
       const length = counters.keyLength(id);
       budget.spend(lookSteps + (length >> 6));
@@ -56,12 +58,29 @@ export class Search {
       if (this.#of !== undefined && counters.fields.isHash(id) !== (this.#of === "hash")) continue;
       this.#bytesLeft -= itemBytes + length;
       budget.spend(listSteps + (length >> 5));
-      matching.push(counters.key(id));
+      matching.push(id);
+      this.#matchingBytes += length;
     }
     // Only now: the steps that were spent must not depend on the order of `ids`.
     if (this.#bytesLeft < 0) return false;
-    for (const key of sortBytes(matching)) this.found.push(bytes(key));
+    if (matching.length > 0) this.#matching.push(matching);
     return true;
+  }
+
+  /** The keys that match, slot by slot. They are views of one buffer, because a buffer for each keeps the collector busy. */
+  found(): readonly OutcomeValue[] {
+    const { counters } = this.#state;
+    const buffer = new ArrayBuffer(this.#matchingBytes);
+    const found: OutcomeValue[] = [];
+    let end = 0;
+    const copy = (id: number): Uint8Array => {
+      const key = new Uint8Array(buffer, end, counters.keyLength(id));
+      counters.copyKey(id, key);
+      end += key.length;
+      return key;
+    };
+    for (const ids of this.#matching) for (const key of sortBytes(ids.map(copy))) found.push(bytes(key));
+    return found;
   }
 
   /** The key, valid until the next call. A new array for each key would take longer than the pattern. */

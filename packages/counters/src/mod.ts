@@ -8,7 +8,7 @@ export { readOutcome, writeOutcome } from "./codec-outcome.ts";
 export {
   type Command,
   type OnceCommand,
-  costOf,
+  costOf, costOfKeys,
   operationsOf,
   type SessionCommand,
   type TransactionCommand,

@@ -10,6 +10,9 @@ import { clientDatabaseOf, clientKeyOf } from "./hashes/field-name.ts";
 import type { Database } from "./keys.ts";
 import { opcodeRun, readRun } from "./run-layout.ts";
 
+/** Of operations other than runs. One MSET may have thousands, and other clients wait for the sample. */
+const keysMax = 256;
+
 /**
  * Calls `take` with each key, and how many equal additions there are for it, in the first `operationsMax` operations of a record. `key` is
  * valid only during the call; `isCounter` is false for names of holds and locks. Stops at what cannot be read.
@@ -23,6 +26,7 @@ export function eachKeyIn(
   reader.reset(record);
   const header = new RecordHeader();
   if (!header.read(reader, featureLevelMax)) return;
+  let keysLeft = keysMax;
   try {
     // One command of an SDK has up to a thousand operations.
     for (let commands = header.commandCount, left = operationsMax; commands > 0 && left > 0; commands--) {
@@ -41,7 +45,7 @@ export function eachKeyIn(
         const otherName = otherNames.has(operation.type) && "key" in operation ? operation.key : undefined;
         eachKey(operation, (database, key) => {
           // A field comes after its hash.
-          if (database < systemDatabase) take(key, 1, database, key !== otherName);
+          if (database < systemDatabase && keysLeft-- > 0) take(key, 1, database, key !== otherName);
         });
       }
     }

@@ -81,7 +81,9 @@ export class SlotLists {
   }
 
   sizeOf(slot: number): number {
-    return this.#divided.get(slot)?.size ?? this.#sizes[slot] ?? 0;
+    // RANDOMKEY asks for thousands of empty slots.
+    const divided = this.#divided.size === 0 ? undefined : this.#divided.get(slot);
+    return divided?.size ?? (slot < this.#sizes.length ? (this.#sizes[slot] as number) : 0);
   }
 
   #grow(slot: number): void {

@@ -1,7 +1,7 @@
 /** One step of INCREX and INCRBYFLOAT: the next value, and the outcome. */
 import { type Int64, int64Parse } from "@quipu/core";
 import { refusalOfWrite } from "./bounds.ts";
-import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal } from "./decimal.ts";
+import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal, stepsOfDigits } from "./decimal.ts";
 import { refusalOfValue } from "./holds/refusal.ts";
 import type { KeyName } from "./keys.ts";
 import type { OutcomeValue } from "./outcome.ts";
@@ -55,7 +55,13 @@ export function failureOf(parsed: readonly (Decimal | DecimalFailure | null)[]):
 
 /** Call this before these values are read as decimals. Throws OutOfSteps. */
 export function spendOnDecimals({ budget }: State, ...values: readonly (Int64 | Uint8Array | null)[]): void {
-  for (const value of values) if (typeof value === "object" && value !== null) budget.spend(stepsOfDecimal(value));
+  for (const value of values) {
+    if (typeof value !== "object" || value === null) continue;
+    // The steps for the length first: without steps, thousands of commands would still search a long text for its exponent.
+    const least = stepsOfDigits(value, value.length);
+    budget.spend(least);
+    budget.spend(stepsOfDecimal(value) - least);
+  }
 }
 
 /** Any value as a decimal. */

@@ -1,4 +1,5 @@
 /** All scripts and patterns of a request share one budget of steps, the same on every replica (decision 0063). */
+import { keySlot } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import type { Command } from "../src/command.ts";
 import { CounterMachine } from "../src/machine.ts";
@@ -108,6 +109,15 @@ describe("steps follow the work", () => {
     const slow = bytesOf(`*${"a".repeat(30_000)}b`);
     expect(feed.machine.read({ type: "keys", database: 0, pattern: slow })).toEqual(refused);
     expect(itemsOf(feed.machine.read({ type: "keys", database: 0, pattern: bytesOf("*a") }))).toHaveLength(1);
+  });
+
+  test("RANDOMKEY pays for the keys that it copies", () => {
+    const feed = feedOf(100_000);
+    const key = "a".repeat(60_000);
+    feed.apply([{ type: "add", ...on(key), delta: 1 }], 1);
+    const random = { type: "randomKey", database: 0, choice: keySlot(bytesOf(key)) } as const;
+    const outcomes = itemsOf(feed.apply([transaction(times(100, random))], 2)[0]);
+    expect([outcomes[0]?.type, outcomes.at(-1)]).toEqual(["bytes", refused]);
   });
 
   test("a script pays for the key of a hash with each field", () => {

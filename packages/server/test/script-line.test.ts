@@ -46,6 +46,20 @@ test("long scripts get a record each, also behind short ones that have opened th
   expect(replies?.length).toBe(9);
 });
 
+test("also if a short script turns long with a larger argument, and again after it was short once more", async () => {
+  const node = await started();
+  const counts = additionsByRecord(node);
+  const text = "local s = ('x'):rep(ARGV[1]) for i = 1, 19 do s:len() end return redis.call('INCR', KEYS[1])";
+  for (let round = 0; round < 2; round++) {
+    const first = counts.length;
+    await node.send("admin", times(400, ["EVAL", text, "1", "n", "1"]));
+    expect(Math.max(...counts.slice(first))).toBeGreaterThan(8);
+    const before = counts.length;
+    await node.send("admin", times(4, ["EVAL", text, "1", "n", "1e6"]));
+    expect(counts.slice(before)).toEqual([1, 1, 1, 1]);
+  }
+});
+
 test("also if they come from several connections at once", async () => {
   const node = await started();
   const counts = additionsByRecord(node);
@@ -61,10 +75,10 @@ test("connections that are closed leave the line, so that one client cannot make
   expect(counts).toEqual([1, 1]);
 });
 
-test("a connection does not begin with several requests of thousands of keys in one record", async () => {
+test("a connection never has several requests of thousands of keys in one record", async () => {
   const node = await started(600_000);
   const counts = additionsByRecord(node);
   const request = (value: number): Words => ["MSET", ...times(8_500, ["n", `${value}`]).flat()];
   await node.send("admin", [1, 2, 3, 4].map(request));
-  expect(counts[0]).toBeLessThanOrEqual(2);
+  expect(counts).toEqual([1, 1, 1, 1]);
 });

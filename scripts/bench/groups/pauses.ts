@@ -37,6 +37,7 @@ function* filling(count: number, commandOf: (index: number) => Words): Generator
 const loop = "local t = {} for i = 1, tonumber(ARGV[1]) do t['k' .. i] = i end return 1";
 const short: Words = ["EVAL", "return 1", 1, "{script}"];
 const looping = (rounds: number): Words => ["EVAL", loop, 1, "{script}", rounds];
+const loopingByKey: Words = ["EVAL", loop.replace("ARGV[1]", "redis.call('GET', KEYS[1])"), 1, "{script}rounds"];
 const endless: Words = ["EVAL", "local t = {} for i = 1, 1e9 do t['k' .. i] = i end", 1, "{script}"];
 
 function casesOf(scale: number): readonly Case[] {
@@ -75,6 +76,14 @@ function casesOf(scale: number): readonly Case[] {
     {
       name: "one script, first with short loops, then 64 times with long ones",
       requests: () => [...many(1_000, () => looping(1)), ...many(64, () => looping(1e9))],
+    },
+    {
+      name: "the same, but the length of the loop is in a key",
+      requests: () =>
+        [1, 1e9].flatMap((rounds) => [
+          ["SET", "{script}rounds", rounds],
+          ...many(rounds === 1 ? 1_000 : 64, () => loopingByKey),
+        ]),
     },
     { name: "64 clients with a long script each", clients: 64, requests: () => [endless] },
     {

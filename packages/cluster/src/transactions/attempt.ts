@@ -15,7 +15,7 @@ import type {
   TransactionOnce,
 } from "@quipu/counters";
 import type { Branch } from "./branches.ts";
-import { isSentBack, type StepResult, type Steps } from "./steps.ts";
+import { isSentBack, keysPerTurn, type StepResult, type Steps } from "./steps.ts";
 import type { Tidying } from "./tidying.ts";
 
 /** Why an attempt failed. No shard has changed anything, and none will. */
@@ -73,6 +73,7 @@ export class Attempt {
   /** False if there is an idempotency key, because the reply has to be stored. */
   readonly isReadOnly: boolean;
   readonly #outcomes: (OutcomeValue | undefined)[];
+  readonly #isLarge: boolean;
   /** Participants that may have reserved something. */
   #holders: Branch[] = [];
   /** The caller was told that nothing is done, so the transaction must not commit. */
@@ -88,6 +89,12 @@ export class Attempt {
     this.participants = [...ofAnchor, ...others.flatMap(({ slots }) => slots)];
     this.isReadOnly = options.once === null && options.branches.every((branch) => branch.isReadOnly);
     this.#outcomes = Array.from({ length: options.operationCount });
+    this.#isLarge = options.branches.reduce((sum, branch) => sum + keysOf(branch), 0) > keysPerTurn;
+  }
+
+  /** Calls `send` for a step that does or ends the work of a branch: at once, unless the transaction is large. */
+  inTurn<Result>(branch: Branch, send: () => Promise<Result>): Promise<Result> {
+    return this.#isLarge ? this.options.steps.inTurn(keysOf(branch), send) : send();
   }
 
   /**
@@ -140,7 +147,7 @@ export class Attempt {
       remembers: once !== null || protocol === "three",
       once: isAnchor ? once : null,
     };
-    const result = await steps.sendWork(branch.slots, step, user);
+    const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user));
     if (result.type === "prepared") {
       this.take(result.outcomes);
       return undefined;
@@ -159,14 +166,14 @@ export class Attempt {
 
   /** Does not wait for the shards. One that does not get the abort asks after the deadline. */
   abort(): void {
-    for (const { slots } of this.#holders) void this.#finishBranch(slots, false, 0);
+    for (const branch of this.#holders) void this.#finishBranch(branch, false, 0);
     this.#holders = [];
   }
 
-  #finishBranch(slots: readonly number[], commit: boolean, decidedAtMs: number): Promise<readonly StepResult[]> {
+  #finishBranch(branch: Branch, commit: boolean, decidedAtMs: number): Promise<readonly StepResult[]> {
     const { steps, transaction, deadlineMs, untilMs } = this.options;
     const step: FinishCommand = { type: "finish", transaction, commit, decidedAtMs, deadlineMs };
-    return steps.insistAll(slots, step, untilMs);
+    return this.inTurn(branch, () => steps.insistAll(branch.slots, step, untilMs));
   }
 
   /**
@@ -175,8 +182,8 @@ export class Attempt {
   async finish(decidedAtMs: number): Promise<AttemptResult> {
     const { tidying, transaction, once, protocol } = this.options;
     let isEverywhere = true;
-    const finishOne = async ({ slots }: Branch): Promise<void> => {
-      for (const result of await this.#finishBranch(slots, true, decidedAtMs)) {
+    const finishOne = async (branch: Branch): Promise<void> => {
+      for (const result of await this.#finishBranch(branch, true, decidedAtMs)) {
         if (result.type === "committed") this.take(result.outcomes);
         else if (result.type !== "unknown") isEverywhere = false;
       }
@@ -214,6 +221,11 @@ export class Attempt {
     this.abort();
     return this.#result();
   }
+}
+
+/** About how many keys the branch names. */
+function keysOf({ work }: Branch): number {
+  return work.operations.length + work.conditions.length + work.watches.length;
 }
 
 function isRenameTarget({ work }: Branch): boolean {

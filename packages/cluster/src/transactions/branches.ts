@@ -50,7 +50,9 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
   };
   flat.operations.forEach((operation, place) => {
     // A script without keys runs on the anchor.
-    const [slot = flat.anchorSlot, ...others] = slotsOf(operation);
+    const named = slotsOf(operation);
+    const slot = named[0] ?? flat.anchorSlot;
+    const others = named.slice(1);
     const branch = branchAt(slot);
     const isScript = operation.type === "runScript" || operation.type === "readScript";
     if (operation.type === "rename") for (const other of others) branchAt(other);

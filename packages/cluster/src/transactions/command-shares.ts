@@ -27,9 +27,10 @@ export type Probed = readonly OutcomeValue[];
 
 /** The slots of the keys that the operation names, each once. */
 export function slotsOf(operation: Operation): readonly number[] {
-  const slots = new Set<number>();
-  eachKey(operation, (_, key) => void slots.add(keySlot(key)));
-  return [...slots];
+  const slots: number[] = [];
+  eachKey(operation, (_, key) => void slots.push(keySlot(key)));
+  // Most operations have one key, and a transaction may have thousands of them.
+  return slots.length <= 1 ? slots : [...new Set(slots)];
 }
 
 /** The probes of a command in a transaction. They depend on nothing but the command. */
@@ -86,8 +87,11 @@ function shareByKey(operation: Variant<"delete" | "exists" | "getMany" | "availa
 function shareSetMany({ database, pairs, ifNoneExists }: Variant<"setMany">, probed: Probed): Shares {
   const reply = { type: ifNoneExists ? "setIfNone" : "set" } as const;
   if (probed.some((type) => numberOf(type) !== 0)) return { operations: [], reply };
-  const how = { condition: "always", returnPrevious: false, expiry: { type: "clear" } } as const;
-  return { operations: pairs.map(({ key, value }) => ({ type: "set", database, key, value, ...how })), reply };
+  const expiry = { type: "clear" } as const;
+  const operations = pairs.map(
+    ({ key, value }) => ({ type: "set", database, key, value, condition: "always", returnPrevious: false, expiry }) as const,
+  );
+  return { operations, reply };
 }
 
 function shareRename(operation: Variant<"rename">, probed: Probed, isOnOneShard: boolean): Shares {

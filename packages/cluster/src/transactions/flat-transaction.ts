@@ -12,7 +12,8 @@ import {
   type TransactionCommand,
   type Watch,
 } from "@quipu/counters";
-import { type Probed, probesOf, sharesOf, slotsOf } from "./command-shares.ts";
+import { keySlot } from "@quipu/routing";
+import { type Probed, probesOf, sharesOf } from "./command-shares.ts";
 import { isHoldCommand } from "./hold-shares.ts";
 import type { CoordinatorLimits } from "./limits.ts";
 import type { ReplyPlan } from "./reply-plan.ts";
@@ -143,9 +144,10 @@ function withhold(operation: Operation): Operation {
 
 /** Without any key it is slot 0, as on one shard. */
 function anchorSlotOf(command: Operation | TransactionCommand): number {
-  const lowest = operationsOf(command)
-    .flatMap(slotsOf)
-    .reduce((least, slot) => Math.min(least, slot), Infinity);
+  let lowest = Infinity;
+  for (const operation of operationsOf(command)) {
+    eachKey(operation, (_, key) => void (lowest = Math.min(lowest, keySlot(key))));
+  }
   return lowest === Infinity ? 0 : lowest;
 }
 

@@ -43,10 +43,11 @@ export function isHoldCommand(operation: Operation): operation is HoldCommand {
 }
 
 export function shareHold(operation: Variant<"hold">): Shares {
-  const { key: id, amounts } = operation;
+  const { type, database, key: id, lifetimeMs, owner, upTo, amounts } = operation;
   const [anchor, ...others] = sharesOfHold(id, amounts);
   const request = holdFingerprint(operation);
-  const parts = others.map((part) => ({ ...part, counters: part.amounts.map(({ key }) => key) }));
+  const parts = others.map((part) => ({ key: part.key, places: part.places, counters: part.amounts.map(({ key }) => key) }));
+  const spread = { type: "part", anchor: id, request } as const;
   return {
     operations: [
       {
@@ -56,15 +57,11 @@ export function shareHold(operation: Variant<"hold">): Shares {
           type: "anchor",
           request,
           places: anchor.places,
-          parts: parts.map(({ key, places, counters }) => ({ key, places, counters })),
+          parts,
         },
       },
-      ...parts.map((part) => ({
-        ...operation,
-        key: part.key,
-        amounts: part.amounts,
-        spread: { type: "part", anchor: id, request } as const,
-      })),
+      // Without a spread of the operation, which takes V8 microseconds for each part.
+      ...others.map(({ key, amounts: own }) => ({ type, database, key, lifetimeMs, owner, upTo, amounts: own, spread })),
     ],
     reply: { type: "hold", places: [anchor.places, ...parts.map(({ places }) => places)] },
   };
@@ -96,9 +93,12 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
   const { counters, places, parts } = known;
   // Only a hold with parts knows the places of its amounts; without, they are in order.
   const own = { key, counters, places: parts.length === 0 ? counters.map((_, place) => place) : places };
-  const placed = amounts?.map((amount, place) => ({ amount, place }));
+  const placed = amounts?.map((amount, place) => ({ amount, place, name: nameOf(amount.key) }));
+  const held = new Set<string>();
   const settles = [own, ...parts].map((share): Operation => {
-    const booked = placed?.filter(({ amount }) => hasKey(share.counters, amount.key));
+    const names = placed === undefined ? [] : share.counters.map(nameOf);
+    for (const name of names) held.add(name);
+    const booked = placed?.filter(({ name }) => names.includes(name));
     return {
       ...operation,
       key: share.key,
@@ -108,16 +108,15 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
       parts: share === own ? parts.length : 0,
     };
   });
-  const isHeld = (counter: Uint8Array): boolean => [own, ...parts].some((share) => hasKey(share.counters, counter));
-  const others = (amounts ?? []).filter((amount) => !isHeld(amount.key));
+  const others = (placed ?? []).filter(({ name }) => !held.has(name));
   return {
-    operations: [...settles, ...others.map((amount) => ({ type: "book", database, ...amount }) as const)],
+    operations: [...settles, ...others.map(({ amount }) => ({ type: "book", database, ...amount }) as const)],
     reply: { type: "settle" },
   };
 }
 
-function hasKey(keys: readonly Uint8Array[], key: Uint8Array): boolean {
-  return keys.some((each) => Buffer.compare(each, key) === 0);
+function nameOf(key: Uint8Array): string {
+  return Buffer.from(key).toString("latin1");
 }
 
 /** Reads the outcome of `holdHead`. Null: the hold is forgotten, or there was none. */

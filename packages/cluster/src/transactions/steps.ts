@@ -71,10 +71,18 @@ function resultOf(outcome: OutcomeValue): StepResult {
   }
 }
 
+/** Keys of the steps of large transactions that are sent together: some ten milliseconds of work. A smaller transaction never waits. */
+export const keysPerTurn = 2_048;
+/** A step that takes longer waits for something else, such as the network or another transaction. Then the next ones go. */
+const turnMsMax = 10;
+
 export class Steps {
   readonly #shards: ShardSet;
   readonly #clock: Clock;
   readonly #repeatMs: number;
+  /** Steps of large transactions, in the order of arrival. Each calls `end` when it has its answer. */
+  readonly #waiting: { readonly keys: number; readonly start: (end: () => void) => void }[] = [];
+  #isTakingTurns = false;
   #isClosed = false;
   /** Number of steps sent, for documentation and statistics. */
   sent = 0;
@@ -131,6 +139,33 @@ export class Steps {
     const [slot] = slots;
     const isWhole = slot !== undefined && slots.every((other) => this.shardOf(other) === this.shardOf(slot));
     return isWhole ? this.send(slot, step, user) : Promise.resolve({ type: "lost", error: new SentBack() });
+  }
+
+  /**
+   * Calls `send` for a step of a large transaction, with about so many keys, after those that wait already. Between them, the
+   * commands of other clients get into the logs. Otherwise they would wait for all shards and phases together (decision 0063).
+   */
+  async inTurn<Result>(keys: number, send: () => Promise<Result>): Promise<Result> {
+    const end = await new Promise<() => void>((start) => {
+      this.#waiting.push({ keys, start });
+      if (!this.#isTakingTurns) void this.#takeTurns();
+    });
+    return await send().finally(end);
+  }
+
+  async #takeTurns(): Promise<void> {
+    this.#isTakingTurns = true;
+    while (this.#waiting.length > 0) {
+      // After long work, the first timer is due before the sockets are read.
+      await this.pause(1);
+      await this.pause(1);
+      let keys = 0;
+      const beyond = this.#waiting.findIndex((step, at) => (keys += step.keys) > keysPerTurn && at > 0);
+      const steps = this.#waiting.splice(0, beyond < 0 ? this.#waiting.length : beyond);
+      const answered = Promise.all(steps.map(({ start }) => new Promise<void>((end) => start(end))));
+      await Promise.race([answered, this.pause(turnMsMax)]);
+    }
+    this.#isTakingTurns = false;
   }
 
   /** Sends a command to one shard. Undefined: no answer. */

@@ -14,7 +14,8 @@ export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   if (no !== undefined) return no;
   if (attempt.isReadOnly) return attempt.release();
   attempt.isDeciding = true;
-  const decision = await decide(attempt, branches[0] as Branch);
+  const anchor = branches[0] as Branch;
+  const decision = await attempt.inTurn(anchor, () => decide(attempt, anchor));
   if (decision === undefined)
     return attempt.doubt("the shard that decides did not answer in time, so the transaction may be committed");
   if (decision.type === "committed") {

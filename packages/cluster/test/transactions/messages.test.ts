@@ -10,12 +10,12 @@ import { testShards } from "./test-shards.ts";
 const roundMs = 100;
 
 /** Steps by round, as `round: step shard, …`; a line `answer` marks the moment when the client gets its reply. */
-async function traceOf(protocol: CommitProtocol, command: Operation | OnceCommand): Promise<readonly string[]> {
+async function traceOf(protocol: CommitProtocol, command: Operation | OnceCommand, unitMs = roundMs): Promise<readonly string[]> {
   const shards = testShards(3);
   const { clock } = shards;
   const startMs = clock.nowMs;
   const trace: string[][] = [];
-  const note = (text: string): void => void (trace[Math.round((clock.nowMs - startMs) / roundMs)] ??= []).push(text);
+  const note = (text: string): void => void (trace[Math.round((clock.nowMs - startMs) / unitMs)] ??= []).push(text);
   const slow = (shard: number): ReplicaDoor => {
     const door = shards.door(shard);
     const submit: ReplicaDoor["submit"] = (caller, tag, request) => {
@@ -90,6 +90,15 @@ test("three phases", async () => {
       "4: forget 1, forget 2",
     ]
   `);
+});
+
+test("the shards of a large transaction get their steps at different times, so that other commands come between", async () => {
+  const pairs = Array.from({ length: 4_500 }, (_, index) => ({ key: bytes(`${index}`), value: bytes("1") }));
+  const trace = await traceOf("two", { ...write, pairs }, 1);
+  expect(trace.map((line) => line.replace(/^\d+: /, ""))).toEqual([
+    ...["prepare 1", "prepare 2", "decide 0", "finish 1", "finish 2"],
+    ...["answer", "complete 0"],
+  ]);
 });
 
 test("a transaction that only reads", async () => {

@@ -12,7 +12,7 @@ import {
   writeOptionalBytes,
 } from "../codec-fields.ts";
 import type { Hold } from "../holds/commands.ts";
-import { type Amount, readSpread, writeSpread } from "../holds/hold.ts";
+import { type Amount, readSpread, type SharedRequest, type Spread, writeSpread } from "../holds/hold.ts";
 import { openHold } from "../holds/open-hold.ts";
 import { readName, type TakeKey, writeName, type WriteKind } from "./kind.ts";
 
@@ -45,12 +45,17 @@ export const hold: WriteKind<Hold> = {
     const upTo = readFlag(reader);
     const amounts = readAmounts(reader);
     const spread = readSpread(reader);
-    const request = spread === null ? null : { low: reader.u32() | 0, high: reader.u32() | 0 };
-    const shared = spread === null || request === null ? null : { ...spread, request };
+    const shared = spread === null ? null : withRequest(spread, { low: reader.u32() | 0, high: reader.u32() | 0 });
     return { type: "hold", database, key, lifetimeMs, owner, upTo, amounts, spread: shared };
   },
   apply: openHold,
 };
+
+/** Spelled out, because V8 takes microseconds to add a property to a copy. */
+function withRequest(spread: Spread, request: SharedRequest): Hold["spread"] {
+  if (spread.type === "part") return { type: "part", anchor: spread.anchor, request };
+  return { type: "anchor", places: spread.places, parts: spread.parts, request };
+}
 
 /** Holds only add to their counters, so they wait for no other additions. */
 export function takeAmounts(amounts: readonly Amount[], take: TakeKey): void {

@@ -69,12 +69,13 @@ const candidateSteps = 20;
 function oldest(state: State, operation: HoldsList, nowMs: number): readonly number[] {
   const { holds, budget } = state;
   const { count, counter, owner } = operation;
-  for (let most = count + (counter === null && owner === null ? 1 : 1_000); ; most *= 8) {
+  const isAny = counter === null && owner === null;
+  for (let most = count + (isAny ? 1 : 1_000); ; most *= 8) {
     budget.spend(tableWalkSteps + (holds.size >> 2) + Math.min(most, holds.openCount) * candidateSteps);
     const candidates = oldestCandidates(state, operation, nowMs, most);
     const found = candidates.filter((id) => {
       budget.spend(holds.contentBytes(id) >> 3);
-      return isWanted(holds.content(id), operation);
+      return isAny || isWanted(holds.content(id), operation);
     });
     // The parts of one hold come one after another, and count as one.
     let seen = 0;
@@ -99,9 +100,13 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
       compareIds(holds, left, right) ||
       compareBytes(holds.name(left), holds.name(right)),
   );
-  for (let id = 0; id < holds.idLimit; id++) {
-    if (!holds.isOpen(id) || !mayBeWanted(id) || first.isLate(id) || holds.database(id) !== database) continue;
-    if (holds.endsAtMs(id) > state.logTimeMs && nowMs - holds.openedAtMs(id) >= olderMs) first.add(id);
+  // Most holds are younger than all candidates, and cost only this comparison.
+  let latestMs = nowMs - olderMs;
+  for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
+    if (holds.openedAtMs(id) > latestMs || !holds.isOpen(id) || !mayBeWanted(id)) continue;
+    if (holds.database(id) !== database || holds.endsAtMs(id) <= state.logTimeMs) continue;
+    first.add(id);
+    if (first.last !== undefined) latestMs = holds.openedAtMs(first.last);
   }
   return first.sorted();
 }
@@ -124,11 +129,12 @@ export function describeHold({ holds }: State, id: number, counter: Uint8Array |
   const amounts = all
     .filter(({ key }) => counter === null || compareBytes(key, counter) === 0)
     .sort((left, right) => compareBytes(left.key, right.key));
-  return array([
+  const items = [
     bytes(spread?.type === "part" ? spread.anchor.slice() : holds.name(id)),
     owner === null ? nil : bytes(owner.slice()),
     integer(holds.openedAtMs(id)),
     integer(holds.endsAtMs(id)),
-    ...amounts.flatMap(({ key, delta }) => [bytes(key.slice()), integer(delta)]),
-  ]);
+  ];
+  for (const { key, delta } of amounts) items.push(bytes(key.slice()), integer(delta));
+  return array(items);
 }

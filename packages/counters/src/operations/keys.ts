@@ -33,6 +33,6 @@ export const keys: ReadKind<Keys> = {
       if (slot % listsTogether === 0) lists.prefetch(slot);
       if (lists.sizeOf(slot) > 0 && !search.take(lists.idsOf(slot))) return failure("VALUE_TOO_LARGE");
     }
-    return array(search.found);
+    return array(search.found());
   },
 };

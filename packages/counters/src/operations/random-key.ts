@@ -48,6 +48,7 @@ function anyKey(state: State, { database, choice }: RandomKey): OutcomeValue {
     const isLarge = lists.sizeOf(slot) > slotPageKeys;
     const ids = isLarge ? firstFrom(state, lists, slot, rest * slotCount) : lists.idsOf(slot);
     const present = state.hasOverdue ? ids.filter((id) => !isOverdue(state, id)) : ids;
+    state.budget.spend(present.reduce((sum, id) => sum + (state.counters.keyLength(id) >> 5), 0));
     const keys = sortBytes(present.map((id) => state.counters.key(id)));
     if (keys.length > 0) return bytes(keys[rest % keys.length] as Uint8Array);
     slot = (slot + 1) % slotCount;

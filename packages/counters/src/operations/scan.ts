@@ -82,5 +82,5 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
     position = 0;
   }
   const next = scanCursor(slot, position);
-  return array([integer(slot === slotCount ? 0 : next), array(search.found)]);
+  return array([integer(slot === slotCount ? 0 : next), array(search.found())]);
 }

@@ -25,21 +25,34 @@ function rotated(word: number, bits: number): number {
   return (word << bits) | (word >>> (32 - bits));
 }
 
+/** Without arrays for the variables: each shard hashes a script that is loaded, and that took milliseconds with them. */
 function addBlock(state: Int32Array, words: Int32Array): void {
   const word = (at: number): number => words[at] as number;
   for (let at = 16; at < 80; at++) words[at] = rotated(word(at - 3) ^ word(at - 8) ^ word(at - 14) ^ word(at - 16), 1);
-  let [a, b, c, d, e] = state as unknown as [number, number, number, number, number];
+  let a = state[0] as number;
+  let b = state[1] as number;
+  let c = state[2] as number;
+  let d = state[3] as number;
+  let e = state[4] as number;
   for (let at = 0; at < 80; at++) {
-    const [mixed, constant] =
-      at < 20
-        ? [(b & c) | (~b & d), 0x5a827999]
-        : at < 40
-          ? [b ^ c ^ d, 0x6ed9eba1]
-          : at < 60
-            ? [(b & c) | (b & d) | (c & d), 0x8f1bbcdc]
-            : [b ^ c ^ d, 0xca62c1d6];
-    const next = (rotated(a, 5) + mixed + e + constant + word(at)) | 0;
-    [a, b, c, d, e] = [next, a, rotated(b, 30), c, d];
+    const next = (rotated(a, 5) + mixed(at, b, c, d) + e + word(at)) | 0;
+    e = d;
+    d = c;
+    c = rotated(b, 30);
+    b = a;
+    a = next;
   }
-  for (const [at, value] of [a, b, c, d, e].entries()) state[at] = (state[at] as number) + value;
+  state[0] = (state[0] as number) + a;
+  state[1] = (state[1] as number) + b;
+  state[2] = (state[2] as number) + c;
+  state[3] = (state[3] as number) + d;
+  state[4] = (state[4] as number) + e;
+}
+
+/** The function of round `at`, plus its constant. */
+function mixed(at: number, b: number, c: number, d: number): number {
+  if (at < 20) return (((b & c) | (~b & d)) + 0x5a827999) | 0;
+  if (at < 40) return ((b ^ c ^ d) + 0x6ed9eba1) | 0;
+  if (at < 60) return (((b & c) | (b & d) | (c & d)) + 0x8f1bbcdc) | 0;
+  return ((b ^ c ^ d) + 0xca62c1d6) | 0;
 }

@@ -95,7 +95,8 @@ export class Branch implements Age, OfTransaction<Branch> {
   get outcomes(): readonly PlacedOutcome[] {
     const [first] = this.#slots;
     if (first !== undefined && this.#slots.length === 1 && first.outcomes.length <= 1) return first.outcomes;
-    const outcomes = this.#slots.flatMap((slot) => slot.outcomes);
+    const outcomes: PlacedOutcome[] = [];
+    for (const slot of this.#slots) for (const outcome of slot.outcomes) outcomes.push(outcome);
     return outcomes.sort((left, right) => left.place - right.place);
   }
 
@@ -109,7 +110,8 @@ export class Branch implements Age, OfTransaction<Branch> {
     const present = this.#slots[place];
     if (present?.slot === slot) return present;
     const added: BranchSlot = { branch: this, slot, reservations: [], outcomes: [], entry: -1 };
-    this.#slots.splice(place, 0, added);
+    if (present === undefined) this.#slots.push(added);
+    else this.#slots.splice(place, 0, added);
     return added;
   }
 

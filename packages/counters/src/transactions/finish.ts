@@ -2,6 +2,7 @@
 import type { Int64 } from "@quipu/core";
 import { afterSteps } from "../fold.ts";
 import { endHoldIfDue } from "../holds/known-hold.ts";
+import type { KeyName } from "../keys.ts";
 import { presentLock } from "../locks/present-lock.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { integer } from "../outcomes.ts";
@@ -51,7 +52,8 @@ function fence(state: State, transaction: TransactionId, deadlineMs: number, dec
 
 /** Ends all reservations. If the transaction is committed, they become values. */
 function settle(state: State, branch: Branch, commit: boolean): void {
-  const reservations = branch.slots.flatMap((slot) => slot.reservations);
+  const reservations: Reservation[] = [];
+  for (const slot of branch.slots) for (const reservation of slot.reservations) reservations.push(reservation);
   if (commit) applyReservations(state, branch, reservations);
   else state.index += reservations.length;
   // Only now, because a hash must not expire before its fields have changed.
@@ -71,9 +73,10 @@ function settle(state: State, branch: Branch, commit: boolean): void {
 
 /** Each reservation takes an index of the record. */
 function applyReservations(state: State, branch: Branch, reservations: readonly Reservation[]): void {
-  const holds = reservations.flatMap((each) =>
-    each.mode === "write" && each.hold !== null ? [{ ...each, hold: each.hold }] : [],
-  );
+  const holds: (KeyName & { readonly hold: Uint8Array })[] = [];
+  for (const each of reservations) {
+    if (each.mode === "write" && each.hold !== null) holds.push({ database: each.database, key: each.key, hold: each.hold });
+  }
   // Holds take from counters, so they go before the counters change, and come back afterwards.
   for (const { database, key } of holds) state.holds.drop(database, key);
   for (const slot of branch.slots) {

@@ -17,7 +17,7 @@ interface Found {
 }
 
 /** Returns the changes under the innermost journal, and the room that they need, by {@link keyText} of their key. */
-export function changesInJournal(state: State): ReadonlyMap<string, KeyChanges & { readonly room: ReservedRoom }> {
+export function changesInJournal(state: State): Map<string, KeyChanges & { readonly room: ReservedRoom }> {
   const { counters, holds, journal } = state;
   const found = new Map<string, Found>();
   const under = ({ database, key }: KeyName): Found => {
@@ -52,12 +52,16 @@ function textBytes(content: CounterContent | null): number {
 
 /** Makes the changes of one key at the present position. Holds that change must be dropped before, and put afterwards. */
 export function redoEntries(state: State, entries: readonly EntryChange[]): void {
-  const own = entries.filter(({ database }) => database < firstFieldDatabase);
-  const fields = entries.filter(({ database }) => database >= firstFieldDatabase);
-  for (const change of [...own, ...fields]) if (change.wasRemoved) redoRemoval(state, change);
+  for (const change of entries) if (change.wasRemoved && !isOfField(change)) redoRemoval(state, change);
+  for (const change of entries) if (change.wasRemoved && isOfField(change)) redoRemoval(state, change);
   // The first field makes its hash, which then gets its expiry.
-  for (const change of [...fields, ...own]) if (change.content !== null) redoContent(state, change, change.content);
+  for (const change of entries) if (change.content !== null && isOfField(change)) redoContent(state, change, change.content);
+  for (const change of entries) if (change.content !== null && !isOfField(change)) redoContent(state, change, change.content);
   state.counters.fields.removeEmptied(state.lsn, state.index);
+}
+
+function isOfField({ database }: KeyName): boolean {
+  return database >= firstFieldDatabase;
 }
 
 function redoRemoval({ counters, lsn, index }: State, { database, key }: KeyName): void {

@@ -18,7 +18,6 @@ import { eachImpliedKey, eachKey, type Operation } from "../operations.ts";
 import type { Add } from "../operations/add.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import { entriesOfNew, type State } from "../state.ts";
-import { compareBytes } from "../store-key.ts";
 import type { PlacedOutcome, StepAnswer } from "./answers.ts";
 import { copied } from "./codec-entries.ts";
 import type { PrepareCommand, BranchWork } from "./commands.ts";
@@ -55,11 +54,11 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
 /** True if the operations change nothing but the keys that they name, and claim those for more than one addition. */
 function areAllNamed(state: State, { operations }: BranchWork, needs: readonly Need[]): boolean {
   let areNamed = true;
+  let written: ReadonlySet<string> | undefined;
   for (const operation of operations) {
     eachImpliedKey(state, operation, (database, key) => {
-      areNamed &&= needs.some(
-        (need) => need.mode === "write" && need.database === database && compareBytes(need.key, key) === 0,
-      );
+      written ??= new Set(needs.filter(({ mode }) => mode === "write").map((need) => keyText(need.database, need.key)));
+      areNamed &&= written.has(keyText(database, key));
     });
   }
   return areNamed;
@@ -105,24 +104,33 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
   if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
 
   const branch = branchOf(step);
-  const modes = new Map(needs.map(({ database, key, mode }) => [keyText(database, key), mode]));
-  for (const [text, { entries }] of changes) {
-    invariant(entries.length === 0 || (modes.get(text) ?? "read") !== "read", "changed a key that is not claimed");
-  }
-  for (const need of needs) {
+  // In ascending order, because each slot in between would move all later ones.
+  const slots = needs.map(({ key }) => keySlot(key));
+  for (const slot of slots.length > 2 ? Uint16Array.from(slots).sort() : slots) branch.in(slot);
+  /** The keys that only get additions. */
+  const added = new Set<string>();
+  for (const [at, need] of needs.entries()) {
     const { database, mode } = need;
-    const { reservations } = branch.in(keySlot(need.key));
+    const text = keyText(database, need.key);
+    const changed = changes.get(text);
+    if (mode !== "read") changes.delete(text);
+    if (mode === "add") {
+      added.add(text);
+      continue;
+    }
+    const { reservations } = branch.in(slots[at] as number);
     const key = need.key.slice();
-    if (mode === "read" || mode === "fields") reservations.push({ mode, database, key, room: noRoom });
-    if (mode !== "write") continue;
-    const { entries, hold, room } = changes.get(keyText(database, key)) ?? same;
-    reservations.push({ mode, database, key, entries, hold, room });
+    const { entries, hold, room } = changed ?? same;
+    reservations.push(
+      mode === "write" ? { mode, database, key, entries, hold, room } : { mode, database, key, room: noRoom },
+    );
   }
+  for (const { entries } of changes.values()) invariant(entries.length === 0, "changed a key that is not claimed");
   for (const [index, operation] of operations.entries()) {
     const outcome = outcomes[index] as OutcomeValue;
     const place = places[index] as number;
     // An addition stays a delta, because others go on meanwhile. So its outcome is known only at the finish.
-    const isDelta = operation.type === "add" && modes.get(keyText(operation.database, operation.key)) === "add";
+    const isDelta = operation.type === "add" && added.has(keyText(operation.database, operation.key));
     if (isDelta && outcome.type === "integer") addDelta(state, branch, operation, place);
     else branch.in(slotOf(operation) ?? step.transaction.anchorSlot).outcomes.push({ place, outcome });
   }

@@ -6,7 +6,7 @@
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import type { Caller, CounterDoor } from "@quipu/cluster";
 import { type Int64, InternalError, type QuipuError } from "@quipu/core";
-import { type Command, costOf, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
+import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { MemoryHolder } from "../clients/client-memory.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
@@ -245,7 +245,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   /** The command will wait for the log. False: it spends no steps. */
   #countCost(command: Command): boolean {
     const cost = costOf(command);
-    if (cost > 0) this.#window.add(cost, this.door.clock.monotonicMs());
+    if (cost > 0) this.#window.add(cost, costOfKeys(command), this.door.clock.monotonicMs());
     return cost > 0;
   }
 

@@ -2,10 +2,11 @@
  * Lets the long scripts of all connections into the log one after another (decision 0063). Whatever is in the log has to be applied before
  * the next command of any client, so they wait here, where other commands pass them. None is refused.
  *
- * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait.
+ * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait. Loops mostly depend on
+ * arguments, so a call with much larger ones than the script has had counts as long.
  */
 import type { Clock } from "@quipu/core";
-import { type Command, type CounterMachine, operationsOf, scriptName } from "@quipu/counters";
+import { type Command, type CounterMachine, type Operation, operationsOf, scriptName } from "@quipu/counters";
 
 /** Expected steps of the requests in progress: some ten milliseconds. A request with more goes alone. */
 const stepsMax = 300_000;
@@ -18,11 +19,22 @@ const freshMs = 10;
 /** Applications have far fewer scripts, unless they make a new text for each call. */
 const scriptsMax = 4_096;
 
-type Call = { readonly hash: Uint8Array; readonly source: Uint8Array | null };
+/** Further arguments count as one. */
+const argumentsMax = 16;
+/** A smaller argument counts as this large. */
+const sizeMin = 16;
+/** A longer argument is not read as a number. */
+const numberBytesMax = 32;
+
+type Call = Pick<Extract<Operation, { readonly type: "runScript" }>, "hash" | "source" | "keys" | "args">;
 
 interface Expectation {
   steps: number;
   askedAtMs: number;
+  /** The largest {@link sizesOf} of the calls that have had a turn. */
+  sizes: readonly number[];
+  /** The most steps since the sizes were forgotten. */
+  stepsOfSizes: number;
 }
 
 /** The place of a request that is in progress. */
@@ -75,17 +87,26 @@ export class ScriptLine {
 
   #stepsOf(calls: readonly Call[]): number {
     let steps = 0;
-    for (const { hash } of calls) {
+    for (const call of calls) {
+      const { hash } = call;
       const expected = this.#expected.get(scriptName(hash));
-      const nowMs = this.#clock.monotonicMs();
-      if (expected !== undefined && nowMs - expected.askedAtMs >= freshMs) {
-        expected.steps = this.#stepsTaken(hash) ?? expected.steps;
-        expected.askedAtMs = nowMs;
+      if (expected !== undefined) {
+        if (this.#clock.monotonicMs() - expected.askedAtMs >= freshMs) this.#refresh(hash, expected);
+        if (isMuchLarger(call, expected)) return stepsMax;
       }
       steps += expected?.steps ?? Math.max(this.#stepsOfNew, shortStepsMax);
       if (steps >= stepsMax) return stepsMax;
     }
     return steps;
+  }
+
+  #refresh(hash: Uint8Array, expected: Expectation): void {
+    expected.steps = this.#stepsTaken(hash) ?? expected.steps;
+    expected.askedAtMs = this.#clock.monotonicMs();
+    // The long calls are forgotten, and so must be their arguments.
+    const isShorter = expected.stepsOfSizes > 2 * Math.max(expected.steps, shortStepsMax);
+    if (isShorter) expected.sizes = [];
+    expected.stepsOfSizes = Math.max(expected.steps, isShorter ? 0 : expected.stepsOfSizes);
   }
 
   /** Undefined: no replica of this node has run the script. */
@@ -113,6 +134,7 @@ export class ScriptLine {
       cancel();
       this.#stepsInProgress -= steps;
       for (const call of added) this.#learn(call);
+      for (const call of calls) this.#learnSizes(call);
       if (this.#isScheduled) return;
       // After what other clients have sent meanwhile.
       this.#isScheduled = true;
@@ -129,7 +151,7 @@ export class ScriptLine {
   #add(hash: Uint8Array): boolean {
     if (this.#expected.has(scriptName(hash))) return false;
     if (this.#expected.size >= scriptsMax) this.#expected.clear();
-    this.#expected.set(scriptName(hash), { steps: stepsMax, askedAtMs: -Infinity });
+    this.#expected.set(scriptName(hash), expectationOf(stepsMax));
     return true;
   }
 
@@ -139,8 +161,37 @@ export class ScriptLine {
     const wasUnknown = source === null && this.#machines().some((machine) => machine.wouldKeepScript(hash));
     this.#stepsOfNew = Math.max(steps ?? 0, this.#stepsOfNew / 2);
     if (steps === undefined && wasUnknown) this.#expected.delete(scriptName(hash));
-    else this.#expected.set(scriptName(hash), { steps: steps ?? 0, askedAtMs: -Infinity });
+    else this.#expected.set(scriptName(hash), expectationOf(steps ?? 0));
   }
+
+  /** A call is over. The steps of the script now show how long calls of this size are. */
+  #learnSizes(call: Call): void {
+    const expected = this.#expected.get(scriptName(call.hash));
+    if (expected === undefined || !isMuchLarger(call, expected)) return;
+    this.#refresh(call.hash, expected);
+    const [before, sizes] = [expected.sizes, sizesOf(call)];
+    const length = Math.max(before.length, sizes.length);
+    expected.sizes = Array.from({ length }, (_, at) => Math.max(before[at] ?? 0, sizes[at] ?? 0));
+  }
+}
+
+function expectationOf(steps: number): Expectation {
+  return { steps, askedAtMs: -Infinity, sizes: [], stepsOfSizes: 0 };
+}
+
+function isMuchLarger(call: Call, { sizes }: Expectation): boolean {
+  return sizesOf(call).some((size, at) => size > 2 * Math.max(sizeMin, sizes[at] ?? 0));
+}
+
+/** The number of keys and arguments, then the size of each argument: its length, or its magnitude if it is a number. */
+function sizesOf({ keys, args }: Call): readonly number[] {
+  const sizes = [keys.length + args.length];
+  for (const [index, word] of args.entries()) {
+    const at = 1 + Math.min(index, argumentsMax);
+    const number = word.length > numberBytesMax ? 0 : Number(Reflect.apply(String.fromCharCode, undefined, word));
+    sizes[at] = Math.max(sizes[at] ?? 0, word.length, Math.abs(number) || 0);
+  }
+  return sizes;
 }
 
 function callsOf(command: Command): readonly Call[] {

@@ -8,21 +8,25 @@
 const sizeMax = 64;
 /** How much longer than a single request a full window may take. */
 const delayMsMax = 40;
+/** The time for keys is known before, so they fill a window of any size: some 8,000 of them do. */
+const costOfKeysMax = 0.5;
 
 export class StepWindow {
   /** The cost of the requests since the connection last had all its replies. */
   used = 0;
+  #usedByKeys = 0;
   #size = 1;
   #lastAddedMs = 0;
   /** How long the log takes for a single request, with the disk, the network and the load of others. */
   #baseMs = Infinity;
 
   get isFull(): boolean {
-    return this.used >= this.#size;
+    return this.used >= this.#size || this.#usedByKeys >= costOfKeysMax;
   }
 
-  /** `cost`: from 0 to 1, for a request that may take all its steps. */
-  add(cost: number, nowMs: number): void {
+  /** `cost`: from 0 to 1, for a request that may take all its steps. `costOfKeys`: the part of it that is for keys. */
+  add(cost: number, costOfKeys: number, nowMs: number): void {
+    this.#usedByKeys += costOfKeys;
     this.used += cost;
     this.#lastAddedMs = nowMs;
   }
@@ -33,7 +37,8 @@ export class StepWindow {
     const isSingle = this.used < 2;
     this.#baseMs = isSingle ? elapsedMs : Math.min(this.#baseMs, elapsedMs);
     const fitting = (this.used * delayMsMax) / Math.max(1, elapsedMs - this.#baseMs);
-    if (this.isFull) this.#size = Math.max(1, Math.min(Math.floor(fitting), 2 * this.#size, sizeMax));
+    if (this.used >= this.#size) this.#size = Math.max(1, Math.min(Math.floor(fitting), 2 * this.#size, sizeMax));
     this.used = 0;
+    this.#usedByKeys = 0;
   }
 }
