@@ -70,8 +70,6 @@ export type CellMutation =
 
 /** Of backups, and of what is restored from them. */
 export type BackupMutation =
-  /** The logs are read up to the cut, and not once more after all shards have passed it. */
-  | "backup-reads-logs-once"
   /** What finishes a transaction after the cut is not looked for. */
   | "restore-forgets-late-finishes"
   /** Each shard is restored as its state was stored, without the log up to the cut. */

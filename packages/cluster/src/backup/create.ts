@@ -13,25 +13,20 @@ import {
   type OpenedState,
   stateName,
 } from "./backup.ts";
-import type { BackupMutation } from "../mutation.ts";
 import { recordsOf } from "./content.ts";
 
 /** Shards whose states are opened at the same time: each makes its node write a checkpoint. */
 const openingMax = 4;
 
-/** Rejects with CONFLICT if a shard was split meanwhile: try again. `mutation` is for tests. */
-export async function createBackup(
-  source: BackupSource,
-  sink: BackupSink,
-  mutation?: BackupMutation,
-): Promise<BackupDescription> {
+/** Rejects with CONFLICT if a shard was split meanwhile: try again. */
+export async function createBackup(source: BackupSource, sink: BackupSink): Promise<BackupDescription> {
   const { cell, map } = await source.cell();
   const shards = [...new Set(map.ranges.map(([shard]) => shard))].sort((left, right) => left - right);
   const states = new Map<number, OpenedState>();
   try {
     await atMost(openingMax, shards, async (shard) => void states.set(shard, await source.openState(shard)));
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
-    await writeLogs(source, sink, states, cutMs, mutation);
+    await writeLogs(source, sink, states, cutMs);
     const after = (await source.cell()).map;
     if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0)) {
       throw new QuipuError("CONFLICT", "a shard was split while the backup was made; make another one");
@@ -62,10 +57,9 @@ async function writeLogs(
   sink: BackupSink,
   states: ReadonlyMap<number, OpenedState>,
   cutMs: number,
-  mutation: BackupMutation | undefined,
 ): Promise<void> {
   const ends = new Map([...states].map(([shard, { position }]) => [shard, position]));
-  const rounds = states.size === 1 || mutation === "backup-reads-logs-once" ? 1 : 2;
+  const rounds = states.size === 1 ? 1 : 2;
   for (let piece = 0; piece < rounds; piece++) {
     await atMost(openingMax, [...states.keys()], async (shard) => {
       const after = ends.get(shard) as number;

@@ -3,8 +3,16 @@ import { lsn, type Lsn } from "@quipu/core";
 import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/counters";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
-import { type BackupDescription, type Chunks, restoreMachines, type StoredBackup } from "../../src/mod.ts";
+import {
+  type BackupDescription,
+  type BackupSource,
+  createBackup,
+  type OpenedState,
+  restoreMachines,
+  type StoredBackup,
+} from "../../src/mod.ts";
 import { ChunkBuilder } from "../../src/backup/content.ts";
+import { MemoryBackup } from "./memory-backup.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string, delta: number): Operation => ({ type: "add", database: 0, key: bytes(key), delta });
@@ -47,7 +55,7 @@ class LoggedShard implements StoredBackup {
     return { cell: null, cutMs: this.#cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards: [shard] };
   }
 
-  async *read(name: string): Chunks {
+  async *read(name: string): AsyncIterableIterator<Uint8Array> {
     if (name === "shard-0/state") yield this.#state.take();
     if (name === "shard-0/log-0") yield this.#log.take();
   }
@@ -55,7 +63,7 @@ class LoggedShard implements StoredBackup {
   /** The shards that a restore makes of it, with the keys that each has. */
   async divided(...keys: readonly string[]): Promise<readonly (readonly [shard: number, keys: readonly string[]])[]> {
     const found: (readonly [number, readonly string[]])[] = [];
-    for await (const { shard, machine } of restoreMachines(this.#options)) {
+    for await (const { shard, machine } of restoreFirstShard(this)) {
       const isThere = (key: string): boolean =>
         machine.read({ type: "get", database: 0, key: bytes(key) }).type === "integer";
       found.push([shard, keys.filter(isThere)]);
@@ -63,23 +71,32 @@ class LoggedShard implements StoredBackup {
     return found;
   }
 
-  get #options(): Parameters<typeof restoreMachines>[0] {
-    const [shard] = this.description.shards;
-    if (shard === undefined) throw new Error("no shard");
-    const clock = { endOfTurn: (callback: () => void): void => queueMicrotask(callback) };
-    return { backup: this, shard, clock, founder: 99, ageMs: 0, skip: 0, forgotten: [] };
+  /** The state, for a backup that has its cut where this one has. */
+  open(): OpenedState {
+    const chunks = this.read("shard-0/state");
+    return { position: this.#position, stateHash: this.#stateHash, logTimeMs: this.#cutMs, chunks };
   }
 
-  /** The value of the key after a restore. */
-  async restored(...keys: readonly string[]): Promise<readonly unknown[]> {
-    const { value } = await restoreMachines(this.#options).next();
-    if (value === undefined) throw new Error("nothing was restored");
-    const { machine } = value;
-    return keys.map((key) => {
-      const outcome = machine.read({ type: "get", database: 0, key: bytes(key) });
-      return outcome.type === "integer" ? outcome.value : outcome.type;
-    });
+  restored(...keys: readonly string[]): Promise<readonly unknown[]> {
+    return valuesAfterRestore(this, keys);
   }
+}
+
+function restoreFirstShard(backup: StoredBackup): ReturnType<typeof restoreMachines> {
+  const [shard] = backup.description.shards;
+  if (shard === undefined) throw new Error("no shard");
+  const clock = { endOfTurn: (callback: () => void): void => queueMicrotask(callback) };
+  return restoreMachines({ backup, shard, clock, founder: 99, ageMs: 0, skip: 0, forgotten: [] });
+}
+
+/** The values of these keys of the first shard. */
+async function valuesAfterRestore(backup: StoredBackup, keys: readonly string[]): Promise<readonly unknown[]> {
+  const { value } = await restoreFirstShard(backup).next();
+  if (value === undefined) throw new Error("nothing was restored");
+  return keys.map((key) => {
+    const outcome = value.machine.read({ type: "get", database: 0, key: bytes(key) });
+    return outcome.type === "integer" ? outcome.value : outcome.type;
+  });
 }
 
 const work = (...operations: readonly Operation[]): Extract<Command, { readonly type: "prepare" }>["work"] => ({
@@ -116,6 +133,36 @@ describe("the cut", () => {
     shard.write(107, add("a", 10));
     shard.write(110, { type: "finish", transaction, commit: true, decidedAtMs: 101, deadlineMs: 5_000 });
     expect(await shard.restored("a")).toEqual([1]);
+  });
+
+  test("has such a finish also if it is written while the backup waits for the anchor, which then forgets its decision", async () => {
+    const participant = new LoggedShard(105);
+    const prepare = { type: "prepare", ...head, work: work(add("a", 1)), protocol: "two", remembers: false } as const;
+    participant.write(100, prepare);
+    participant.write(107);
+    let isFinished = false;
+    const map = {
+      epoch: 1,
+      ranges: [
+        [0, 0, 8_191],
+        [1, 8_192, 16_383],
+      ],
+    } as const;
+    const source: BackupSource = {
+      cell: () => Promise.resolve({ cell: null, map }),
+      openState: (shard) => Promise.resolve((shard === 0 ? participant : new LoggedShard(105)).open()),
+      async *readLog(shard) {
+        if (shard === 0) return yield* participant.read("shard-0/log-0");
+        // The anchor passes the cut only after the log of the participant was read.
+        await new Promise(setImmediate);
+        if (!isFinished)
+          participant.write(110, { type: "finish", transaction, commit: true, decidedAtMs: 101, deadlineMs: 5_000 });
+        isFinished = true;
+      },
+    };
+    const backup = new MemoryBackup();
+    await createBackup(source, backup);
+    expect(await valuesAfterRestore(backup, ["a"])).toEqual([1]);
   });
 
   test("has nothing of a transaction whose decision is later", async () => {

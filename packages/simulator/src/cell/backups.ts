@@ -54,14 +54,10 @@ export class CellSource implements FollowedCell {
 }
 
 /** Undefined: a node could not be asked, or a shard was split. */
-export async function backUp(
-  hosts: readonly CellHost[],
-  random: Random,
-  mutation?: BackupMutation,
-): Promise<StoredBackup | undefined> {
+export async function backUp(hosts: readonly CellHost[], random: Random): Promise<StoredBackup | undefined> {
   const backup = new MemoryBackup();
   try {
-    await createBackup(new CellSource(hosts, random), backup, mutation);
+    await createBackup(new CellSource(hosts, random), backup);
   } catch (error) {
     if (error instanceof QuipuError || error instanceof DiskError) return undefined;
     throw error;

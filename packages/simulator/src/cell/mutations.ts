@@ -397,10 +397,6 @@ const backedUp: Favours = {
 };
 
 const backups: Readonly<Record<BackupMutation, Trap>> = {
-  "backup-reads-logs-once": [
-    "transaction-torn",
-    { ...backedUp, clients: 10, driftPerThousand: 50, wallJumps: 200, protocol: "three" },
-  ],
   "restore-forgets-late-finishes": ["transaction-torn", backedUp],
   "restore-without-logs": ["transaction-torn", backedUp],
   "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],

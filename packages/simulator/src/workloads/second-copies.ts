@@ -90,9 +90,9 @@ export class SecondCopies {
 
   /** Undefined: a node that was asked has died, say, and the answer never comes. */
   #backup(random: SeededRandom): Promise<StoredBackup | undefined> {
-    const { hosts, mutations, asker } = this.#options;
+    const { hosts, asker } = this.#options;
     const late = asker.pause(backupUsMax).then(() => undefined);
-    return Promise.race([backUp(hosts, random, mutations.backup), late]);
+    return Promise.race([backUp(hosts, random), late]);
   }
 
   #check(shards: readonly RestoredMachine[], checkSum: CheckSum, who: string): void {
