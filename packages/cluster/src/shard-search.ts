@@ -1,14 +1,19 @@
 /**
- * Looks at every counter of a shard when rules change (decision 0035): on a node with a replica, in slices, outside the log. Other nodes ask such
+ * Looks at every entry of a shard, when rules change (decision 0035) or for the limits of users (decision 0077): on a node with a replica, in slices, outside the log. Other nodes ask such
  * a node to do it.
  */
 import type { Clock } from "@quipu/core";
 import {
   type Breach,
   BreachSearch,
+  type CountedUser,
   type CounterMachine,
+  HoldSearch,
+  type KeyName,
   type Operation,
   type RuleList,
+  type Usage,
+  UsageSearch,
   WindowSearch,
 } from "@quipu/counters";
 
@@ -16,12 +21,22 @@ export type ShardSearch =
   /** Counts the counters of a database that would break the new rules. */
   | { readonly type: "breaches"; readonly database: number; readonly present: RuleList; readonly next: RuleList }
   /** Puts counters into the windows of their rules. */
-  | { readonly type: "windows" };
+  | { readonly type: "windows" }
+  /** Counts what these users have. */
+  | { readonly type: "usage"; readonly users: readonly CountedUser[] }
+  /** Finds some open holds whose ids have these prefixes, and that were opened by `untilMs`. */
+  | { readonly type: "holds"; readonly prefixes: readonly Uint8Array[]; readonly untilMs: number };
 
 export interface SearchResult {
   readonly count: number;
   readonly examples: readonly Breach[];
+  /** Of a search for usage: that of each user, and at the end what the shard has in all. */
+  readonly usage: readonly Usage[];
+  /** Of a search for holds. */
+  readonly holds: readonly KeyName[];
 }
+
+const nothing: SearchResult = { count: 0, examples: [], usage: [], holds: [] };
 
 export interface SearchPort {
   readonly machine: CounterMachine;
@@ -36,7 +51,17 @@ export async function searchShard({ machine, clock, run }: SearchPort, search: S
   if (search.type === "breaches") {
     const breaches = new BreachSearch(search.database, search.present, search.next);
     while (machine.search(breaches)) await pause();
-    return breaches;
+    return { ...nothing, count: breaches.count, examples: breaches.examples };
+  }
+  if (search.type === "usage") {
+    const counted = new UsageSearch(search.users);
+    while (machine.search(counted)) await pause();
+    return { ...nothing, usage: counted.usage };
+  }
+  if (search.type === "holds") {
+    const holds = new HoldSearch(search.prefixes, search.untilMs);
+    while (machine.search(holds)) await pause();
+    return { ...nothing, holds: holds.found };
   }
   const windows = new WindowSearch();
   let count = 0;
@@ -50,7 +75,7 @@ export async function searchShard({ machine, clock, run }: SearchPort, search: S
     }
     if (isMore) await pause();
   }
-  return { count, examples: [] };
+  return { ...nothing, count };
 }
 
 /** A door to shards of which some have no replica on this node. */

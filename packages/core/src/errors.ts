@@ -153,7 +153,11 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
     "SESSIONNUMBER",
     "The session number is below the lowest open one; its reply was already acknowledged and deleted.",
   ),
-  OVERLOADED: definite(503, "OVERLOADED", "A limit is reached; the request was not executed. Retry later."),
+  OVERLOADED: definite(
+    503,
+    "OVERLOADED",
+    "A limit of the server or of the user is reached; the request was not executed. Retry later.",
+  ),
   UNAUTHENTICATED: definite(401, "NOAUTH", "A token is required, or the token is wrong."),
   NOT_PERMITTED: definite(403, "NOPERM", "The user may not do this; nothing was done."),
   ORIGIN_REFUSED: definite(

@@ -16,6 +16,7 @@ import { opcodeRun, readRun } from "./run-layout.ts";
 import type { State } from "./state.ts";
 import { fingerprintOf, hasIgnoredParts } from "./transactions/fingerprint.ts";
 import type { TransactionOnce } from "./transactions/transaction-id.ts";
+import { isWithinShare, ownerBytesOf, ownerOf } from "./users/owners.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x66; // f
@@ -160,7 +161,8 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   const { idempotency, limits, logTimeMs, clockMs } = state;
   const { idStart, idEnd, retentionMs, bornAtMs } = head;
   const length = idEnd - idStart;
-  if (length === 0 || length > limits.idempotencyIdBytesMax) return failure("INVALID_ARGUMENT");
+  const givenLength = length - ownerBytesOf(bytes, idStart, idEnd);
+  if (givenLength === 0 || givenLength > limits.idempotencyIdBytesMax) return failure("INVALID_ARGUMENT");
   // The entry is kept from the later of the two, and its end must be an exact integer.
   if (!Number.isSafeInteger(Math.max(clockMs, bornAtMs) + retentionMs)) return failure("INVALID_ARGUMENT");
   const pending = state.pendingReplies.get(slot, bytes, idStart, idEnd);
@@ -182,11 +184,14 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     if (bornAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
-  const full =
-    idempotency.size >= limits.idempotencyEntriesMax ||
-    idempotency.outcomeBytes >= limits.idempotencyOutcomeBytesMax ||
-    !state.hasRoomFor(length);
-  return full ? failure("OVERLOADED") : null;
+  const owner = ownerOf(bytes, idStart, idEnd);
+  const hasRoom =
+    isWithinShare(idempotency.sizeOf(owner), idempotency.size, limits.idempotencyEntriesMax) &&
+    isWithinShare(idempotency.outcomeBytesOf(owner), idempotency.outcomeBytes, limits.idempotencyOutcomeBytesMax) &&
+    !state.isExhausted("idempotencyKeys") &&
+    !state.isExhausted("replyBytes") &&
+    state.shardHasRoom(0, length);
+  return hasRoom ? null : failure("OVERLOADED");
 }
 
 function storeOutcome(

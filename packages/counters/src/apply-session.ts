@@ -6,7 +6,9 @@ import { applyOperation, type Operation } from "./operations.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { array, failure, textOutcome, zero } from "./outcomes.ts";
 import { encodeReply, repeatReply } from "./session-reply.ts";
+import { revoked } from "./session-store.ts";
 import type { State } from "./state.ts";
+import { isWithinShare, ownerBytesOf, ownerOf } from "./users/owners.ts";
 
 export function applySession(state: State, command: SessionCommand): OutcomeValue {
   const before = state.index;
@@ -20,21 +22,26 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   const refusal = refusalOfSession(state, command);
   if (refusal !== null) return failure(refusal);
   const found = sessions.find(command.session, command.expiresAtMs);
+  const owner = ownerOf(command.session);
   if (found < 0) {
-    const full = sessions.size >= limits.sessionsMax || sessions.replyBytes >= limits.sessionsReplyBytesMax;
-    if (full) return failure("OVERLOADED");
+    const hasRoom = isWithinShare(sessions.owned.countOf(owner), sessions.size, limits.sessionsMax);
+    if (!hasRoom || state.isExhausted("sessions") || !hasRoomForReply(state, owner)) return failure("OVERLOADED");
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
+  if (sessions.lowestOpen(found) === revoked) return failure("SESSION_EXPIRED");
   if (command.number < sessions.lowestOpen(found)) return failure("SESSION_NUMBER_USED");
   const reply = sessions.reply(found, command.number);
   if (reply !== undefined) return repeatReply(reply, command.operations);
   // Also if the batch is then refused, because only acknowledged replies make room.
   sessions.acknowledge(found, command.lowestOpen);
-  const full =
-    !sessions.hasRoom(found, limits.sessionRepliesMax, limits.sessionReplyBytesMax) ||
-    sessions.replyBytes >= limits.sessionsReplyBytesMax;
-  if (full) return failure("OVERLOADED");
-  return execute(state, command, found);
+  const hasRoom = sessions.hasRoom(found, limits.sessionRepliesMax, limits.sessionReplyBytesMax);
+  return hasRoom && hasRoomForReply(state, owner) ? execute(state, command, found) : failure("OVERLOADED");
+}
+
+function hasRoomForReply(state: State, owner: string | undefined): boolean {
+  const { sessions, limits } = state;
+  const hasRoom = isWithinShare(sessions.owned.bytesOf(owner), sessions.replyBytes, limits.sessionsReplyBytesMax);
+  return hasRoom && !state.isExhausted("replyBytes");
 }
 
 function refusalOfSession(state: State, command: SessionCommand): ErrorCode | null {
@@ -43,7 +50,9 @@ function refusalOfSession(state: State, command: SessionCommand): ErrorCode | nu
   // The session id alone decides this, so an expired session stays refused, with or without an entry.
   if (lifetimeMs <= 0 && state.mutation !== "expired-session-reregistered") return "SESSION_EXPIRED";
   if (command.expiresAtMs - state.clockMs > limits.sessionLifetimeMaxMs) return "INVALID_ARGUMENT";
-  if (command.session.length === 0 || command.session.length > limits.sessionIdBytesMax) return "INVALID_ARGUMENT";
+  const givenLength = command.session.length - ownerBytesOf(command.session, 0, command.session.length);
+  if (givenLength === 0 || givenLength > limits.sessionIdBytesMax || command.number >= revoked)
+    return "INVALID_ARGUMENT";
   // The client already has the reply to this number, so it would not be stored.
   return command.lowestOpen > command.number ? "INVALID_ARGUMENT" : null;
 }

@@ -155,3 +155,17 @@ export function readDatabaseOrAll(reader: ByteReader): Database | null {
   if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
   return database;
 }
+
+/** Printable ASCII, because a history prints names to terminals. */
+const userNamePattern = /^[!-~]{1,63}$/;
+
+export function writeUserName(writer: ByteWriter, name: string): void {
+  writer.varint(name.length);
+  for (let at = 0; at < name.length; at++) writer.u8(name.charCodeAt(at));
+}
+
+export function readUserName(reader: ByteReader, pattern: RegExp = userNamePattern): string {
+  const name = reader.bytes().reduce((text, byte) => text + String.fromCharCode(byte), "");
+  if (!pattern.test(name)) throw new DecodeError("not the name of a user");
+  return name;
+}

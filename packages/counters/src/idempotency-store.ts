@@ -18,6 +18,7 @@ import type { OutcomeValue } from "./outcome.ts";
 import { failure, integer, nil, ok } from "./outcomes.ts";
 import type { EndContext, EndingTable } from "./state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "./store-key.ts";
+import { ownerOf, OwnerUsage } from "./users/owners.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x69; // i
@@ -40,6 +41,9 @@ const tagDescribed = 5;
 /** The number of the error code is added. */
 const tagError = 256;
 
+/** For one id, with its owner. */
+const scratch = new Uint8Array(512);
+
 export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly prefix: number = prefix;
   readonly entries: this = this;
@@ -55,6 +59,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
   #size = 0;
   #outcomeBytes = 0;
   #idBytes = 0;
+  readonly #owned = new OwnerUsage();
 
   constructor(seed: number, writer: ByteWriter, sum: HashSum) {
     this.#table = new ByteTable(seed, entryWords, 0);
@@ -72,6 +77,27 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
   /** Size of the encoded outcomes. */
   get outcomeBytes(): number {
     return this.#outcomeBytes - (this.departed?.sizes[1] ?? 0);
+  }
+
+  /** Live entries of one user. */
+  sizeOf(owner: string | undefined): number {
+    return this.#owned.countOf(owner) - (this.departed?.owned.countOf(owner) ?? 0);
+  }
+
+  outcomeBytesOf(owner: string | undefined): number {
+    return this.#owned.bytesOf(owner) - (this.departed?.owned.bytesOf(owner) ?? 0);
+  }
+
+  addOwned(id: number, owned: OwnerUsage, sign: 1 | -1): void {
+    owned.add(this.#ownerOf(id), sign, this.#isEncoded(id) ? sign * this.#encoded.lengthOf(id) : 0);
+  }
+
+  #ownerOf(id: number): string | undefined {
+    if (this.#owned.isEmpty) return undefined;
+    const length = this.#table.keyLength(id);
+    if (length > scratch.length) return ownerOf(this.#table.key(id));
+    this.#table.copyKey(id, scratch, 0);
+    return ownerOf(scratch, 0, length);
   }
 
   /** Bytes of the ids of live entries. */
@@ -133,6 +159,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     this.expiry.set(id, expiresAtMs);
     this.#size++;
     this.#idBytes += end - start;
+    this.#owned.add(ownerOf(bytes, start, end), 1, 0);
     return id;
   }
 
@@ -161,6 +188,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
     if (description !== undefined) writeOutcome(this.#writer, description);
     this.#encoded.set(id, this.#writer.copy());
     this.#outcomeBytes += this.#writer.length;
+    this.#owned.add(this.#ownerOf(id), 0, this.#writer.length);
   }
 
   outcome(id: number): OutcomeValue {
@@ -199,6 +227,7 @@ export class IdempotencyStore implements EndingTable, TrackedEntries, LargeTable
 
   drop(id: number): void {
     this.tracker.beforeChange(id);
+    this.addOwned(id, this.#owned, -1);
     if (this.#isEncoded(id)) {
       this.#outcomeBytes -= this.#encoded.lengthOf(id);
       this.#encoded.delete(id);

@@ -12,8 +12,12 @@ export interface MachineStatistics {
   readonly sessions: number;
   readonly idempotencyEntries: number;
   readonly openHolds: number;
+  /** Open holds, and ended ones that are remembered. */
+  readonly holds: number;
   /** Locks that somebody holds or waits for. */
   readonly locks: number;
+  /** Their holders and waiters. */
+  readonly lockPlaces: number;
   readonly writers: number;
   /** Bytes of keys, byte strings and idempotency keys. */
   readonly storedBytes: number;
@@ -32,7 +36,9 @@ export function statisticsOf(state: State): MachineStatistics {
     sessions: sessions.size,
     idempotencyEntries: idempotency.size,
     openHolds: holds.openCount,
+    holds: holds.size,
     locks: locks.size,
+    lockPlaces: locks.places,
     writers: writers.size,
     storedBytes,
   };

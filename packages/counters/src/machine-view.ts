@@ -13,21 +13,16 @@ import { evaluateRead, type ReadOperation } from "./operations.ts";
 import type { OutcomeValue } from "./outcome.ts";
 import { findForRead } from "./overdue.ts";
 import type { LinePlace } from "./resumed.ts";
-import type { BreachSearch } from "./rules/breach-search.ts";
-import type { OnlyUpSearch } from "./rules/only-up-search.ts";
 import type { RuleTable } from "./rules/rule-table.ts";
-import type { WindowSearch } from "./rules/window-search.ts";
 import type { State } from "./state.ts";
 import { storeKeySlot } from "./store-key.ts";
 import { lineBefore } from "./transactions/needs.ts";
 import { hasPreparedChange } from "./transactions/prepared-changes.ts";
 import { type TransactionInProgress, transactionsInProgress } from "./transactions/view.ts";
 import { versionAt } from "./version.ts";
-import type { ChangeSearch, FoundChange } from "./watch/change-search.ts";
+import type { FoundChange } from "./watch/change-search.ts";
 import { watchedValue } from "./watch/key-watch.ts";
 import type { WarningStore } from "./warnings/warning-store.ts";
-import type { LeastLeftSearch } from "./watch/least-left.ts";
-import type { OldestHoldsSearch } from "./watch/oldest-holds.ts";
 import type { Removal } from "./watch/recent-removals.ts";
 
 export abstract class MachineView {
@@ -172,9 +167,7 @@ export abstract class MachineView {
   }
 
   /** Looks at the next slice of counters or holds. False: there are no more. */
-  search(
-    search: BreachSearch | ChangeSearch | LeastLeftSearch | OldestHoldsSearch | OnlyUpSearch | WindowSearch,
-  ): boolean {
+  search(search: { look(state: State): boolean }): boolean {
     return search.look(this.state);
   }
 

@@ -45,6 +45,7 @@ import { type OutcomeValue, RunOutcome } from "./outcome.ts";
 import { failure, isZero, nil } from "./outcomes.ts";
 import { removeOverdueOfRun } from "./overdue.ts";
 import { readRecordId, RecordHeader } from "./record-header.ts";
+import { exhaustedOfSender, readUsers } from "./record-users.ts";
 import { timeBroughtBy } from "./restore/cut.ts";
 import type { LinePlace, Resumed } from "./resumed.ts";
 import { opcodeRun, readRun } from "./run-layout.ts";
@@ -118,6 +119,8 @@ export class CounterMachine extends MachineView {
   readonly #crossings: CrossingWatch;
   readonly #failpoint: MachineOptions["failpoint"];
   #failure: ApplyFailure | undefined;
+  /** {@link State.exhausted} for each command of the record. Undefined: 0 for all. */
+  #exhausted: readonly number[] | undefined;
 
   constructor(options: MachineOptions = {}) {
     const { seed = 0, mutation, failpoint, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
@@ -215,6 +218,8 @@ export class CounterMachine extends MachineView {
     if (this.#header.stampMs > state.logTimeMs) state.logTimeMs = this.#header.stampMs;
     state.clockMs = Math.max(state.logTimeMs, this.#header.clockMs);
     if (state.line.ended.length > 0) state.line.ended = [];
+    state.exhausted = 0;
+    this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
     endDue(state);
     state.noteOverdue();
     this.#remaining = this.#header.commandCount;
@@ -224,10 +229,17 @@ export class CounterMachine extends MachineView {
     return "apply";
   }
 
+  #readExhausted(): readonly number[] {
+    const { source, end } = this.#reader;
+    const { usersBytes, commandCount } = this.#header;
+    return readUsers(source.subarray(end, end + usersBytes), commandCount).map(exhaustedOfSender);
+  }
+
   /** Applies the next command: {@link commandWasRun}, {@link commandHasOutcome} or {@link commandWaits}. */
   applyNext(): 0 | 1 | 2 {
     invariant(this.#remaining > 0, "no command left in the record");
     this.#remaining--;
+    if (this.#exhausted !== undefined) this.state.exhausted = this.#exhausted[this.#commandIndex] ?? 0;
     if (!this.#broken) {
       const { source, position, end } = this.#reader;
       try {
@@ -364,7 +376,8 @@ export class CounterMachine extends MachineView {
 
   #run(waiting: Waiting): Resumed {
     const { line } = this.state;
-    const { lsn, command, bytes } = waiting.fields;
+    const { lsn, command, bytes, exhausted } = waiting.fields;
+    this.state.exhausted = exhausted;
     line.running = waiting;
     this.#reader.reset(bytes);
     let result: 0 | 1 | 2;
@@ -375,6 +388,7 @@ export class CounterMachine extends MachineView {
       throw this.#commandFailed({ lsn, command }, bytes, error);
     }
     line.running = undefined;
+    this.state.exhausted = 0;
     line.leave(waiting);
     return result === commandHasOutcome
       ? { lsn, command, type: "outcome", outcome: this.outcome }
@@ -396,6 +410,7 @@ export class CounterMachine extends MachineView {
 
   #resumeNext(): Resumed | undefined {
     const { line } = this.state;
+    this.state.exhausted = 0;
     const ended = line.ended.pop();
     if (ended !== undefined) return ended;
     for (let waiting = line.nextCandidate(); waiting !== undefined; waiting = line.nextCandidate()) {

@@ -110,3 +110,8 @@ export { warnedName, type WarnedName, type Warning } from "./warnings/warning.ts
 export type { Admission } from "./writers.ts";
 export { type ChangeCause, type HoldName, type KeyChange, ofGap } from "./history/key-change.ts";
 export { KeyHistory } from "./history/key-history.ts";
+export { isWithinShare, ownedId, OwnerUsage } from "./users/owners.ts";
+export { resourceBits, type StateResource, stateResources } from "./users/resources.ts";
+export { HoldSearch } from "./users/hold-search.ts";
+export { type CountedUser, type Usage, UsageSearch } from "./users/usage-search.ts";
+export { senderOf } from "./record-users.ts";

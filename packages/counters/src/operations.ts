@@ -28,6 +28,7 @@ import { type DeleteIf, deleteIf } from "./operations/delete-if.ts";
 import { type DeliverWarnings, deliverWarnings } from "./operations/deliver-warnings.ts";
 import { type Delete, deleteKeys } from "./operations/delete.ts";
 import { type Describe, describe } from "./operations/describe.ts";
+import { type EndSessions, endSessions } from "./operations/end-sessions.ts";
 import { type EnterWindows, enterWindows } from "./operations/enter-windows.ts";
 import { type Exists, exists } from "./operations/exists.ts";
 import { type Expire, expire } from "./operations/expire.ts";
@@ -92,6 +93,7 @@ export type WriteOperation =
   | Delete
   | DeleteIf
   | DeliverWarnings
+  | EndSessions
   | EnterWindows
   | Expire
   | Extend
@@ -165,6 +167,7 @@ const table: Table = {
   deleteIf,
   deliverWarnings,
   describe,
+  endSessions,
   enterWindows,
   exists,
   expire,

@@ -22,6 +22,8 @@ const ofGuest = 4;
 const hasUsers = 8;
 /** An operator has voided commands that this record would apply. */
 const hasVoided = 16;
+/** One of these users has exhausted a resource (decision 0077). */
+const ofExhausted = 32;
 const voidedBytes = 12;
 const voidedCountBytes = 4;
 const noneVoided: readonly LinePlace[] = [];
@@ -65,6 +67,8 @@ export class RecordHeader {
   featureLevel: number = firstFeatureLevel;
   /** The length of the marks of users, which begin where the commands end. 0: there are none. */
   usersBytes = 0;
+  /** True if the marks of users can change outcomes. */
+  hasExhausted = false;
   /** Commands that do nothing while this record is applied: its own, or earlier ones that have waited until now. */
   voided: readonly LinePlace[] = noneVoided;
 
@@ -94,6 +98,7 @@ export class RecordHeader {
     if ((flags & hasVoided) !== 0 && !this.#readVoided(reader)) return false;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
     this.usersBytes = 0;
+    this.hasExhausted = (flags & ofExhausted) !== 0;
     if ((flags & hasUsers) !== 0 && !this.#passUsers(reader)) return false;
     // Every command has at least one byte, so a wrong count cannot cause a long loop.
     return this.commandCount <= reader.remaining;
@@ -137,7 +142,7 @@ export class RecordHeader {
 }
 
 function areFlags(flags: number): boolean {
-  const clock = flags & ~(ofGuest | hasUsers | hasVoided);
+  const clock = flags & ~(ofGuest | hasUsers | hasVoided | ofExhausted);
   return clock === 0 || clock === hasClock || clock === (hasClock | isHeard);
 }
 
@@ -193,7 +198,8 @@ export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHead
   const view = new DataView(record.buffer, record.byteOffset);
   view.setUint8(0, recordFormat);
   const clock = clockMs === 0 ? 0 : isClockHeard ? hasClock | isHeard : hasClock;
-  view.setUint8(flagsOffset, clock | (isGuest ? ofGuest : 0) | (header.usersBytes > 0 ? hasUsers : 0));
+  const users = (header.usersBytes > 0 ? hasUsers : 0) | (header.hasExhausted ? ofExhausted : 0);
+  view.setUint8(flagsOffset, clock | (isGuest ? ofGuest : 0) | users);
   view.setUint16(featureLevelOffset, featureLevel, true);
   view.setUint32(4, node, true);
   view.setUint32(8, incarnation, true);

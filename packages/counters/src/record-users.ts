@@ -1,14 +1,29 @@
 /**
- * Which user sent each command of a record (decision 0047). Only histories read this; the state machine passes over it.
+ * Which user sent each command of a record (decision 0047), and which resources that user had exhausted then (decision 0077). The state
+ * machine reads the marks only if the header says that some user had exhausted one.
  *
  * There is a mark wherever the user changes: `varint commands since the last mark | varint user`. User 0 is nobody, as before the first
- * mark. The others are numbered from 1 on in their record, and the first mark of each has its name behind it, in ASCII with its length.
+ * mark. The others are numbered from 1 on in their record, and the first mark of each has its {@link senderOf} behind it, in ASCII with its length.
  */
 import { ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { readUserName, writeUserName } from "./codec-fields.ts";
 
 const nobody = 0;
 /** Printable ASCII, because a history prints names to terminals. The names of users are no longer than this. */
-const namePattern = /^[!-~]{1,63}$/;
+const senderPattern = /^[!-~]{1,63}(?: [1-9][0-9]{0,2})?$/;
+
+/** A user as the log has it: the name, and after a space the `resourceBits` of which its commands may take no more. */
+export function senderOf(name: string, exhausted: number): string {
+  return exhausted === 0 ? name : `${name} ${exhausted}`;
+}
+
+export function nameOfSender(sender: string): string {
+  return sender.split(" ")[0] as string;
+}
+
+export function exhaustedOfSender(sender: string | null): number {
+  return Number(sender?.split(" ")[1] ?? 0);
+}
 
 /** The marks of the record that is being built. */
 export class UserMarks {
@@ -18,6 +33,8 @@ export class UserMarks {
   #user: string | undefined = undefined;
   #number = nobody;
   #command = 0;
+  /** Some sender has exhausted a resource. */
+  hasExhausted = false;
 
   /** 0: no command has a user. */
   get byteLength(): number {
@@ -36,6 +53,7 @@ export class UserMarks {
     this.#user = undefined;
     this.#number = nobody;
     this.#command = 0;
+    this.hasExhausted = false;
   }
 
   /** -1: the record has no command of this user yet. */
@@ -53,14 +71,14 @@ export class UserMarks {
   #mark(command: number, user: string | undefined): void {
     const known = this.numberOf(user);
     // Before anything is written, so that the marks of other commands stay readable.
-    if (known < 0) invariant(namePattern.test(user ?? ""), `not the name of a user: ${user}`);
+    if (known < 0) invariant(senderPattern.test(user ?? ""), `not the name of a user: ${user}`);
     const number = known < 0 ? this.#numbers.size + 1 : known;
     this.#writer.varint(command - this.#command);
     this.#writer.varint(number);
     if (known < 0 && user !== undefined) {
       this.#numbers.set(user, number);
-      this.#writer.varint(user.length);
-      for (let at = 0; at < user.length; at++) this.#writer.u8(user.charCodeAt(at));
+      this.hasExhausted ||= exhaustedOfSender(user) !== 0;
+      writeUserName(this.#writer, user);
     }
     this.#user = user;
     this.#number = number;
@@ -68,7 +86,7 @@ export class UserMarks {
   }
 }
 
-/** The user of each command; null: it has none. If the marks cannot be read, no command has one. */
+/** The sender of each command; null: it has none. If the marks cannot be read, no command has one. */
 export function readUsers(marks: Uint8Array, commandCount: number): readonly (string | null)[] {
   const reader = new ByteReader();
   reader.reset(marks);
@@ -79,7 +97,7 @@ export function readUsers(marks: Uint8Array, commandCount: number): readonly (st
     while (reader.remaining > 0) {
       const command = from + reader.varint();
       const number = reader.varint();
-      if (number === names.length) names.push(readName(reader));
+      if (number === names.length) names.push(readUserName(reader, senderPattern));
       const next = names[number];
       if (next === undefined || command >= commandCount) throw new DecodeError(`user ${number} at command ${command}`);
       users.fill(user, from, command);
@@ -90,10 +108,4 @@ export function readUsers(marks: Uint8Array, commandCount: number): readonly (st
     if (!(error instanceof DecodeError)) throw error;
     return users.fill(null);
   }
-}
-
-function readName(reader: ByteReader): string {
-  const name = reader.bytes().reduce((text, byte) => text + String.fromCharCode(byte), "");
-  if (!namePattern.test(name)) throw new DecodeError("not the name of a user");
-  return name;
 }

@@ -142,7 +142,7 @@ export class RecordBuilder {
   ): Uint8Array {
     const commandCount = this.#commandCount;
     const featureLevel = Math.max(level, this.#featureLevel);
-    const usersBytes = this.#users.byteLength;
+    const { byteLength: usersBytes, hasExhausted } = this.#users;
     if (usersBytes > 0) {
       this.#writer.raw(this.#users.bytes);
       this.#writer.u32(usersBytes);
@@ -162,6 +162,7 @@ export class RecordBuilder {
       isClockHeard,
       commandCount,
       usersBytes,
+      hasExhausted,
     };
     writeHeader(record, header);
     return record;

@@ -1,7 +1,8 @@
 /**
  * Sessions (RIFL: Lee et al., SOSP 2015): for each the lowest number that is still open, and the replies from there on.
  *
- * The name and the expiry identify a session. Its entry exists exactly until then; it is never evicted or renewed.
+ * The name and the expiry identify a session. Its entry exists exactly until then; it is never evicted or renewed. An admin
+ * can revoke it: then it has no replies and no open number, and does not count.
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
 import { ByteTable } from "./byte-table.ts";
@@ -10,6 +11,7 @@ import { ExpiryHeap } from "./expiry-heap.ts";
 import { ContentHash, HashSum } from "./hash.ts";
 import type { EndingTable } from "./state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "./store-key.ts";
+import { ownerOf, OwnerUsage } from "./users/owners.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x73; // s
@@ -19,7 +21,11 @@ const expiryBytes = 8;
 /** Sessions do not belong to a key, so all are in slot 0. */
 const sessionSlot = 0;
 
+/** As `lowestOpen`: the session is revoked. No batch has this number. */
+export const revoked: number = Number.MAX_SAFE_INTEGER;
+
 interface Session {
+  readonly owner: string | undefined;
   lowestOpen: number;
   /** Encoded outcomes by number, all >= lowestOpen. */
   readonly replies: Map<number, Uint8Array>;
@@ -37,6 +43,8 @@ export class SessionStore implements EndingTable, TrackedEntries {
   readonly #replyHash = new ContentHash();
   readonly expiry: ExpiryHeap;
   readonly tracker: ChangeTracker;
+  /** Sessions and bytes of replies. */
+  readonly owned: OwnerUsage = new OwnerUsage();
   #size = 0;
   #replyBytes = 0;
 
@@ -47,6 +55,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
     this.tracker = new ChangeTracker(this, sum);
   }
 
+  /** Live sessions that are not revoked. */
   get size(): number {
     return this.#size;
   }
@@ -73,18 +82,39 @@ export class SessionStore implements EndingTable, TrackedEntries {
     const id = found >= 0 ? found : this.#table.insert(0, key, 0, key.length);
     invariant(!this.isPresent(id), `session entry ${id} added twice`);
     this.tracker.beforeChange(id);
-    this.#sessions[id] = { lowestOpen: 0, replies: new Map(), replyBytes: 0, replySum: new HashSum() };
+    const owner = ownerOf(name);
+    this.#sessions[id] = { owner, lowestOpen: 0, replies: new Map(), replyBytes: 0, replySum: new HashSum() };
     this.expiry.set(id, expiresAtMs);
-    this.#size++;
+    this.#count(id, 1);
     return id;
+  }
+
+  #count(id: number, sign: 1 | -1): void {
+    this.#size += sign;
+    this.owned.add(this.#session(id).owner, sign, 0);
+  }
+
+  #countReplyBytes(session: Session, bytes: number): void {
+    session.replyBytes += bytes;
+    this.#replyBytes += bytes;
+    this.owned.add(session.owner, 0, bytes);
+  }
+
+  revokeAll(owner: string): void {
+    for (const [id, session] of this.#sessions.entries()) {
+      if (session?.owner !== owner || session.lowestOpen === revoked) continue;
+      this.acknowledge(id, revoked);
+      this.#count(id, -1);
+    }
   }
 
   remove(id: number): void {
     this.tracker.beforeChange(id);
-    this.#replyBytes -= this.#session(id).replyBytes;
+    const session = this.#session(id);
+    this.#countReplyBytes(session, -session.replyBytes);
+    if (session.lowestOpen !== revoked) this.#count(id, -1);
     this.#sessions[id] = undefined;
     this.expiry.remove(id);
-    this.#size--;
     this.tracker.afterRemoval(id);
   }
 
@@ -119,8 +149,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
     this.#hashReply(number, reply);
     session.replySum.subtract(this.#replyHash);
     session.replies.delete(number);
-    session.replyBytes -= reply.length;
-    this.#replyBytes -= reply.length;
+    this.#countReplyBytes(session, -reply.length);
   }
 
   addReply(id: number, number: number, reply: Uint8Array): void {
@@ -129,8 +158,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
     this.#hashReply(number, reply);
     session.replySum.add(this.#replyHash);
     session.replies.set(number, reply);
-    session.replyBytes += reply.length;
-    this.#replyBytes += reply.length;
+    this.#countReplyBytes(session, reply.length);
   }
 
   /** Replaces each reply by `cut` of it; undefined drops it. */
@@ -204,6 +232,7 @@ export class SessionStore implements EndingTable, TrackedEntries {
       this.addReply(id, number, reader.bytes().slice());
     }
     this.#session(id).lowestOpen = lowestOpen;
+    if (lowestOpen === revoked) this.#count(id, -1);
   }
 
   end(id: number): void {

@@ -27,6 +27,7 @@ import { BranchStore } from "./transactions/branch-store.ts";
 import { PendingReplies } from "./transactions/pending-replies.ts";
 import { WaitingLine } from "./transactions/waiting-line.ts";
 import { UndoJournal } from "./undo-journal.ts";
+import { resourceBits, type StateResource } from "./users/resources.ts";
 import { WarningStore } from "./warnings/warning-store.ts";
 import { Writers } from "./writers.ts";
 
@@ -84,6 +85,8 @@ export class State implements EndContext, Meta {
   stayed = 0;
   /** Bytes that the outcome of the present command may still take: see {@link MachineLimits.outcomeBytesMax}. */
   outcomeBytesLeft = 0;
+  /** The `resourceBits` of which the sender of the present command may take no more. */
+  exhausted = 0;
   /** Steps that the present command or read may still take. */
   readonly budget: Budget;
 
@@ -155,20 +158,25 @@ export class State implements EndContext, Meta {
     return counters.storedBytes + idempotency.idBytes + holds.storedBytes + locks.storedBytes;
   }
 
+  isExhausted(resource: StateResource): boolean {
+    return (this.exhausted & resourceBits[resource]) !== 0;
+  }
+
   /** True if this many more bytes may be stored besides the reservations. Always true if memory is freed. */
   hasRoomFor(bytes: number): boolean {
-    return (
-      bytes <= 0 ||
-      this.storedBytes + this.branches.reservedBytes + this.counters.heldNames.bytes + bytes <=
-        this.limits.storedBytesMax
-    );
+    return bytes <= 0 || (!this.isExhausted("bytes") && this.shardHasRoom(0, bytes));
   }
 
   hasRoomForKeys(count: number): boolean {
-    const { counters, branches } = this;
-    return (
-      count === 0 || counters.size + branches.reservedKeys + counters.heldNames.keys + count <= this.limits.keysMax
-    );
+    return count === 0 || (!this.isExhausted("keys") && this.shardHasRoom(count, 0));
+  }
+
+  /** Whether the shard can take so many more keys and bytes, whoever asks. */
+  shardHasRoom(keys: number, bytes: number): boolean {
+    const { counters, branches, limits } = this;
+    const { heldNames } = counters;
+    if (keys > 0 && counters.size + branches.reservedKeys + heldNames.keys + keys > limits.keysMax) return false;
+    return bytes <= 0 || this.storedBytes + branches.reservedBytes + heldNames.bytes + bytes <= limits.storedBytesMax;
   }
 
   /** The error if a key or value is too long. */

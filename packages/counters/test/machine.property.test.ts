@@ -9,7 +9,7 @@ import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine.ts";
 import type { Operation } from "../src/operations.ts";
 import type { OutcomeValue } from "../src/outcome.ts";
-import { tameCommand, tameFlush, tameInt64, tameOnce, tameOperation, tameSession } from "./support/arbitraries.ts";
+import { tameCommand, tameFlush, tameInt64, tameOperation, tameRetries } from "./support/arbitraries.ts";
 import {
   applyRecord,
   buildRecord,
@@ -75,7 +75,7 @@ describe("against the model", () => {
 
   test("sessions and idempotency keys alone, so that they meet more often", () => {
     fc.assert(
-      fc.property(schedule(fc.oneof(tameOnce, tameSession)), (steps) => follow(steps)),
+      fc.property(schedule(tameRetries), (steps) => follow(steps)),
       runs(90),
     );
   });

@@ -13,7 +13,7 @@ import type { OutcomeValue } from "../src/outcome.ts";
 import { RecordBuilder } from "../src/record.ts";
 import type { SplitCommand } from "../src/split-command.ts";
 import { type Expected, Model, replyText } from "@quipu/counters/testing";
-import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameSession } from "./support/arbitraries.ts";
+import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameRetries } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule, type Step } from "./support/harness.ts";
 import { hold } from "./support/hold-commands.ts";
 import { MemoryStore, restoreFrom } from "./support/memory-store.ts";
@@ -143,7 +143,7 @@ function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving, ah
 describe("both halves go on as the model's", () => {
   test.each([
     ["all commands", tameCommand, 25],
-    ["sessions and idempotency keys", fc.oneof(tameOnce, tameSession), 25],
+    ["sessions and idempotency keys", tameRetries, 25],
     ["holds, which get parts", holdOperation, 40],
   ])("%s", (_, command, count) => {
     fc.assert(fc.property(schedule(command), cut, compareHalves), runs(count));

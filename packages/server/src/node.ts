@@ -28,6 +28,7 @@ import { openRespDoors } from "./resp-doors.ts";
 import { keepRules } from "./rules/keep-rules.ts";
 import type { CertificateFiles } from "./tls/certificate-files.ts";
 import { clientsWithoutTls } from "./tls/tls-listener.ts";
+import { LimitController } from "./users/limit-controller.ts";
 import { Users } from "./users/users.ts";
 import { version } from "./version.ts";
 import { warningsOf } from "./webhook/node-warnings.ts";
@@ -258,6 +259,8 @@ function followState(
   const { clock } = ports;
   const { door: replica } = core;
   closers.add("the users", users.follow(replica, clock));
+  const limits = new LimitController({ replica, clock, users, log: options.log, isInCharge: () => core.leads(0) });
+  closers.add("the limits of users", () => limits.close());
   closers.add("the rules", keepRules({ replica, clock }));
   sendWarnings(core, options, clock, metrics, closers);
 }

@@ -98,17 +98,17 @@ const atLeast = (name: string, minimum: number): Operation => {
 test("the node looks at itself once in a second, however many users look, and however often pages are opened", async () => {
   const world = await World.open();
   const { clock, overviews } = world;
-  const first = overviews.open();
+  const first = overviews.open(everyone);
   expect(world.looks).toBe(1);
   const others = ["anna", "ben"].map((name) => new User(name, { isAdmin: false, read: [name], write: [] }, "hash"));
-  const readers = [first, overviews.open(), overviews.open()];
+  const readers = [first, overviews.open(everyone), overviews.open(everyone)];
   for (const [index, user] of [everyone, ...others].entries()) {
     expect(sections(readers[index] as OverviewReader, user).user?.name).toBe(user.name);
   }
   expect(world.looks).toBe(1);
   for (const reader of readers) reader.close();
   for (let tries = 0; tries < 100; tries++) {
-    overviews.open().close();
+    overviews.open(everyone).close();
     clock.advance(20);
   }
   expect(world.looks).toBe(3);
@@ -116,7 +116,7 @@ test("the node looks at itself once in a second, however many users look, and ho
   clock.advance(60_000);
   const before = world.looks;
   let news = 0;
-  const late = overviews.open();
+  const late = overviews.open(everyone);
   late.onNews = () => news++;
   expect(sections(late).health).toBeDefined();
   clock.advance(1_000);
@@ -127,7 +127,7 @@ test("the node looks at itself once in a second, however many users look, and ho
 test("a page that is opened after an hour shows what is left now, not what was", async () => {
   const world = await World.open();
   await world.run(add("stock", 5), atLeast("stock", 0));
-  const first = world.overviews.open();
+  const first = world.overviews.open(everyone);
   expect(sections(first).counters?.scarce).toMatchObject([{ key: "stock", left: "5" }]);
   first.close();
   await world.run(add("stock", -3));
@@ -135,7 +135,7 @@ test("a page that is opened after an hour shows what is left now, not what was",
   world.clock.advance(3_600_000);
   // While nobody looks, the node does not search either.
   expect(search.mock.calls.length).toBeLessThan(10);
-  expect(sections(world.overviews.open()).counters?.scarce).toMatchObject([{ key: "stock", left: "2" }]);
+  expect(sections(world.overviews.open(everyone)).counters?.scarce).toMatchObject([{ key: "stock", left: "2" }]);
 });
 
 test("users find their own counters, however many others have less left", async () => {
@@ -143,7 +143,10 @@ test("users find their own counters, however many others have less left", async 
   for (let index = 0; index < 120; index++) await world.run(add(`other:${index}`, 1), atLeast(`other:${index}`, 0));
   await world.run(add("mine", 9), atLeast("mine", 0));
   const user = new User("anna", { isAdmin: false, read: ["mine"], write: [] }, "hash");
-  expect(sections(world.overviews.open(), user).counters).toMatchObject({ scarce: [{ key: "mine" }], emptyCount: 0 });
+  expect(sections(world.overviews.open(everyone), user).counters).toMatchObject({
+    scarce: [{ key: "mine" }],
+    emptyCount: 0,
+  });
 });
 
 test("holds are the oldest first, and the page knows whether these are all", async () => {
@@ -155,7 +158,7 @@ test("holds are the oldest first, and the page knows whether these are all", asy
     return { type: "hold", database, key: key(id), amounts, ...more };
   };
   await world.run(hold("cart:1"), hold("cart:2"));
-  const reader = world.overviews.open();
+  const reader = world.overviews.open(everyone);
   expect(sections(reader).holds).toMatchObject({
     open: 2,
     isWhole: true,
@@ -176,7 +179,7 @@ test("admins see transactions that should have ended, and only those", async () 
     { ...transaction, participants },
     { ...transaction, id: "1-1-1-2", ageMs: 27_000, remainingMs: -24_000, participants },
   ];
-  const reader = world.overviews.open();
+  const reader = world.overviews.open(everyone);
   const reading = new User("office", { isAdmin: false, read: [""], write: [] }, "hash");
   expect(sections(reader, reading).transactions).toEqual([]);
   expect(sections(reader).transactions).toEqual([{ id: "1-1-1-2", state: "prepared", ageMs: 20_000, shards: [0, 1] }]);

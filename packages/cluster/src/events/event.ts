@@ -12,6 +12,8 @@ export interface EventQuery {
   readonly only?: "warnings" | undefined;
   /** Wants to know what has changed the keys. Costs a second look at each record with such changes. */
   readonly tellsOperations?: boolean;
+  /** Who reads. An owner gets only its share of the readers of a node, and no more than its limit. */
+  readonly user?: { readonly owner: string | undefined; readonly limits: { readonly readers?: number } } | undefined;
 }
 
 export interface ToldChange extends WatchedChange {

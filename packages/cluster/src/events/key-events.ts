@@ -7,7 +7,7 @@
  * Replicas come and go: this looks for the present ones from time to time. What a reader has missed meanwhile is found as if it had been away.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/counters";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import type { NodeShards } from "../cell/node-shards.ts";
 import type { BusyKey } from "../key-sampler.ts";
@@ -61,6 +61,7 @@ export class KeyEvents implements ReaderHost {
   readonly #shards = new Map<number, ShardEvents>();
   /** By shard: since when this node has no replica that serves. */
   readonly #missingSinceMs = new Map<number, number>();
+  readonly #owned = new OwnerUsage();
   #cancelLook: (() => void) | undefined;
   /** Of the present readers. */
   #cell: string | undefined;
@@ -83,6 +84,12 @@ export class KeyEvents implements ReaderHost {
         `this node has ${readersMax} readers of events, which is the limit; ask another node`,
       );
     }
+    const owner = query.user?.owner;
+    const own = this.#owned.countOf(owner);
+    if (own >= (query.user?.limits.readers ?? Infinity) || !isWithinShare(own, this.#readers.size, readersMax)) {
+      const text = `user ${owner} has ${own} readers of events on this node, and may have no more; close some, or ask another node`;
+      throw new QuipuError("OVERLOADED", text);
+    }
     const missing = shards.map.shards.find(
       (shard) => isNeeded(shards.map, shard, query) && presentMachine(shards, shard) === undefined,
     );
@@ -93,6 +100,7 @@ export class KeyEvents implements ReaderHost {
     const reader = new EventReader(this, query, isForeign ? undefined : after?.shards);
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);
+    this.#owned.add(owner, 1, 0);
     this.#interest.add(reader);
     // A reader that begins now has missed nothing in a shard that was split off before.
     const isNew = isForeign || after === undefined;
@@ -104,6 +112,10 @@ export class KeyEvents implements ReaderHost {
   /** Ends all readers. */
   close(why: QuipuError): void {
     for (const reader of this.#readers) reader.end(why);
+  }
+
+  readersOf(owner: string): number {
+    return this.#owned.countOf(owner);
   }
 
   get readers(): number {
@@ -130,6 +142,7 @@ export class KeyEvents implements ReaderHost {
 
   closed(reader: EventReader): void {
     if (!this.#readers.delete(reader)) return;
+    this.#owned.add(reader.query.user?.owner, -1, 0);
     this.#interest.delete(reader);
     if (this.#readers.size > 0) return;
     this.#cancelLook?.();

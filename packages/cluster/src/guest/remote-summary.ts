@@ -15,6 +15,8 @@ export const noFigures: ShardFigures = {
     sessions: 0,
     idempotencyEntries: 0,
     openHolds: 0,
+    holds: 0,
+    lockPlaces: 0,
     locks: 0,
     writers: 0,
     storedBytes: 0,

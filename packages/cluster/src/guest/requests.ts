@@ -289,7 +289,9 @@ const statisticsFields: readonly (keyof MachineStatistics)[] = [
   "sessions",
   "idempotencyEntries",
   "openHolds",
+  "holds",
   "locks",
+  "lockPlaces",
   "writers",
   "storedBytes",
 ];

@@ -10,6 +10,7 @@ import { Uint8Column } from "../columns.ts";
 import type { ExpiryHeap } from "../expiry-heap.ts";
 import type { FlushedDatabases } from "../flushed-databases.ts";
 import { databaseEnd } from "../hashes/field-name.ts";
+import { OwnerUsage } from "../users/owners.ts";
 
 /** A table that may have millions of entries, each of which belongs to one slot. */
 export interface LargeTable {
@@ -18,6 +19,8 @@ export interface LargeTable {
   readonly expiry: ExpiryHeap;
   /** Adds what a present entry counts in the sizes of the table, times `sign`. The table chooses the meaning of each index. */
   addSizes(id: number, sizes: Float64Array, sign: 1 | -1): void;
+  /** The same for its owner, if entries have one. */
+  addOwned?(id: number, owned: OwnerUsage, sign: 1 | -1): void;
   /** Removes an entry, and leaves no trace of it for clients. */
   drop(id: number): void;
 }
@@ -32,6 +35,8 @@ export const skipCost: number = 1 / 128;
 export class CopiedEntries {
   /** Sums of {@link LargeTable.addSizes}. */
   readonly sizes: Float64Array = new Float64Array(sizesLength);
+  /** Sums of {@link LargeTable.addOwned}. */
+  readonly owned: OwnerUsage = new OwnerUsage();
   /** Departed entries that have no mark. */
   flushed: FlushedDatabases | undefined = undefined;
   readonly #table: LargeTable;
@@ -59,13 +64,18 @@ export class CopiedEntries {
     this.#marks.ensure(id);
     this.#marks.set(id, 1);
     this.#count++;
-    this.#table.addSizes(id, this.sizes, 1);
+    this.#addSizes(id, 1);
   }
 
   /** Call this before the entry changes. */
   delete(id: number): void {
-    this.#table.addSizes(id, this.sizes, -1);
+    this.#addSizes(id, -1);
     this.#unmark(id);
+  }
+
+  #addSizes(id: number, sign: 1 | -1): void {
+    this.#table.addSizes(id, this.sizes, sign);
+    this.#table.addOwned?.(id, this.owned, sign);
   }
 
   #unmark(id: number): void {
@@ -87,7 +97,7 @@ export class CopiedEntries {
 
   /** Removes a departed entry from the table. */
   remove(id: number): void {
-    this.#table.addSizes(id, this.sizes, -1);
+    this.#addSizes(id, -1);
     // It stays hidden while it is removed, so that those who watch keys see no change.
     this.#table.drop(id);
     this.#unmark(id);

@@ -7,6 +7,7 @@ import type { KeyName } from "../keys.ts";
 import { isStep } from "../opcodes.ts";
 import { eachKey, isOnDatabase, isRead, type Operation } from "../operations.ts";
 import { transactionText } from "../transactions/age.ts";
+import { withoutOwner } from "../users/owners.ts";
 
 export interface HoldName {
   readonly id: Uint8Array;
@@ -65,16 +66,16 @@ function mayChange(operation: Operation, name: KeyName): boolean {
 }
 
 function causeIn(command: Command, name: KeyName): ChangeCause {
-  if (command.type === "once") return { ...causeIn(command.command, name), request: command.id.slice() };
+  if (command.type === "once") return { ...causeIn(command.command, name), request: withoutOwner(command.id) };
   if (command.type === "split") return ofTime;
   if (command.type === "session") {
     const { session, number, operations } = command;
-    return { ...causeOfAll(operations, name), session: { session: session.slice(), number } };
+    return { ...causeOfAll(operations, name), session: { session: withoutOwner(session), number } };
   }
   if (command.type === "transaction") return causeOfAll(command.operations, name);
   if (!isStep(command)) return causeOfAll([command], name);
   const transaction = "transaction" in command ? transactionText(command.transaction) : null;
-  const request = "once" in command ? (command.once?.id.slice() ?? null) : null;
+  const request = "once" in command && command.once !== null ? withoutOwner(command.once.id) : null;
   const cause = "work" in command ? causeOfAll(command.work.operations, name) : ofTransaction;
   return { ...cause, request, transaction };
 }

@@ -14,7 +14,7 @@ import type { KeyName } from "../keys.ts";
 import { commandWaits, type CounterMachine } from "../machine.ts";
 import { isStep } from "../opcodes.ts";
 import { RecordHeader } from "../record-header.ts";
-import { readUsers } from "../record-users.ts";
+import { nameOfSender, readUsers } from "../record-users.ts";
 import { opcodeRun, readRun } from "../run-layout.ts";
 import { type ChangeCause, causeOf, type HoldName, type KeyChange, ofAddition, ofTime } from "./key-change.ts";
 import { passAdditions } from "./pass-additions.ts";
@@ -235,7 +235,8 @@ export class KeyHistory {
     if (usersBytes === 0) return null;
     const { source, end } = this.#reader;
     this.#users ??= readUsers(source.subarray(end, end + usersBytes), commandCount);
-    return this.#users[this.#index] ?? null;
+    const sender = this.#users[this.#index] ?? null;
+    return sender === null ? null : nameOfSender(sender);
   }
 
   #takeLater(place: string): ChangeCause {

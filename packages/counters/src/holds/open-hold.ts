@@ -43,8 +43,8 @@ export function openHold(state: State, operation: Hold): OutcomeValue {
     newBytes += key.length * (isNew ? 2 : 1) + amountBytes;
     amounts.push({ key, delta });
   }
-  const isFull = holds.size >= limits.holdsMax || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes);
-  if (isFull) return failure("OVERLOADED");
+  const isFull = holds.size >= limits.holdsMax || state.isExhausted("holds");
+  if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
   const outcome = outcomeOf(amounts);
   if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
   const held = amounts.map((amount) => marked(state, database, amount));

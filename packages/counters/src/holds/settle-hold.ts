@@ -124,16 +124,20 @@ function plan(
     const isNew = counter < 0 || !counters.isPresent(counter);
     // A part of the amount may be too little for a new counter, which must not be outside its bounds.
     const isPromised = own !== undefined && isOpen && isWithin(delta, own.delta) && (!isNew || delta === 0);
+    // The counters that a hold has named can be created also by a user that has reached its limits.
+    const { exhausted } = state;
+    if (own !== undefined) state.exhausted = 0;
     const refusal =
       refusalOfClaim(state, amount, database) ??
       (isPromised ? null : refusalOfAdd(state, counter, { database, key, delta }));
+    state.exhausted = exhausted;
     if (refusal !== null && !mayOverdraw(state, database, counter, amount, refusal))
       return refusalOfAmount(state, counter, amount, refusal);
     if (isNew && delta !== 0) newKeys++;
     if (isNew && delta !== 0) newBytes += key.length;
     bookings.push({ key, delta, next: afterSteps(isNew ? 0 : (counters.value(counter) as Int64), delta, 1) });
   }
-  return state.hasRoomForKeys(newKeys) && state.hasRoomFor(newBytes) ? bookings : failure("OVERLOADED");
+  return state.shardHasRoom(newKeys, newBytes) ? bookings : failure("OVERLOADED");
 }
 
 /**

@@ -5,6 +5,7 @@
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import { readFlag, readKeys, writeFlag, writeKeys } from "../codec-fields.ts";
 import type { State } from "../state.ts";
+import { beginsWith } from "../store-key.ts";
 
 export interface LimitedToWritable {
   /** Prefixes of the keys that the user may change. Undefined: all keys. */
@@ -28,8 +29,4 @@ export function mayChangeAll({ holds }: State, id: number, { writable }: Limited
   return [...amounts.map(({ key }) => key), ...elsewhere].every((key) =>
     writable.some((prefix) => beginsWith(key, prefix)),
   );
-}
-
-function beginsWith(key: Uint8Array, prefix: Uint8Array): boolean {
-  return key.length >= prefix.length && prefix.every((byte, at) => key[at] === byte);
 }

@@ -3,7 +3,14 @@
  * because a script can be called for any key.
  */
 import { DecodeError } from "@quipu/core";
-import { readDatabaseOrAll, readFlag, writeDatabaseOrAll, writeFlag } from "../codec-fields.ts";
+import {
+  readDatabaseOrAll,
+  readFlag,
+  readUserName,
+  writeDatabaseOrAll,
+  writeFlag,
+  writeUserName,
+} from "../codec-fields.ts";
 import { failure, ok } from "../outcomes.ts";
 import type { WriteKind } from "./kind.ts";
 import { runnerOf } from "./run-script.ts";
@@ -13,7 +20,12 @@ export interface LoadScript {
   readonly database: null;
   /** `isFromEval`: a client has sent it with EVAL, so there is less room for it. */
   readonly script: { readonly hash: Uint8Array; readonly source: Uint8Array; readonly isFromEval?: true } | null;
+  /** The user whose share of the room the script takes. */
+  readonly owner?: string;
 }
+
+const fromEval = 1;
+const owned = 2;
 
 export const loadScript: WriteKind<LoadScript> = {
   type: "loadScript",
@@ -22,31 +34,40 @@ export const loadScript: WriteKind<LoadScript> = {
   mode: "write",
   stepsMax: Infinity,
   keys: null,
-  write(writer, { script }) {
+  write(writer, { script, owner }) {
     writeDatabaseOrAll(writer, null);
     writeFlag(writer, script !== null);
     if (script === null) return;
     writer.bytesWithLength(script.hash);
     writer.bytesWithLength(script.source);
-    writeFlag(writer, script.isFromEval === true);
+    writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
+    if (owner !== undefined) writeUserName(writer, owner);
   },
   read(reader) {
     if (readDatabaseOrAll(reader) !== null) throw new DecodeError("a script for one database");
     if (!readFlag(reader)) return { type: "loadScript", database: null, script: null };
     const script = { hash: reader.bytes(), source: reader.bytes() };
-    return { type: "loadScript", database: null, script: readFlag(reader) ? { ...script, isFromEval: true } : script };
+    const flags = reader.u8();
+    if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
+    return {
+      type: "loadScript",
+      database: null,
+      script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
+      ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
+    };
   },
-  apply(state, { script }) {
+  apply(state, { script, owner }) {
     const { scripts } = state;
     if (script === null) {
       scripts.forgetAll();
       return ok;
     }
-    if (script.isFromEval === true && !scripts.hasRoomForEval) {
+    const isAtLimit = state.isExhausted("scripts") || (owner !== undefined && !scripts.hasRoomOf(owner));
+    if (isAtLimit || (script.isFromEval === true && !scripts.hasRoomForEval)) {
       return scripts.get(script.hash) === undefined ? failure("OVERLOADED") : ok;
     }
     const problem = runnerOf(state).check(script.hash, script.source);
     if (problem !== undefined) return problem;
-    return scripts.keep(script.hash, script.source) ? ok : failure("OVERLOADED");
+    return scripts.keep(script.hash, script.source, owner) ? ok : failure("OVERLOADED");
   },
 };

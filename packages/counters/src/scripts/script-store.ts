@@ -3,12 +3,14 @@
  * a script can rely on it after a restart, a failover, a split or a restore.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import { readUserName, writeUserName } from "../codec-fields.ts";
 import type { HashSum } from "../hash.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../kept-entries.ts";
 import type { Database } from "../keys.ts";
 import type { OutcomeValue } from "../outcome.ts";
 import type { StateTable } from "../state-table.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../store-key.ts";
+import { isWithinShare, OwnerUsage } from "../users/owners.ts";
 
 /** A longer script takes too long to parse. */
 export const scriptBytesMax: number = 64 * 1024;
@@ -45,6 +47,8 @@ export interface ScriptRunner {
 interface Script {
   readonly hash: Uint8Array;
   readonly source: Uint8Array;
+  /** The user who has loaded it first. All users can run it. */
+  readonly owner: string | undefined;
 }
 
 const kind: EntryKind<Script> = {
@@ -54,13 +58,17 @@ const kind: EntryKind<Script> = {
     return key;
   },
   storeKeyTie: (script) => bytesTie(kind.storeKey(script)),
-  encode: (writer, { source }) => writer.bytesWithLength(source),
+  encode(writer, { source, owner }) {
+    writer.bytesWithLength(source);
+    if (owner !== undefined) writeUserName(writer, owner);
+  },
 };
 
 export class ScriptStore implements StateTable {
   readonly prefix: number = prefix;
   readonly entries: KeptEntries<Script>;
   readonly #ids = new Map<string, number>();
+  readonly owned: OwnerUsage = new OwnerUsage();
   #bytes = 0;
   /** The machine sets it, because it needs all operations. */
   runner: ScriptRunner | undefined;
@@ -79,13 +87,22 @@ export class ScriptStore implements StateTable {
   }
 
   /** False: there is no room. */
-  keep(hash: Uint8Array, source: Uint8Array): boolean {
+  keep(hash: Uint8Array, source: Uint8Array, owner?: string): boolean {
     const name = scriptName(hash);
     if (this.#ids.has(name)) return true;
     if (this.#ids.size >= scriptsMax || this.#bytes + source.length > allScriptsBytesMax) return false;
-    this.#ids.set(name, this.entries.add({ hash: hash.slice(), source: source.slice() }));
+    this.#ids.set(name, this.entries.add({ hash: hash.slice(), source: source.slice(), owner }));
     this.#bytes += source.length;
+    this.owned.add(owner, 1, source.length);
     return true;
+  }
+
+  /** True if the user has less than its share of the room. */
+  hasRoomOf(owner: string | undefined): boolean {
+    return (
+      isWithinShare(this.owned.countOf(owner), this.#ids.size, scriptsMax) &&
+      isWithinShare(this.owned.bytesOf(owner), this.#bytes, allScriptsBytesMax)
+    );
   }
 
   /**
@@ -97,7 +114,11 @@ export class ScriptStore implements StateTable {
   }
 
   forgetAll(): void {
-    for (const id of this.#ids.values()) this.entries.remove(id);
+    for (const id of this.#ids.values()) {
+      const { owner, source } = this.entries.item(id);
+      this.owned.add(owner, -1, -source.length);
+      this.entries.remove(id);
+    }
     this.#ids.clear();
     this.#bytes = 0;
   }
@@ -105,9 +126,10 @@ export class ScriptStore implements StateTable {
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {
     const hash = storeKey.subarray(storeKeyHeadBytes);
     const source = reader.bytes();
+    const owner = reader.remaining > 0 ? readUserName(reader) : undefined;
     if (hash.length !== hashBytes) throw new DecodeError("not the key of a script");
     if (this.#ids.has(scriptName(hash))) throw new DecodeError("key twice");
-    if (!this.keep(hash, source)) throw new DecodeError("more scripts than the limit");
+    if (!this.keep(hash, source, owner)) throw new DecodeError("more scripts than the limit");
   }
 }
 

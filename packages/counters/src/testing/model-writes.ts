@@ -141,6 +141,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return ok;
     case "enterWindows":
       return integer(operation.keys.filter((key) => state.get(operation.database, textOf(key)) !== undefined).length);
+    // The model revokes the sessions itself.
+    case "endSessions":
     case "deliverWarnings":
       return ok;
     case "settleWindows":

@@ -4,6 +4,7 @@
  * Written from the documentation (operations.ts, docs/), not from the machine, so that tests compare two readings of it.
  */
 import type { Command as AnyCommand, OnceCommand, SessionCommand, TransactionCommand } from "../command.ts";
+import { ownedId } from "../users/owners.ts";
 import type { Operation, ReadOperation } from "../operations.ts";
 import type { SplitCommand } from "../split-command.ts";
 import type { Condition, TransactionStep } from "../transactions/commands.ts";
@@ -148,6 +149,7 @@ export class Model {
   /** `place`: from 0, among the operations of its command. */
   #operation(operation: Operation, place: number): Expected {
     this.state.position = `${this.#lsn}-${this.#index + place + 1}`;
+    if (operation.type === "endSessions") this.#revokeSessions(operation.owner);
     return isRead(operation) ? answerRead(this.state, operation) : applyWrite(this.state, operation);
   }
 
@@ -172,6 +174,7 @@ export class Model {
       "locksList",
       ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
       "loadScript",
+      "endSessions",
       "knownScripts",
     ];
     if (atomicity === "all" && operations.some(({ type }) => neverUndone.includes(type)))
@@ -245,6 +248,13 @@ export class Model {
     return array(reply, then ?? now, integer(replayed));
   }
 
+  #revokeSessions(owner: string): void {
+    const prefix = textOf(ownedId(owner, new Uint8Array(0)));
+    for (const [id, session] of this.#sessions) {
+      if (id.startsWith(`${session.expiresAtMs}/${prefix}`)) session.lowestOpen = Infinity;
+    }
+  }
+
   #session(command: SessionCommand): Expected {
     const { logTimeMs, clockMs } = this.state;
     if (command.expiresAtMs <= logTimeMs) return error("SESSION_EXPIRED");
@@ -255,6 +265,7 @@ export class Model {
       session = { expiresAtMs: command.expiresAtMs, lowestOpen: 0, replies: new Map() };
       this.#sessions.set(id, session);
     }
+    if (session.lowestOpen === Infinity) return error("SESSION_EXPIRED");
     if (command.number < session.lowestOpen) return error("SESSION_NUMBER_USED");
     const seen = session.replies.get(command.number);
     const shapes = command.operations.map((operation) => {

@@ -65,6 +65,8 @@ export interface WaitingFields {
   readonly bytes: Uint8Array;
   /** Its {@link Needs.implied} when it came. They are not in its bytes. */
   readonly implied: readonly KeyName[];
+  /** The `resourceBits` that its sender had exhausted. */
+  readonly exhausted: number;
 }
 
 /** A command that waits for keys that transactions claim. */

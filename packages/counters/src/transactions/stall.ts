@@ -127,13 +127,14 @@ export function standInLine(
   bytes: Uint8Array,
   step: TransactionStep | null,
 ): boolean {
-  const { line, limits, lsn, logTimeMs } = state;
+  const { line, limits, lsn, logTimeMs, exhausted } = state;
   if (line.size >= limits.waitingCommandsMax || line.byteLength >= limits.waitingBytesMax) return false;
   const transaction = step !== null && "transaction" in step ? step.transaction : null;
   const startedAtMs = step !== null && "startedAtMs" in step ? step.startedAtMs : 0;
   // A transaction that may wait is older than all for which it waits.
   const oldest = transaction === null ? stall.oldest : { startedAtMs, transaction };
   const implied = (stall.needs.implied ?? []).map(({ database, key }) => ({ database, key: key.slice() }));
-  line.add({ lsn, command, dueMs: logTimeMs + limits.waitingMsMax, oldest, transaction, bytes, implied }, stall.needs);
+  const dueMs = logTimeMs + limits.waitingMsMax;
+  line.add({ lsn, command, dueMs, oldest, transaction, bytes, implied, exhausted }, stall.needs);
   return true;
 }

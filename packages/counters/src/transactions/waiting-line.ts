@@ -26,7 +26,7 @@ import {
   Waiting,
   type WaitingFields,
 } from "./claims.ts";
-import { readDatabase, readFlag, writeDatabase, writeFlag } from "../codec-fields.ts";
+import { readDatabase, writeDatabase } from "../codec-fields.ts";
 import type { KeyName } from "../keys.ts";
 
 /** First byte of its keys in the store. */
@@ -210,11 +210,21 @@ export class WaitingLine implements EndingTable {
     const command = view.getUint32(storeKeyHeadBytes + 8);
     const dueMs = reader.varint();
     const oldest = readOptionalAge(reader);
-    const transaction = readFlag(reader) ? readTransactionId(reader) : null;
+    const flags = reader.varint();
+    const transaction = flags % 2 === 1 ? readTransactionId(reader) : null;
     const bytes = reader.bytes().slice();
     const implied: KeyName[] = [];
     while (reader.remaining > 0) implied.push({ database: readDatabase(reader), key: reader.bytes().slice() });
-    const fields = { lsn: position as Lsn, command, dueMs, oldest, transaction, bytes, implied };
+    const fields = {
+      lsn: position as Lsn,
+      command,
+      dueMs,
+      oldest,
+      transaction,
+      bytes,
+      implied,
+      exhausted: flags >>> 1,
+    };
     const waiting = new Waiting(fields, storeKey.slice());
     waiting.entry = this.entries.add(waiting);
   }
@@ -256,7 +266,7 @@ function unlink({ claim, next, previous }: Place): void {
 function encode(writer: ByteWriter, { fields }: Waiting): void {
   writer.varint(fields.dueMs);
   writeOptionalAge(writer, fields.oldest);
-  writeFlag(writer, fields.transaction !== null);
+  writer.varint(2 * fields.exhausted + (fields.transaction === null ? 0 : 1));
   if (fields.transaction !== null) writeTransactionId(writer, fields.transaction);
   writer.bytesWithLength(fields.bytes);
   for (const { database, key } of fields.implied) {

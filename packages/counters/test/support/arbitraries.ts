@@ -8,6 +8,7 @@ import type { Operation } from "../../src/operations.ts";
 import type { OutcomeValue } from "../../src/outcome.ts";
 import type { Rule } from "../../src/rules/rule.ts";
 import type { BranchWork, TransactionStep } from "../../src/transactions/commands.ts";
+import { ownedId } from "../../src/users/owners.ts";
 import { anySplit } from "./any-split.ts";
 import { hashReads, hashWrites } from "./hash-operations.ts";
 import { condition, lockReads, locks } from "./lock-arbitraries.ts";
@@ -400,10 +401,17 @@ const anyStep: fc.Arbitrary<TransactionStep> = fc.oneof(
   fc.record({ type: fc.constant("forget" as const), transactions: fc.array(anyTransaction, { maxLength: 3 }) }),
 );
 
+export const tameEndSessions: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("endSessions" as const),
+  database: fc.constant(null),
+  owner: fc.constantFrom("shop", "office"),
+});
+
 export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   { weight: 1, arbitrary: anySplit },
   { weight: 2, arbitrary: anyStep },
   { weight: 4, arbitrary: anyOperation },
+  { weight: 1, arbitrary: tameEndSessions },
   { weight: 1, arbitrary: transaction(wildFields) },
   { weight: 1, arbitrary: once(wildFields, { id: anyBytes, retentionMs: anyCount, bornAtMs: orNull(anyCount) }) },
   {
@@ -444,7 +452,7 @@ export const tameFlush: fc.Arbitrary<Operation> = flush(tameFields);
 export const tameTransaction: fc.Arbitrary<TransactionCommand> = transaction(tameFields);
 
 export const tameOnce: fc.Arbitrary<OnceCommand> = once(tameFields, {
-  id: fc.constantFrom("k1", "k2").map(bytesOf),
+  id: fc.constantFrom(bytesOf("k1"), ownedId("shop", bytesOf("k1"))),
   retentionMs: fc.constantFrom(1, 50, 2000),
   bornAtMs: orNull(fc.integer({ min: epochMs - 100, max: epochMs + 2000 })),
 });
@@ -452,7 +460,7 @@ export const tameOnce: fc.Arbitrary<OnceCommand> = once(tameFields, {
 export const tameSession: fc.Arbitrary<SessionCommand> = fc
   .record({
     type: fc.constant("session" as const),
-    session: fc.constant(bytesOf("s1")),
+    session: fc.constant(ownedId("shop", bytesOf("s1"))),
     expiresAtMs: fc.constantFrom(
       epochMs + 50,
       ...[1, 2, 3, 4].map((s) => epochMs + s * 1000),
@@ -469,4 +477,11 @@ export const tameCommand: fc.Arbitrary<Command> = fc.oneof(
   { weight: 2, arbitrary: tameTransaction },
   { weight: 2, arbitrary: tameOnce },
   { weight: 2, arbitrary: tameSession },
+);
+
+/** Sessions and idempotency keys alone, so that they meet more often. */
+export const tameRetries: fc.Arbitrary<Command> = fc.oneof(
+  { weight: 8, arbitrary: tameOnce },
+  { weight: 8, arbitrary: tameSession },
+  { weight: 1, arbitrary: tameEndSessions },
 );

@@ -61,12 +61,13 @@ function fetchDocument(
 /** Resolves to the JSON document of the answer, undefined if there is none. Rejects with the server's own error. */
 export async function requestDocument(
   endpoint: string,
-  method: "GET" | "POST" | "PUT" | "DELETE",
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE",
   path: string,
   environment: ClientEnvironment,
   body?: unknown,
+  timeoutMs: number = method === "GET" ? requestTimeoutMs : changeTimeoutMs,
 ): Promise<unknown> {
-  const signal = AbortSignal.timeout(method === "GET" ? requestTimeoutMs : changeTimeoutMs);
+  const signal = AbortSignal.timeout(timeoutMs);
   const response = await request(endpoint, path, environment, { method, signal }, body);
   return (await response.json().catch(() => undefined)) as unknown;
 }

@@ -1,6 +1,7 @@
 /** `quipu user …`: who may use the servers, and for what. */
 import { Command, InvalidArgumentError } from "commander";
-import type { UserList, UserToken } from "../http/users.ts";
+import type { LimitsOfUser, UserEnded, UserList, UserToken, UserUsage } from "../http/users.ts";
+import { type Resource, resources } from "../users/limits.ts";
 import { QuipuError } from "@quipu/core";
 import { requestDocument } from "./endpoint.ts";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
@@ -18,7 +19,7 @@ interface AddOptions extends CommonOptions {
 }
 
 export function userCommand(): Command {
-  const command = new Command("user").description("add, list, change and remove users").addHelpText(
+  const command = new Command("user").description("add, list, limit and remove users").addHelpText(
     "after",
     `
 The servers need --admin-secret-file. Its content is the token of the user admin: set it as QUIPU_TOKEN to run these commands. Changes
@@ -27,10 +28,12 @@ take effect on all nodes within a second, also for open connections.
 Examples:
   quipu user add shop --write stock:,cart:           # prints the token of shop
   quipu user add reports --read '*'
+  quipu user usage                                   # what each user has
+  quipu user limit shop keys=1000000 connections=200
   redis-cli --user shop --pass TOKEN INCR stock:7`,
   );
-  for (const subcommand of [addCommand(), listCommand(), renewCommand(), removeCommand()])
-    command.addCommand(subcommand);
+  const subcommands = [addCommand, listCommand, usageCommand, limitCommand, endCommand, renewCommand, removeCommand];
+  for (const subcommand of subcommands) command.addCommand(subcommand());
   return command;
 }
 
@@ -88,6 +91,113 @@ function listCommand(): Command {
   });
 }
 
+/** How long a request may take that looks at all keys or holds. */
+const searchMs = 600_000;
+
+function usageCommand(): Command {
+  return common("usage", "show what each user has, and its limits; this looks at every key").action(
+    async ({ endpoint, output }: CommonOptions) => {
+      const usage = (await requestDocument(
+        endpoint,
+        "GET",
+        "/v1/usage",
+        process.env,
+        undefined,
+        searchMs,
+      )) as UserUsage;
+      printResult(output, usage, () => describeUsage(usage));
+    },
+  );
+}
+
+/** `idempotencyKeys` is `idempotency-keys` on the command line. */
+const wordOf = (resource: Resource): string => resource.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+
+type LimitChanges = Readonly<Partial<Record<Resource, number | null>>>;
+
+function limitCommand(): Command {
+  return common("limit", "set or remove limits of a user; the others stay as they are")
+    .argument("<NAME>", "name of the user")
+    .argument("<RESOURCE=NUMBER...>", `${resources.map(wordOf).join(", ")}; "none" removes a limit`, parseLimit)
+    .addHelpText(
+      "after",
+      `
+Connections and readers count on each node, the others in the whole cell. Those are checked twice a second, or less often if there are
+millions of keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
+    )
+    .action(async (name: string, changes: LimitChanges, { endpoint, output }: CommonOptions) => {
+      const path = `${pathOf(name)}/limits`;
+      const answer = (await requestDocument(endpoint, "PATCH", path, process.env, changes)) as LimitsOfUser;
+      const set = resources.flatMap((each) =>
+        each in answer.limits ? [`${wordOf(each)}=${answer.limits[each]}`] : [],
+      );
+      printResult(output, answer, () => `limits of ${name}: ${set.join(" ") || "none"}`);
+    });
+}
+
+function parseLimit(text: string, earlier: LimitChanges = {}): LimitChanges {
+  const [, word, value] = /^([^=]*)=(\d{1,15}|none)$/.exec(text) ?? [];
+  if (value === undefined) throw new InvalidArgumentError("write a limit as keys=1000000, or keys=none");
+  const resource = resources.find((each) => wordOf(each) === word);
+  if (resource === undefined) throw new InvalidArgumentError(`the resources are ${resources.map(wordOf).join(", ")}`);
+  return { ...earlier, [resource]: value === "none" ? null : Number(value) };
+}
+
+interface EndOptions extends CommonOptions {
+  readonly sessions?: boolean;
+  readonly connections?: boolean;
+  readonly holds?: boolean;
+}
+
+function endCommand(): Command {
+  return common("end", "end the sessions, connections or holds of a user; it can make new ones")
+    .argument("<NAME>", "name of the user")
+    .option("--sessions", "end its SDK sessions; calls whose reply was lost end with an unknown outcome")
+    .option("--connections", "close its connections on all nodes, with their readers of events and waits for locks")
+    .option("--holds", "release all open holds whose ids have its prefixes; they cannot be settled any more")
+    .action(async (name: string, { endpoint, output, ...wanted }: EndOptions) => {
+      const { sessions = false, connections = false, holds = false } = wanted;
+      if (!sessions && !connections && !holds) {
+        throw new QuipuError("INVALID_ARGUMENT", "say what to end: --sessions, --connections or --holds");
+      }
+      const body = { sessions, connections, holds };
+      const answer = (await requestDocument(
+        endpoint,
+        "POST",
+        `${pathOf(name)}/end`,
+        process.env,
+        body,
+        searchMs,
+      )) as UserEnded;
+      const done = [
+        sessions && "its sessions are ended",
+        connections && "its connections are closed within a second",
+        holds && `holds released: ${answer.releasedHolds}`,
+      ];
+      printResult(output, answer, () => `${name}: ${done.filter((text) => text !== false).join("; ")}`);
+    });
+}
+
+function describeUsage({ users }: UserUsage): string {
+  if (users.length === 0) return noUsers;
+  const rows = users.flatMap(({ name, usage, limits, exhausted }) =>
+    resources.map((resource, index) => [
+      index === 0 ? name : "",
+      wordOf(resource),
+      String(usage[resource]),
+      String(limits[resource] ?? "-"),
+      exhausted.some((each) => each === resource) || usage[resource] >= (limits[resource] ?? Infinity)
+        ? "gets no more"
+        : "",
+    ]),
+  );
+  const numbers = ["has", "limit"].map((title) => ({ title, align: "right" }) as const);
+  const table = formatTable([{ title: "user" }, { title: "resource" }, ...numbers, { title: "" }], rows);
+  return `${table}\nConnections and readers are those of this node.`;
+}
+
+const noUsers = "there are no users besides admin; add one: quipu user add NAME --write PREFIX";
+
 /** Standard output has only the token, so that scripts can take it. */
 function printToken(output: OutputForm, answer: UserToken, otherwise: string): void {
   const { name, token } = answer;
@@ -99,7 +209,7 @@ function printToken(output: OutputForm, answer: UserToken, otherwise: string): v
 }
 
 function describeList({ users }: UserList): string {
-  if (users.length === 0) return "there are no users besides admin; add one: quipu user add NAME --write PREFIX";
+  if (users.length === 0) return noUsers;
   const show = (prefixes: readonly string[]): string =>
     prefixes.map((prefix) => (prefix === "" ? "*" : prefix)).join(", ") || "-";
   return formatTable(

@@ -20,7 +20,7 @@ import { admitClients, type HttpClients } from "./client-connections.ts";
 import { docsPage, type OpenApiDocument } from "./docs-page.ts";
 import { problemOf, problemOfFailure, sendProblem } from "./problem.ts";
 import { refusalOfHeaders } from "./relied-headers.ts";
-import { identify, openPaths } from "./request-user.ts";
+import { countConnection, identify, openPaths } from "./request-user.ts";
 import { inTurn, refuseMalformed } from "./turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
 import { logInternalError } from "../internal-error.ts";
@@ -66,11 +66,8 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
     clientErrorHandler: refuseMalformed,
     frameworkErrors: (error, _request, reply) => void sendProblem(reply, problemOfFailure(error)),
   }).withTypeProvider<ZodTypeProvider>();
-  admitClients(
-    application.server,
-    options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) },
-    options.tls,
-  );
+  const clients = options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) };
+  admitClients(application.server, clients, options.tls);
   application.setValidatorCompiler(validatorCompiler);
   application.setSerializerCompiler(serializerCompiler);
   application.setErrorHandler((error: FastifyError, _request, reply) => {
@@ -86,7 +83,10 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   readStrictly(application);
   if (!options.users.areRequired) refuseForeignPages(application, new Set(options.allowedHosts));
   application.addHook("onRequest", (request, reply, done) => {
-    const refusal = identify(request, options.users) ?? refusalOfHeaders(request);
+    const refusal =
+      identify(request, options.users) ??
+      countConnection(request, reply, options.users, clients.slots.max) ??
+      refusalOfHeaders(request);
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });

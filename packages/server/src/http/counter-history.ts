@@ -5,11 +5,12 @@ import { askHistory } from "../history/ask-history.ts";
 import { historyReply } from "../history/history-document.ts";
 import { changesDefault, changesMax, lookBackMsDefault } from "../history/history-limits.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
+import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
 import { problems } from "./problem.ts";
-import { doorOf } from "./request-user.ts";
+import { doorOf, requireReading } from "./request-user.ts";
 import { keyParameters } from "./schemas.ts";
 
 const timeMsMax = 8.64e15;
@@ -33,6 +34,7 @@ const query = z.strictObject({
 export function registerCounterHistory(
   application: HttpApplication,
   replica: CounterDoor,
+  users: Users,
   reader: HistoryReader | undefined,
 ): void {
   application.route({
@@ -50,7 +52,11 @@ export function registerCounterHistory(
       const { database, field: fieldText, sinceMs = Date.now() - lookBackMsDefault, untilMs, limit } = request.query;
       const { key } = counterName(database, request.params.key);
       const field = fieldText === undefined ? undefined : encodeText(fieldText);
-      return await askHistory(doorOf(request, replica), reader, { database, key, field, sinceMs, untilMs, limit });
+      const question = { database, key, field, sinceMs, untilMs, limit };
+      const history = await askHistory(doorOf(request, replica), reader, question);
+      // That took a while, and rights can change.
+      requireReading(request, users, key);
+      return history;
     },
   });
 }

@@ -9,7 +9,7 @@ import type { HttpApplication } from "./application.ts";
 import { encodeText } from "./encoding.ts";
 import { eventHeaders, eventStream } from "./event-stream.ts";
 import { problemOf, problems } from "./problem.ts";
-import { requireReading } from "./request-user.ts";
+import { requireReading, userOf } from "./request-user.ts";
 import { Wake } from "./wake.ts";
 
 /** While nothing happens, so that proxies keep the connection, and a client that comes back need not search far. */
@@ -66,7 +66,10 @@ export function registerEvents(application: HttpApplication, { events, users, cl
       const check = (): void => requireReading(request, users, name);
       check();
       const positions = after === undefined ? undefined : parsePositions(after);
-      const reader = events.open({ database, key: name, isPrefix: key === undefined, only }, positions);
+      const reader = events.open(
+        { database, key: name, isPrefix: key === undefined, only, user: userOf(request) },
+        positions,
+      );
       const wake = new Wake(clock);
       reader.onEvents = () => wake.wake();
       const body = eventStream(textOf(reader, wake, check), () => {

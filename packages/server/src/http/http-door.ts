@@ -82,15 +82,15 @@ export async function createHttpApplication(options: HttpDoorOptions): Promise<H
   registerCounters(application, options.replica);
   registerCounterChanges(application, options.replica);
   registerThrottle(application, options.replica);
-  registerCounterHistory(application, options.replica, options.history);
+  registerCounterHistory(application, options.replica, options.users, options.history);
   registerCounterLists(application, options.replica);
   registerHolds(application, options.replica);
-  registerLocks(application, options.replica, new NodeClock());
+  registerLocks(application, options.replica, options.users, new NodeClock());
   registerTransactions(application, options.replica);
   registerStatus(application, options.status, options.metrics);
   registerCell(application, options.operate);
   registerRules(application, options.replica, new NodeClock());
-  registerUsers(application, options.users);
+  registerUsers(application, { ...options, clock: new NodeClock() });
   registerOpenTransactions(application, options.transactions);
   registerBackup(application, options.backup);
   registerPage(application);

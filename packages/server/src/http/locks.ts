@@ -6,6 +6,7 @@ import type { FastifyReply } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
 import { readNow } from "../promise-caller.ts";
+import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { integerText, planCommand } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
@@ -23,20 +24,20 @@ import {
   unlockedReply,
 } from "./lock-schemas.ts";
 import { problems } from "./problem.ts";
-import { doorOf } from "./request-user.ts";
+import { doorOf, userOf } from "./request-user.ts";
 import { itemsOf, numberOf, runCommand, textOf } from "./run-command.ts";
 import { databaseQuery, keyHeader, onceHeader } from "./schemas.ts";
 
 const tags: readonly string[] = ["locks"];
 
-export function registerLocks(application: HttpApplication, replica: CounterDoor, clock: Clock): void {
-  registerLock(application, replica, clock);
+export function registerLocks(application: HttpApplication, replica: CounterDoor, users: Users, clock: Clock): void {
+  registerLock(application, replica, users, clock);
   registerRenew(application, replica);
   registerUnlock(application, replica);
   registerList(application, replica);
 }
 
-function registerLock(application: HttpApplication, replica: CounterDoor, clock: Clock): void {
+function registerLock(application: HttpApplication, replica: CounterDoor, users: Users, clock: Clock): void {
   application.route({
     method: "POST",
     url: "/v1/locks",
@@ -52,7 +53,12 @@ function registerLock(application: HttpApplication, replica: CounterDoor, clock:
     handler: async (request, reply) => {
       const { operation } = planCommand(request.query.database, lockWords(request.body));
       const header = request.headers["idempotency-key"];
-      const client = { door: doorOf(request, replica), clock, onLeave: (left: () => void) => onLeave(reply, left) };
+      const client = {
+        door: doorOf(request, replica),
+        clock,
+        onLeave: (left: () => void) => onLeave(reply, left),
+        mayLock: (name: Uint8Array) => users.renewed(userOf(request))?.mayWrite(name) === true,
+      };
       const once = header === undefined ? undefined : onceOf(parseIdempotencyKey(header));
       const token = await takeWaitedLock(client, operation as TakeLock, once);
       return { name: request.body.name, token: token === undefined ? null : String(token) };

@@ -9,7 +9,7 @@ import type { HttpApplication } from "./application.ts";
 import { eventHeaders, eventStream } from "./event-stream.ts";
 import { counterName } from "./counter-commands.ts";
 import { problemOf, problems } from "./problem.ts";
-import { presentUser } from "./request-user.ts";
+import { presentUser, userOf } from "./request-user.ts";
 import { database } from "./schemas.ts";
 import { Wake } from "./wake.ts";
 
@@ -58,7 +58,10 @@ export function registerOverview(application: HttpApplication, { overviews, user
     },
     handler: (request, reply) => {
       const { only, counter } = request.query;
-      const reader = overviews.open(counter === undefined ? undefined : counterName(request.query.database, counter));
+      const reader = overviews.open(
+        userOf(request),
+        counter === undefined ? undefined : counterName(request.query.database, counter),
+      );
       const wake = new Wake(clock);
       reader.onNews = () => wake.wake();
       const take: Take = () => {

@@ -1,10 +1,12 @@
 /** Which user sent a request, and what the user may ask of this port. Rights on keys are checked by the user's door. */
+import type { Socket } from "node:net";
 import type { CounterDoor } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
-import type { FastifyRequest } from "fastify";
+import type { FastifyReply, FastifyRequest } from "fastify";
 import { guardedDoor } from "../users/guarded-door.ts";
 import { namedDoor } from "../users/named-door.ts";
 import { everyone, type User } from "../users/rights.ts";
+import { tooManyConnections } from "../users/user-connections.ts";
 import type { Users } from "../users/users.ts";
 import { tracedDoor } from "./traces.ts";
 
@@ -58,6 +60,27 @@ export function identify(request: FastifyRequest, users: Users): QuipuError | un
   // Nothing is at this path, which its reply says.
   if (url === "") return undefined;
   return refusalFor(found, `${request.method} ${url}`);
+}
+
+const countedSockets = new WeakSet<Socket>();
+
+/** The connection counts for the user of its last request. If that user has too many, returns why; the connection then closes. */
+export function countConnection(
+  request: FastifyRequest,
+  reply: FastifyReply,
+  { connections }: Users,
+  clientsMax: number,
+): QuipuError | undefined {
+  const [user, { socket }] = [usersOfRequests.get(request), request];
+  if (user?.tokenHash === undefined || socket.destroyed) return undefined;
+  if (!connections.hasRoom(socket, user, clientsMax)) {
+    void reply.header("connection", "close");
+    return new QuipuError("OVERLOADED", tooManyConnections(user));
+  }
+  connections.assign(socket, user);
+  if (!countedSockets.has(socket)) socket.once("close", () => connections.assign(socket, undefined));
+  countedSockets.add(socket);
+  return undefined;
 }
 
 const isReading = ({ method }: FastifyRequest): boolean => method === "GET" || method === "HEAD";

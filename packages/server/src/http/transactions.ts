@@ -9,19 +9,22 @@ import {
   type Operation,
   type OutcomeValue,
   type TransactionCommand,
+  ownedId,
 } from "@quipu/counters";
 import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf } from "../outcome-error.ts";
 import type { Plan } from "../resp/plan.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/planned-reply.ts";
+import { namedDoor } from "../users/named-door.ts";
+import type { User } from "../users/rights.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, planAdd, planCommand, planDelete, planSet, unexpected } from "./counter-commands.ts";
 import { parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
 import { problems } from "./problem.ts";
 import { submit } from "../promise-caller.ts";
-import { doorOf } from "./request-user.ts";
+import { doorOf, userOf } from "./request-user.ts";
 import { keyHeader } from "./schemas.ts";
 import {
   type ConditionBody,
@@ -61,7 +64,7 @@ export function registerTransactions(application: HttpApplication, replica: Coun
       const header = request.headers["idempotency-key"];
       if (header === undefined) return replyOf(body, plans, (await submit(door, command)).outcome);
       const key = parseIdempotencyKey(header);
-      const claim = await submit(replica, claimOf(command, key));
+      const claim = await submit(namedDoor(replica, userOf(request)), claimOf(command, key, userOf(request)));
       if (claim.outcome.type === "error") throw errorOf(claim.outcome);
       return replyOf(body, plans, (await submit(door, { ...onceOf(key), command })).outcome);
     },
@@ -114,12 +117,13 @@ function planOf(body: OperationBody): Plan {
  * would count as another one. To prevent this, a first command stores which request belongs to the key, at a place that
  * depends only on the key. The state machine refuses another request there.
  */
-function claimOf(command: TransactionCommand, key: string): OnceCommand {
+function claimOf(command: TransactionCommand, key: string, { owner }: User): OnceCommand {
   const { low, high } = fingerprintOf(command);
   const place = createHash("sha256").update("/v1/transactions claim\n").update(key).digest().subarray(0, 16);
   // A read of a key that does not exist. Its hash tag is the place, and its name contains the request.
   const name = new TextEncoder().encode(`{${place.toString("hex")}}${low}-${high}`);
-  return { ...onceOf(key), id: new Uint8Array(place), command: { type: "exists", database: 0, keys: [name] } };
+  const id = ownedId(owner, new Uint8Array(place));
+  return { ...onceOf(key), id, command: { type: "exists", database: 0, keys: [name] } };
 }
 
 function replyOf(body: TransactionBody, plans: readonly Plan[], outcome: OutcomeValue): TransactionReply {

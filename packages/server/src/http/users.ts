@@ -1,5 +1,10 @@
-/** /v1/users: who may do what. For admins. */
+/** /v1/users: who may do what, and how much each user has. For admins. */
+import type { KeyEvents } from "@quipu/cluster";
+import { defaultLimits, stateResources } from "@quipu/counters";
 import { z } from "zod";
+import { endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
+import { type Resource, resources, type UserLimits, userLimitsSchema } from "../users/limits.ts";
+import { measureUsers, type UsagePort } from "../users/usage.ts";
 import type { ListedUser, Users } from "../users/users.ts";
 import { prefixesMax } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
@@ -14,6 +19,27 @@ const rights = {
   write: prefixes.default([]).describe("Key prefixes that the user may change, and read"),
   isAdmin: z.boolean().default(false).describe("May do everything"),
 };
+const limits = userLimitsSchema.describe("Those that an admin has set; connections and readers count on each node");
+const exhausted = z.array(z.enum(stateResources)).describe("Resources of which the user gets no more at present");
+const usageSchema = z
+  .object({
+    users: z.array(
+      z.object({
+        name: z.string(),
+        usage: z.record(z.enum(resources), z.int()).describe("Connections and readers are those of this node"),
+        limits,
+        exhausted,
+      }),
+    ),
+  })
+  .meta({ id: "UserUsage" });
+const limitsReply = z.object({ name: z.string(), limits }).meta({ id: "UserLimits" });
+const endBody = z.strictObject({
+  sessions: z.boolean().default(false).describe("End its SDK sessions"),
+  connections: z.boolean().default(false).describe("Close its connections on all nodes, with their readers of events"),
+  holds: z.boolean().default(false).describe("Release the open holds whose ids have its prefixes"),
+});
+const endReply = z.object({ name: z.string(), releasedHolds: z.int() }).meta({ id: "UserEnded" });
 const listSchema = z
   .object({
     users: z.array(
@@ -22,6 +48,8 @@ const listSchema = z
         read: z.array(z.string()),
         write: z.array(z.string()),
         isAdmin: z.boolean(),
+        limits,
+        exhausted,
         tokens: z.number().int().describe("Number of valid tokens"),
       }),
     ),
@@ -42,7 +70,95 @@ export interface UserToken {
   readonly token: string | null;
 }
 
-export function registerUsers(application: HttpApplication, users: Users): void {
+export interface UserUsage {
+  readonly users: readonly (Pick<ListedUser, "name" | "limits" | "exhausted"> & {
+    readonly usage: Readonly<Record<Resource, number>>;
+  })[];
+}
+
+export interface LimitsOfUser {
+  readonly name: string;
+  readonly limits: UserLimits;
+}
+
+export interface UserEnded {
+  readonly name: string;
+  readonly releasedHolds: number;
+}
+
+export interface UsersOptions extends UsagePort {
+  readonly users: Users;
+  readonly events?: KeyEvents;
+}
+
+export function registerUsers(application: HttpApplication, options: UsersOptions): void {
+  registerRights(application, options);
+  registerUsage(application, options);
+}
+
+function registerUsage(application: HttpApplication, options: UsersOptions): void {
+  const { users, events } = options;
+  application.route({
+    method: "GET",
+    url: "/v1/usage",
+    schema: {
+      summary: "Count what each user has; this looks at every key",
+      operationId: "measureUsers",
+      tags,
+      response: { 200: usageSchema, ...problems },
+    },
+    handler: async (): Promise<z.infer<typeof usageSchema>> => {
+      const list = users.list();
+      const measured = await measureUsers(options, list, defaultLimits, true);
+      return {
+        users: measured.map(({ name, usage, exhausted: found }, index) => ({
+          name,
+          usage: { ...usage, connections: users.connections.countOf(name), readers: events?.readersOf(name) ?? 0 },
+          limits: list[index]?.limits ?? {},
+          exhausted: [...found],
+        })),
+      };
+    },
+  });
+  application.route({
+    method: "PATCH",
+    url: "/v1/users/:name/limits",
+    schema: {
+      summary: "Set limits of a user; null removes one",
+      operationId: "limitUser",
+      tags,
+      params,
+      body: z.partialRecord(z.enum(resources), z.int().min(0).nullable()),
+      response: { 200: limitsReply, ...problems },
+    },
+    handler: async ({ params: { name }, body }): Promise<LimitsOfUser> => {
+      await users.setLimits(name, body);
+      return { name, limits: users.get(name).limits };
+    },
+  });
+  application.route({
+    method: "POST",
+    url: "/v1/users/:name/end",
+    schema: {
+      summary: "End the sessions, connections or holds of a user",
+      operationId: "endUserWork",
+      tags,
+      params,
+      body: endBody,
+      response: { 200: endReply, ...problems },
+    },
+    handler: async ({ params: { name }, body }): Promise<UserEnded> => {
+      const user = users.get(name);
+      if (body.holds) requireOwnPrefixes(user, users.list());
+      if (body.connections) await users.disconnect(name);
+      if (body.sessions) await endSessionsOf(options, name);
+      return { name, releasedHolds: body.holds ? await releaseHoldsOf(options, user) : 0 };
+    },
+  });
+}
+
+function registerRights(application: HttpApplication, options: UsersOptions): void {
+  const { users } = options;
   application.route({
     method: "GET",
     url: "/v1/users",
@@ -90,6 +206,8 @@ export function registerUsers(application: HttpApplication, users: Users): void 
     },
     handler: async ({ params: { name } }, reply) => {
       await users.remove(name);
+      // Nobody could end them later. If a shard does not answer, they still end by themselves within a week.
+      await endSessionsOf(options, name).catch(() => undefined);
       return reply.status(204).send();
     },
   });

@@ -17,6 +17,8 @@ export interface LockClient {
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Calls `left` if the client goes away. Returns a function that ends this. */
   readonly onLeave: (left: () => void) => () => void;
+  /** False if the user was removed while it waits, or has lost the right to this lock. */
+  readonly mayLock: (name: Uint8Array) => boolean;
 }
 
 /** True if the command may have to wait in line. */
@@ -91,12 +93,18 @@ export async function awaitPlace(client: LockClient, place: LockPlace): Promise<
   }
 }
 
-async function untilHeld({ door, clock }: LockClient, place: LockPlace, hasLeft: () => boolean): Promise<boolean> {
+async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => boolean): Promise<boolean> {
+  const { door, clock } = client;
   let answeredMs = clock.monotonicMs();
   while (!hasLeft()) {
     try {
       const { outcome } = await submit(door, { type: "awaitLock", ...place });
       answeredMs = clock.monotonicMs();
+      if (!client.mayLock(place.key)) {
+        // The door has the rights from before. If this fails, the place in line or the lease ends by itself.
+        await submit(door, { type: "unlock", ...place }).catch(() => undefined);
+        throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this lock while it waited");
+      }
       if (outcome.type === "error") throw errorOf(outcome);
       if (outcome.type === "nil") return false;
       if (outcome.type === "integer" && outcome.value === 1) return true;

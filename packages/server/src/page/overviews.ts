@@ -3,7 +3,7 @@
  * changed; one that reads slowly gets only the last state.
  */
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import type { KeyName, OutcomeValue } from "@quipu/counters";
+import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
 import { integerText } from "../http/counter-commands.ts";
 import type { OpenTransactions } from "../http/open-transactions.ts";
@@ -39,7 +39,8 @@ export class Overviews {
   readonly #survey: Survey;
   /** Also while no page is open. */
   readonly day: Day;
-  readonly #readers = new Set<OverviewReader>();
+  readonly #readers = new Map<OverviewReader, string | undefined>();
+  readonly #owned = new OwnerUsage();
   /** Of the last tick, by the rights of users. */
   readonly #texts = new Map<string, Texts>();
   #status: NodeStatus | undefined;
@@ -55,14 +56,15 @@ export class Overviews {
   }
 
   /** `counter`: the page shows this one. Throws OVERLOADED. */
-  open(counter?: KeyName): OverviewReader {
+  open({ owner }: User, counter?: KeyName): OverviewReader {
     if (this.closedBecause !== undefined) throw this.closedBecause;
-    if (this.#readers.size >= readersMax) {
-      const text = `${readersMax} pages read from this node, which is the limit; open the page of another node`;
+    if (!isWithinShare(this.#owned.countOf(owner), this.#readers.size, readersMax)) {
+      const text = `${this.#readers.size} pages read from this node, which has room for no more of this user; open the page of another node`;
       throw new QuipuError("OVERLOADED", text);
     }
     const reader = new OverviewReader(this, counter && ((user) => this.#counterState(user, counter)));
-    this.#readers.add(reader);
+    this.#readers.set(reader, owner);
+    this.#owned.add(owner, 1, 0);
     if (this.#readers.size === 1) this.#wake();
     return reader;
   }
@@ -80,10 +82,11 @@ export class Overviews {
   close(why: QuipuError): void {
     this.closedBecause = why;
     this.#cancel();
-    for (const reader of this.#readers) reader.onNews();
+    for (const reader of this.#readers.keys()) reader.onNews();
   }
 
   closed(reader: OverviewReader): void {
+    this.#owned.add(this.#readers.get(reader), -1, 0);
     this.#readers.delete(reader);
   }
 
@@ -119,7 +122,7 @@ export class Overviews {
     this.#texts.clear();
     this.day.look(this.#status);
     this.#survey.look();
-    for (const reader of this.#readers) reader.onNews();
+    for (const reader of this.#readers.keys()) reader.onNews();
   }
 
   #overviewFor(user: User): Overview {

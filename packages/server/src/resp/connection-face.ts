@@ -77,6 +77,8 @@ export interface RespConnection {
   readonly buffers: ClientBuffers;
   readonly replyMode: ReplyMode;
   setReplyMode(mode: ReplyMode): void;
+  /** False: the user has as many connections as it may have. */
+  hasRoomAs(user: User): boolean;
   /** From here on the client is this user. */
   login(user: User | undefined): void;
   /** The command to which the next replies belong, for statistics. */

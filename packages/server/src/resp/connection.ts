@@ -140,10 +140,15 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#updatePlain();
   }
 
+  hasRoomAs(user: User): boolean {
+    return this.door.users.connections.hasRoom(this.#socket, user, this.door.slots.max);
+  }
+
   login(user: User | undefined): void {
     this.client.user = user;
     // AUTH and HELLO wait for earlier commands. A removed user may have some in progress, and they keep the name.
-    if (user !== undefined) this.user = user.loggedName;
+    if (user !== undefined) this.user = user.sender;
+    if (!this.#socket.destroyed) this.door.users.connections.assign(this.#socket, user);
     this.#parser.authenticated = user !== undefined;
     this.replicaChanged();
   }
@@ -153,8 +158,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     const { user } = this.client;
     if (user === undefined) return;
     const renewed = this.door.users.renewed(user);
-    if (renewed !== undefined && haveSameRights(renewed, user)) return;
-    this.transaction.isBroken ||= this.transaction.isOpen;
+    if (renewed === undefined || !haveSameRights(renewed, user)) this.transaction.isBroken ||= this.transaction.isOpen;
+    else if (renewed.sender === user.sender && renewed.limits.readers === user.limits.readers) return;
+    // A subscriber sends nothing, so it would never find out.
+    if (renewed === undefined && this.transaction.isSubscribed) this.#socket.destroy();
     this.login(renewed);
   }
 
@@ -409,6 +416,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   #closed(): void {
+    this.door.users.connections.assign(this.#socket, undefined);
     if (this.door.scriptLine.leave(this)) {
       this.pendingOrdered -= 1;
       this.door.turns.countPending(this);

@@ -199,7 +199,8 @@ export class HotPath {
     id.start = parser.argumentStart(1);
     id.end = parser.argumentEnd(1);
     const isIncr = hotCommand(bytes, parser.argumentStart(2), parser.argumentEnd(2)) === hotIncr;
-    if (!isIncr || id.start === id.end) return hotPathNotTaken;
+    // A key that begins with 0 may look as if it had an owner.
+    if (!isIncr || id.start === id.end || bytes[id.start] === 0) return hotPathNotTaken;
     if (!connection.mayWrite()) return hotPathHeld;
     const { client } = connection;
     const tag = this.#begin(this.#onceRow, formatInteger);

@@ -98,7 +98,7 @@ export const expiryMsMax: number = 2 ** 52;
 export const idempotencyRetentionMsDefault: number = 24 * 60 * 60 * 1000;
 
 /** Lifetime of an SDK session: the default, and the maximum. */
-export const sessionLifetimeMsDefault: number = 24 * 60 * 60 * 1000;
+export const sessionLifetimeMsDefault: number = 10 * 60 * 1000;
 export const sessionLifetimeMsMax: number = 7 * 24 * 60 * 60 * 1000;
 
 /**

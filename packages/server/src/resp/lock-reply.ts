@@ -3,6 +3,7 @@ import type { OnceCommand, Operation } from "@quipu/counters";
 import type { RespWriter } from "@quipu/protocol";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../locks/take-lock.ts";
 import { guardedDoor } from "../users/guarded-door.ts";
+import { namedDoor } from "../users/named-door.ts";
 import type { RespConnection } from "./connection-face.ts";
 import { replyAfter } from "./deferred-reply.ts";
 
@@ -27,8 +28,10 @@ export function replyWithLock(
   work: (client: LockClient) => Promise<number | undefined>,
 ): void {
   const { door, client, transaction } = connection;
+  const { user } = client;
   const lockClient = {
-    door: client.user === undefined ? door.replica : guardedDoor(door.replica, client.user),
+    door: user === undefined ? door.replica : namedDoor(guardedDoor(door.replica, user), user),
+    mayLock: (name: Uint8Array) => client.user?.mayWrite(name) === true,
     clock: door.clock,
     onLeave: (left: () => void) => connection.onLeave(left),
   };

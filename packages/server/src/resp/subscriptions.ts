@@ -74,7 +74,7 @@ export class Subscriptions {
     if (queries.length === 0) return false;
     const readers: EventReader[] = [];
     try {
-      for (const query of queries) readers.push(this.#events.open(query));
+      for (const query of queries) readers.push(this.#events.open({ ...query, user: this.#connection.client.user }));
     } catch (error) {
       for (const reader of readers) reader.close();
       throw error;

@@ -13,15 +13,17 @@ import {
   type Operation,
   operationsOf,
 } from "@quipu/counters";
+import { ownedDoor } from "./owned-door.ts";
 import type { User } from "./rights.ts";
 import { RuledDoor, withOperations } from "./ruled-door.ts";
 
 const none = new Uint8Array(0);
 
-/** The door itself for admins, so that nothing is checked where nothing is forbidden. */
+/** Nothing is checked for admins, because nothing is forbidden. */
 export function guardedDoor(door: CounterDoor, user: User): CounterDoor {
-  if (user.isAdmin) return door;
-  return user.reachesAllKeys ? new RuledDoor(door) : new GuardedDoor(door, user);
+  const owned = ownedDoor(door, user);
+  if (user.isAdmin) return owned;
+  return user.reachesAllKeys ? new RuledDoor(owned) : new GuardedDoor(owned, user);
 }
 
 class GuardedDoor extends RuledDoor {

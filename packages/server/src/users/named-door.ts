@@ -4,8 +4,8 @@ import type { User } from "./rights.ts";
 import { PassingDoor } from "../passing-door.ts";
 
 /** The door itself if the server has no users. */
-export function namedDoor(door: CounterDoor, { loggedName }: User): CounterDoor {
-  return loggedName === undefined ? door : new NamedDoor(door, loggedName);
+export function namedDoor(door: CounterDoor, { sender }: User): CounterDoor {
+  return sender === undefined ? door : new NamedDoor(door, sender);
 }
 
 class NamedDoor extends PassingDoor {

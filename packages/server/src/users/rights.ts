@@ -1,5 +1,9 @@
 /** What a user may do: read and write the keys with certain prefixes, and administer. */
+import { resourceBits, senderOf, type StateResource } from "@quipu/counters";
 import { encodeUtf8 } from "@quipu/protocol";
+import type { UserLimits } from "./limits.ts";
+
+export const adminName = "admin";
 
 export interface Rights {
   /** Key prefixes. The empty one stands for all keys. */
@@ -10,26 +14,40 @@ export interface Rights {
   readonly isAdmin: boolean;
 }
 
+export interface Limited {
+  /** Those that an admin has set. */
+  readonly limits: UserLimits;
+  /** Resources of the state of which the user may take no more at present. */
+  readonly exhausted: readonly StateResource[];
+}
+
 /** A user as connections know it. */
 export class User {
   readonly name: string;
   readonly rights: Rights;
   /** SHA-256 of the token that the client has sent, in hexadecimal digits. Undefined: the server requires none. */
   readonly tokenHash: string | undefined;
+  readonly limits: UserLimits;
+  /** How the log names the user beside its changes, with what it has exhausted. Undefined: the server has no users. */
+  readonly sender: string | undefined;
+  /**
+   * Whose idempotency keys and sessions it uses. Undefined for the user admin and on a server without users, so that these survive when
+   * the login is switched on.
+   */
+  readonly owner: string | undefined;
   readonly #read: readonly Uint8Array[];
   readonly #write: readonly Uint8Array[];
 
-  constructor(name: string, rights: Rights, tokenHash: string | undefined) {
+  constructor(name: string, rights: Rights & Partial<Limited>, tokenHash: string | undefined) {
     this.name = name;
     this.rights = rights;
     this.tokenHash = tokenHash;
+    this.limits = rights.limits ?? {};
+    const exhausted = (rights.exhausted ?? []).reduce((bits, resource) => bits | resourceBits[resource], 0);
+    this.sender = tokenHash === undefined ? undefined : senderOf(name, exhausted);
+    this.owner = tokenHash === undefined || name === adminName ? undefined : name;
     this.#write = rights.write.map(encodeUtf8);
     this.#read = [...rights.read.map(encodeUtf8), ...this.#write];
-  }
-
-  /** The name that the log has beside the changes of this user. Undefined: the server has no users. */
-  get loggedName(): string | undefined {
-    return this.tokenHash === undefined ? undefined : this.name;
   }
 
   get isAdmin(): boolean {

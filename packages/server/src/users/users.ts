@@ -7,17 +7,19 @@
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type CounterDoor, machinesOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import { stateResources } from "@quipu/counters";
 import { z } from "zod";
 import { SystemEntry } from "../system-entry.ts";
-import { allRights, everyone, type Rights, User } from "./rights.ts";
+import { type UserLimits, userLimitsSchema } from "./limits.ts";
+import { adminName, allRights, everyone, type Limited, type Rights, User } from "./rights.ts";
+import { UserConnections } from "./user-connections.ts";
 
-export interface ListedUser extends Rights {
+export interface ListedUser extends Rights, Limited {
   readonly name: string;
   /** How many tokens are valid. */
   readonly tokens: number;
 }
 
-export const adminName = "admin";
 /** What Redis clients send if they only have a password. */
 const unnamed = "default";
 
@@ -36,6 +38,10 @@ const storedUser = z.object({
   isAdmin: z.boolean(),
   /** SHA-256 in hexadecimal digits, the newest last. */
   tokenHashes: z.array(z.string()),
+  limits: userLimitsSchema,
+  exhausted: z.array(z.enum(stateResources)).readonly(),
+  /** When this grows, all nodes close the connections of the user. */
+  disconnects: z.number(),
 });
 type StoredUser = z.infer<typeof storedUser>;
 
@@ -58,6 +64,7 @@ export class Users {
   #door: CounterDoor | undefined;
   /** Attempts with a wrong name or token, since the start. */
   loginsRefused = 0;
+  readonly connections: UserConnections = new UserConnections();
 
   /** `adminSecrets`: the tokens of the user admin. None: everyone may connect, and do everything. */
   constructor(adminSecrets: readonly string[]) {
@@ -86,6 +93,10 @@ export class Users {
     const stored = first === undefined ? undefined : (entry.knownTo(first) ?? []);
     const text = JSON.stringify(stored);
     if (stored === undefined || text === this.#storedText) return;
+    const before = new Map(this.#stored?.map(({ name, disconnects }) => [name, disconnects]));
+    for (const { name, disconnects } of stored) {
+      if (disconnects > (before.get(name) ?? Infinity)) this.connections.closeAllOf(name);
+    }
     this.#stored = stored;
     this.#storedText = text;
     for (const listener of this.#listeners) listener();
@@ -119,7 +130,17 @@ export class Users {
   }
 
   list(): readonly ListedUser[] {
-    return (this.#stored ?? []).map(({ tokenHashes, ...user }) => ({ ...user, tokens: tokenHashes.length }));
+    return (this.#stored ?? []).map(({ tokenHashes, disconnects: _, ...user }) => ({
+      ...user,
+      tokens: tokenHashes.length,
+    }));
+  }
+
+  /** Throws NOT_FOUND. */
+  get(name: string): ListedUser {
+    const user = this.list().find((each) => each.name === name);
+    if (user === undefined) throw noUser(name);
+    return user;
   }
 
   /** Adds a user, or changes the rights of one. Resolves to the token of a new one. */
@@ -138,8 +159,9 @@ export class Users {
       isNew = present === undefined;
       if (isNew && users.length >= usersMax)
         throw new QuipuError("OVERLOADED", `there are ${usersMax} users, the maximum`);
-      const next = { name, ...rights, tokenHashes: present?.tokenHashes ?? [hashOf(token)] };
-      return [...users.filter((user) => user.name !== name), toStored(next)].toSorted(byName);
+      const kept = present ?? { name, tokenHashes: [hashOf(token)], limits: {}, exhausted: [], disconnects: 0 };
+      const next = { ...kept, read: [...rights.read], write: [...rights.write], isAdmin: rights.isAdmin };
+      return [...users.filter((user) => user.name !== name), next].toSorted(byName);
     });
     return isNew ? token : undefined;
   }
@@ -147,14 +169,37 @@ export class Users {
   /** A further token for a user. The one before stays valid until the next call, so that clients can be changed one by one. */
   async renew(name: string): Promise<string> {
     const token = newToken();
+    await this.#changeOne(name, ({ tokenHashes }) => ({
+      tokenHashes: [...tokenHashes, hashOf(token)].slice(-tokensMax),
+    }));
+    return token;
+  }
+
+  /** Sets some limits of a user. Null removes a limit; those that are missing stay as they are. */
+  async setLimits(name: string, changes: { readonly [Resource in keyof UserLimits]: number | null }): Promise<void> {
+    await this.#changeOne(name, ({ limits }) => ({
+      limits: Object.fromEntries(Object.entries({ ...limits, ...changes }).filter(([, limit]) => limit !== null)),
+    }));
+  }
+
+  /** Notes what these users have exhausted. Those that were removed meanwhile are left out. */
+  async setExhausted(changes: readonly Pick<ListedUser, "name" | "exhausted">[]): Promise<void> {
+    const byUser = new Map(changes.map(({ name, exhausted }) => [name, exhausted]));
+    await this.#change((users) =>
+      users.map((user) => ({ ...user, exhausted: byUser.get(user.name) ?? user.exhausted })),
+    );
+  }
+
+  /** All nodes close the connections of the user within a second. That ends its readers of events, and its waits for locks. */
+  async disconnect(name: string): Promise<void> {
+    await this.#changeOne(name, ({ disconnects }) => ({ disconnects: disconnects + 1 }));
+  }
+
+  async #changeOne(name: string, change: (user: StoredUser) => Partial<StoredUser>): Promise<void> {
     await this.#change(
-      (users) =>
-        users.map((user) =>
-          user.name === name ? { ...user, tokenHashes: [...user.tokenHashes, hashOf(token)].slice(-tokensMax) } : user,
-        ),
+      (users) => users.map((user) => (user.name === name ? { ...user, ...change(user) } : user)),
       name,
     );
-    return token;
   }
 
   async remove(name: string): Promise<void> {
@@ -178,9 +223,7 @@ export class Users {
     await entry.change(
       this.#door,
       (users) => {
-        if (name !== undefined && !users.some((user) => user.name === name)) {
-          throw new QuipuError("NOT_FOUND", `there is no user ${JSON.stringify(name)}`);
-        }
+        if (name !== undefined && !users.some((user) => user.name === name)) throw noUser(name);
         return change(users);
       },
       [],
@@ -202,14 +245,8 @@ export class Users {
   }
 }
 
-function toStored({
-  name,
-  read,
-  write,
-  isAdmin,
-  tokenHashes,
-}: Rights & Pick<StoredUser, "name" | "tokenHashes">): StoredUser {
-  return { name, read: [...read], write: [...write], isAdmin, tokenHashes };
+function noUser(name: string): QuipuError {
+  return new QuipuError("NOT_FOUND", `there is no user ${JSON.stringify(name)}`);
 }
 
 const byName = (left: StoredUser, right: StoredUser): number => (left.name < right.name ? -1 : 1);

@@ -1,8 +1,7 @@
 /** ACL: who the client is, and which users there are, in Redis' words. Users are changed with `quipu user`. */
 import { container } from "../container.ts";
 import type { CommandEntry } from "../connection-face.ts";
-import { adminName } from "../../users/users.ts";
-import { allRights, type Rights } from "../../users/rights.ts";
+import { adminName, allRights, type Rights } from "../../users/rights.ts";
 
 /** As Redis would show it: `user shop on %R~stats:* ~stock:* -@all +@read +@write`. */
 function describe(name: string, { isAdmin, read, write }: Rights): string {

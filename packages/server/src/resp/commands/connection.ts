@@ -5,6 +5,7 @@ import { databaseCount } from "../limits.ts";
 import { endSubscriptions } from "../subscriptions.ts";
 import { Refusal, wrongArity } from "../refusal.ts";
 import { everyone } from "../../users/rights.ts";
+import { tooManyConnections } from "../../users/user-connections.ts";
 import { compatibleRedisVersion } from "../redis-version.ts";
 import type { RespWriter } from "@quipu/protocol";
 
@@ -27,6 +28,7 @@ function authenticate(connection: RespConnection, name: string, token: string): 
     throw new Refusal("LOADING Quipu is loading, and does not know its users yet");
   }
   if (user === undefined) throw new Refusal(wrongPassText);
+  if (!connection.hasRoomAs(user)) throw new Refusal(`ERR max number of clients reached: ${tooManyConnections(user)}`);
   connection.login(user);
 }
 

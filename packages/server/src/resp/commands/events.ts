@@ -99,6 +99,10 @@ async function answer(connection: RespConnection, question: Question): Promise<A
         resolve();
       };
     });
+    if (connection.client.user?.mayRead(question.key) !== true) {
+      drop(connection);
+      throw new QuipuError("NOT_PERMITTED", "the user has lost the right to these keys while it waited");
+    }
     events = reader.take(question.count);
   }
   if (events.length === 0 && reader.endedBecause !== undefined) {
@@ -123,7 +127,7 @@ function readerFor(connection: RespConnection, { key, isPrefix, only, after }: Q
   const { events } = connection.door;
   if (events === undefined) throw new QuipuError("NOT_READY", "this server has no events");
   const reader = events.open(
-    { database, key, isPrefix, only },
+    { database, key, isPrefix, only, user: connection.client.user },
     after === undefined ? undefined : parsePositions(after),
   );
   const leave = connection.onLeave(() => {

@@ -2,6 +2,7 @@
  * `Q.ONCE <key> [AT ms] <command…>`: applies the command once, however often it is sent. `Q.ONCE <key> EXEC` does the
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
+import { ownedId } from "@quipu/counters";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import { type CommandArguments, integerAt, isWord, keyAt, nameAt } from "../command-arguments.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../connection-face.ts";
@@ -29,9 +30,11 @@ function readHeader(args: CommandArguments): OnceHeader {
 }
 
 function once(table: CommandTable, connection: RespConnection, args: CommandArguments): void {
-  const { id, bornAtMs, inner } = readHeader(args);
+  const { id: given, bornAtMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
   const retentionMs = connection.door.idempotencyRetentionMs;
+  // For all other users, their door does this.
+  const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
   const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
   else connection.submitCommand({ ...terms, command }, format, context);

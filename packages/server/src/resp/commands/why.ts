@@ -20,7 +20,10 @@ function why(connection: RespConnection, args: CommandArguments): void {
   replyAfter(
     connection,
     askHistory(mine, door.history, question).then(
-      (document) => (reply) => writeHistory(reply, document),
+      (document) => {
+        if (client.user?.mayRead(question.key) === true) return (reply) => writeHistory(reply, document);
+        throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this key while it waited");
+      },
       (error: unknown) => {
         // By themselves, these codes become the texts of Redis.
         const word = error instanceof QuipuError ? wordsOfErrors[error.code] : undefined;

@@ -1,0 +1,165 @@
+/**
+ * Counts what each user has in a shard (decision 0077). Keys, holds and locks have no owner, so they count for every user who may write
+ * their names. This needs a look at each of them, which is done in slices, outside the log.
+ */
+import { systemDatabase } from "../codec-fields.ts";
+import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../hashes/field-name.ts";
+import { idOfPart } from "../holds/hold.ts";
+import type { State } from "../state.ts";
+import { beginsWith } from "../store-key.ts";
+import type { StateResource } from "./resources.ts";
+
+export interface CountedUser {
+  readonly name: string;
+  /** Prefixes of the keys that the user may change. None: its keys, holds and locks are not counted. */
+  readonly prefixes: readonly Uint8Array[];
+}
+
+export type Usage = Readonly<Record<StateResource, number>>;
+
+/** Entries in one slice: about a millisecond. */
+const sliceEntries = 5_000;
+
+/** A prefix, with what lies under it. */
+class PrefixNode {
+  readonly children = new Map<number, PrefixNode>();
+  /** Some user has exactly this prefix. */
+  isCounted = false;
+  readonly used = { keys: 0, bytes: 0, holds: 0, locks: 0 };
+}
+
+class PrefixTree {
+  readonly #root = new PrefixNode();
+
+  get isEmpty(): boolean {
+    return !this.#root.isCounted && this.#root.children.size === 0;
+  }
+
+  add(prefix: Uint8Array): PrefixNode {
+    let node = this.#root;
+    for (const byte of prefix) {
+      const child = node.children.get(byte) ?? new PrefixNode();
+      node.children.set(byte, child);
+      node = child;
+    }
+    node.isCounted = true;
+    return node;
+  }
+
+  /** Counts an entry under each prefix of `name[0, length)`. */
+  count(name: Uint8Array, length: number, kind: "keys" | "holds" | "locks", count: number, bytes: number): void {
+    let node: PrefixNode | undefined = this.#root;
+    for (let at = 0; node !== undefined; at++) {
+      if (node.isCounted) {
+        node.used[kind] += count;
+        node.used.bytes += bytes;
+      }
+      node = at < length ? node.children.get(name[at] as number) : undefined;
+    }
+  }
+}
+
+/** Without those that begin with another one, so that no key counts twice. */
+function outermost(prefixes: readonly Uint8Array[]): readonly Uint8Array[] {
+  const kept: Uint8Array[] = [];
+  for (const prefix of prefixes.toSorted((left, right) => left.length - right.length)) {
+    if (!kept.some((shorter) => beginsWith(prefix, shorter))) kept.push(prefix);
+  }
+  return kept;
+}
+
+export class UsageSearch {
+  /** Of each user, in their order, and at the end of the whole shard. Complete when {@link UsageSearch.look} has returned false. */
+  usage: readonly Usage[] = [];
+  readonly #tree = new PrefixTree();
+  readonly #users: readonly { readonly name: string; readonly nodes: readonly PrefixNode[] }[];
+  #scratch = new Uint8Array(256);
+  #counter = 0;
+  #hold = 0;
+  #lock = 0;
+
+  constructor(users: readonly CountedUser[]) {
+    this.#users = users.map(({ name, prefixes }) => ({
+      name,
+      nodes: outermost(prefixes).map((prefix) => this.#tree.add(prefix)),
+    }));
+  }
+
+  /** Looks at the next slice. False: it has seen everything. */
+  look(state: State): boolean {
+    const isMore =
+      !this.#tree.isEmpty && (this.#lookAtKeys(state) || this.#lookAtHolds(state) || this.#lookAtLocks(state));
+    if (!isMore) this.usage = [...this.#users.map(({ name, nodes }) => usageOf(state, name, nodes)), totalOf(state)];
+    return isMore;
+  }
+
+  #lookAtKeys({ counters }: State): boolean {
+    const end = Math.min(this.#counter + sliceEntries, counters.idLimit);
+    for (; this.#counter < end; this.#counter++) {
+      const id = this.#counter;
+      if (!counters.isPresent(id)) continue;
+      const [database, length] = [counters.database(id), counters.keyLength(id)];
+      if (database === systemDatabase || isLeftoverDatabase(database)) continue;
+      if (length > this.#scratch.length) this.#scratch = new Uint8Array(2 * length);
+      counters.copyKey(id, this.#scratch);
+      const key = database < firstFieldDatabase ? undefined : clientKeyOf(database, this.#scratch, 0, length);
+      this.#tree.count(key ?? this.#scratch, key?.length ?? length, "keys", 1, length + counters.textBytes(id));
+    }
+    return this.#counter < counters.idLimit;
+  }
+
+  #lookAtHolds({ holds }: State): boolean {
+    const end = Math.min(this.#hold + sliceEntries, holds.idLimit);
+    for (; this.#hold < end; this.#hold++) {
+      const id = this.#hold;
+      if (!holds.isPresent(id)) continue;
+      const name = holds.name(id);
+      const given = idOfPart(name) ?? name;
+      this.#tree.count(
+        given,
+        given.length,
+        "holds",
+        1,
+        name.length + (holds.hasContent(id) ? holds.contentBytes(id) : 0),
+      );
+    }
+    return this.#hold < holds.idLimit;
+  }
+
+  #lookAtLocks({ locks: { entries } }: State): boolean {
+    const end = Math.min(this.#lock + sliceEntries, entries.idLimit);
+    for (; this.#lock < end; this.#lock++) {
+      if (!entries.isPresent(this.#lock)) continue;
+      const { name, holders, waiters } = entries.item(this.#lock);
+      this.#tree.count(name.key, name.key.length, "locks", holders.length + waiters.length, name.key.length);
+    }
+    return this.#lock < entries.idLimit;
+  }
+}
+
+function usageOf({ sessions, idempotency, scripts }: State, name: string, nodes: readonly PrefixNode[]): Usage {
+  const sum = (kind: keyof PrefixNode["used"]): number => nodes.reduce((total, { used }) => total + used[kind], 0);
+  return {
+    keys: sum("keys"),
+    bytes: sum("bytes"),
+    holds: sum("holds"),
+    locks: sum("locks"),
+    sessions: sessions.owned.countOf(name),
+    idempotencyKeys: idempotency.sizeOf(name),
+    replyBytes: idempotency.outcomeBytesOf(name) + sessions.owned.bytesOf(name),
+    scripts: scripts.owned.countOf(name),
+  };
+}
+
+function totalOf({ counters, storedBytes, holds, locks, sessions, idempotency, scripts }: State): Usage {
+  return {
+    keys: counters.size,
+    bytes: storedBytes,
+    holds: holds.size,
+    locks: locks.places,
+    sessions: sessions.size,
+    idempotencyKeys: idempotency.size,
+    replyBytes: idempotency.outcomeBytes + sessions.replyBytes,
+    scripts: scripts.size,
+  };
+}

@@ -1,0 +1,57 @@
+/** Ends the sessions of a user and releases its holds, when an admin asks for it (decision 0077). */
+import { presentMsOf } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
+import { errorOf } from "../outcome-error.ts";
+import { submit } from "../promise-caller.ts";
+import { searchAllShards, type UsagePort } from "./usage.ts";
+import type { ListedUser } from "./users.ts";
+
+/** Batches in progress get SESSION_EXPIRED, and the SDK goes on in a new session. Rejects if a shard does not answer. */
+export async function endSessionsOf({ replica }: UsagePort, name: string): Promise<void> {
+  const { outcome } = await submit(replica, { type: "endSessions", database: null, owner: name });
+  if (outcome.type === "error") throw errorOf(outcome);
+}
+
+/** Holds have no owner but their prefix. Throws INVALID_ARGUMENT if that does not tell the holds of `user` from those of other users. */
+export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[]): void {
+  const advice =
+    "so Quipu cannot tell whose holds these are. Nothing was ended; list them with Q.HOLDS, and release them with Q.RELEASE";
+  if (user.isAdmin || user.write.includes("")) {
+    throw new QuipuError("INVALID_ARGUMENT", `user ${user.name} may change all keys, ${advice}`);
+  }
+  for (const { name, write } of all) {
+    const isShared = (own: string): boolean => write.some((other) => other.startsWith(own) || own.startsWith(other));
+    const shared = name === user.name ? undefined : user.write.find(isShared);
+    if (shared === undefined) continue;
+    throw new QuipuError("INVALID_ARGUMENT", `user ${name} may also change keys that begin with ${shared}, ${advice}`);
+  }
+}
+
+/** Releases that are in progress at the same time. */
+const releasesMax = 200;
+
+/** Releases the holds that are open now, and whose ids the user may write. Resolves to their number. */
+export async function releaseHoldsOf(port: UsagePort, { write }: ListedUser): Promise<number> {
+  const search = { type: "holds", prefixes: write.map(encodeUtf8), untilMs: presentMsOf(port.replica) } as const;
+  let released = 0;
+  let refusal: QuipuError | undefined;
+  for (;;) {
+    const found = (await searchAllShards(port, search)).flatMap(({ holds }) => holds);
+    if (found.length === 0) return released;
+    // The last round released none, and it was not because they had ended by themselves.
+    if (refusal !== undefined) throw refusal;
+    const before = released;
+    for (let from = 0; from < found.length; from += releasesMax) {
+      const some = found.slice(from, from + releasesMax);
+      const answers = await Promise.all(
+        some.map((name) => submit(port.replica, { type: "release", ...name, parts: 0 })),
+      );
+      for (const { outcome } of answers) {
+        if (outcome.type === "error") refusal = errorOf(outcome);
+        else released += 1;
+      }
+    }
+    if (released > before) refusal = undefined;
+  }
+}

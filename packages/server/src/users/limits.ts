@@ -1,0 +1,15 @@
+/** The resources for which an admin can give a user a limit (decision 0077). */
+import { type StateResource, stateResources } from "@quipu/counters";
+import { z } from "zod";
+
+/** These count on each node by itself, the others in the whole cell. */
+export const nodeResources = ["connections", "readers"] as const;
+
+export type Resource = StateResource | (typeof nodeResources)[number];
+
+export const resources: readonly [Resource, ...Resource[]] = [...stateResources, ...nodeResources];
+
+/** What is missing is limited only by the user's share. */
+export type UserLimits = Readonly<Partial<Record<Resource, number>>>;
+
+export const userLimitsSchema: z.ZodType<UserLimits, UserLimits> = z.partialRecord(z.enum(resources), z.int().min(0));

@@ -1,0 +1,40 @@
+/** Counts the connections of each user to this node, over all ports, so that no user takes all places (decision 0077). */
+import { isWithinShare, OwnerUsage } from "@quipu/counters";
+import type { User } from "./rights.ts";
+
+export interface CountedConnection {
+  /** Closes it at once. */
+  destroy(): unknown;
+}
+
+export class UserConnections {
+  readonly #owners = new Map<CountedConnection, string | undefined>();
+  readonly #owned = new OwnerUsage();
+
+  countOf(name: string): number {
+    return this.#owned.countOf(name);
+  }
+
+  /** True if the connection may become one of the user. `clientsMax`: of the node. */
+  hasRoom(connection: CountedConnection, { owner, limits }: User, clientsMax: number): boolean {
+    if (owner === undefined || this.#owners.get(connection) === owner) return true;
+    const own = this.#owned.countOf(owner);
+    return own < (limits.connections ?? Infinity) && isWithinShare(own, this.#owners.size, clientsMax);
+  }
+
+  /** `user` undefined: the connection is closed, or not logged in any more. */
+  assign(connection: CountedConnection, user: User | undefined): void {
+    this.#owned.add(this.#owners.get(connection), -1, 0);
+    this.#owned.add(user?.owner, 1, 0);
+    if (user === undefined) this.#owners.delete(connection);
+    else this.#owners.set(connection, user.owner);
+  }
+
+  closeAllOf(name: string): void {
+    for (const [connection, owner] of [...this.#owners]) if (owner === name) connection.destroy();
+  }
+}
+
+export function tooManyConnections({ name }: User): string {
+  return `user ${name} has as many connections to this node as it may have; close some, or ask an admin (quipu user usage)`;
+}
