@@ -34,7 +34,6 @@ export class Search {
   #bytesLeft: number;
   /** The keys that match, by slot. They are copied only if the search succeeds. */
   readonly #matching: (readonly number[])[] = [];
-  #matchingBytes = 0;
 
   /** `of`: only hashes, or only counters and strings. */
   constructor(state: State, pattern: Uint8Array | null, bytesMax: number, of?: "hash" | "string") {
@@ -59,7 +58,6 @@ export class Search {
       this.#bytesLeft -= itemBytes + length;
       budget.spend(listSteps + (length >> 5));
       matching.push(id);
-      this.#matchingBytes += length;
     }
     // Only now: the steps that were spent must not depend on the order of `ids`.
     if (this.#bytesLeft < 0) return false;
@@ -67,18 +65,11 @@ export class Search {
     return true;
   }
 
-  /** The keys that match, slot by slot. They are views of one buffer, because a buffer for each keeps the collector busy. */
+  /** The keys that match, slot by slot. */
   found(): readonly OutcomeValue[] {
     const { counters } = this.#state;
-    const buffer = new ArrayBuffer(this.#matchingBytes);
     const found: OutcomeValue[] = [];
-    let end = 0;
-    const copy = (id: number): Uint8Array => {
-      const key = new Uint8Array(buffer, end, counters.keyLength(id));
-      counters.copyKey(id, key);
-      end += key.length;
-      return key;
-    };
+    const copy = (id: number): Uint8Array => counters.key(id);
     for (const ids of this.#matching) for (const key of sortBytes(ids.map(copy))) found.push(bytes(key));
     return found;
   }

@@ -8,7 +8,8 @@ export { readOutcome, writeOutcome } from "./codec-outcome.ts";
 export {
   type Command,
   type OnceCommand,
-  costOf, costOfKeys,
+  costOf,
+  costOfKeys,
   operationsOf,
   type SessionCommand,
   type TransactionCommand,

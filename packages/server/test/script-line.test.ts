@@ -52,7 +52,10 @@ test("also if a short script turns long with a larger argument, and again after 
   const text = "local s = ('x'):rep(ARGV[1]) for i = 1, 19 do s:len() end return redis.call('INCR', KEYS[1])";
   for (let round = 0; round < 2; round++) {
     const first = counts.length;
-    await node.send("admin", times(400, ["EVAL", text, "1", "n", "1"]));
+    for (let part = 0; part < 2; part++) {
+      await node.send("admin", times(200, ["EVAL", text, "1", "n", "1"]));
+      await node.sleepUntil(node.nowMs + 20);
+    }
     expect(Math.max(...counts.slice(first))).toBeGreaterThan(8);
     const before = counts.length;
     await node.send("admin", times(4, ["EVAL", text, "1", "n", "1e6"]));

@@ -6,7 +6,7 @@ import { StepWindow } from "../src/resp/step-window.ts";
 function sizes(window: StepWindow, rounds: number, logMs: number, requestMs: number): readonly number[] {
   return Array.from({ length: rounds }, () => {
     let count = 0;
-    for (; !window.isFull; count++) window.add(1, 0);
+    for (; !window.isFull; count++) window.add(1, 0, 0);
     window.drained(logMs + count * requestMs);
     return count;
   });

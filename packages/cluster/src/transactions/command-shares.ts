@@ -89,7 +89,8 @@ function shareSetMany({ database, pairs, ifNoneExists }: Variant<"setMany">, pro
   if (probed.some((type) => numberOf(type) !== 0)) return { operations: [], reply };
   const expiry = { type: "clear" } as const;
   const operations = pairs.map(
-    ({ key, value }) => ({ type: "set", database, key, value, condition: "always", returnPrevious: false, expiry }) as const,
+    ({ key, value }) =>
+      ({ type: "set", database, key, value, condition: "always", returnPrevious: false, expiry }) as const,
   );
   return { operations, reply };
 }

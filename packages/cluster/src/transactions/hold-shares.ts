@@ -46,7 +46,11 @@ export function shareHold(operation: Variant<"hold">): Shares {
   const { type, database, key: id, lifetimeMs, owner, upTo, amounts } = operation;
   const [anchor, ...others] = sharesOfHold(id, amounts);
   const request = holdFingerprint(operation);
-  const parts = others.map((part) => ({ key: part.key, places: part.places, counters: part.amounts.map(({ key }) => key) }));
+  const parts = others.map((part) => ({
+    key: part.key,
+    places: part.places,
+    counters: part.amounts.map(({ key }) => key),
+  }));
   const spread = { type: "part", anchor: id, request } as const;
   return {
     operations: [
@@ -61,7 +65,16 @@ export function shareHold(operation: Variant<"hold">): Shares {
         },
       },
       // Without a spread of the operation, which takes V8 microseconds for each part.
-      ...others.map(({ key, amounts: own }) => ({ type, database, key, lifetimeMs, owner, upTo, amounts: own, spread })),
+      ...others.map(({ key, amounts: own }) => ({
+        type,
+        database,
+        key,
+        lifetimeMs,
+        owner,
+        upTo,
+        amounts: own,
+        spread,
+      })),
     ],
     reply: { type: "hold", places: [anchor.places, ...parts.map(({ places }) => places)] },
   };

@@ -74,7 +74,7 @@ function resultOf(outcome: OutcomeValue): StepResult {
 /** Keys of the steps of large transactions that are sent together: some ten milliseconds of work. A smaller transaction never waits. */
 export const keysPerTurn = 2_048;
 /** A step that takes longer waits for something else, such as the network or another transaction. Then the next ones go. */
-const turnMsMax = 10;
+const turnMsMax = 40;
 
 export class Steps {
   readonly #shards: ShardSet;

@@ -10,7 +10,11 @@ import { testShards } from "./test-shards.ts";
 const roundMs = 100;
 
 /** Steps by round, as `round: step shard, …`; a line `answer` marks the moment when the client gets its reply. */
-async function traceOf(protocol: CommitProtocol, command: Operation | OnceCommand, unitMs = roundMs): Promise<readonly string[]> {
+async function traceOf(
+  protocol: CommitProtocol,
+  command: Operation | OnceCommand,
+  unitMs = roundMs,
+): Promise<readonly string[]> {
   const shards = testShards(3);
   const { clock } = shards;
   const startMs = clock.nowMs;

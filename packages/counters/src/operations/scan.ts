@@ -31,6 +31,8 @@ export const pageBytesMax: number = 1024 * 1024;
 
 /** Steps to look into a slot, which may be empty. */
 const slotSteps = 2;
+/** Steps to find a key of a page. Unlike KEYS, SCAN follows one list at a time, and waits for the memory of each key. */
+const pageKeySteps = 12;
 
 export const scan: ReadKind<Scan> = {
   type: "scan",
@@ -75,6 +77,7 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
     };
     state.budget.spend(slotSteps);
     const page = pageOf(state, lists, slot, position, room);
+    state.budget.spend(page.ids.length * pageKeySteps);
     if (!search.take(page.ids)) return failure("VALUE_TOO_LARGE");
     position = page.end;
     if (position < positionEnd) break;

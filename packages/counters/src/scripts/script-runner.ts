@@ -48,6 +48,17 @@ const stepsFading = 31 / 32;
 const verdicts = new Map<string, string | null>();
 const verdictsMax = 256;
 
+/** The script that was hashed last in this process. Otherwise each shard of a node would hash and convert it again. */
+let hashed: { readonly source: Uint8Array; readonly hash: Uint8Array; readonly text: string } | undefined;
+
+/** Undefined: the script has another hash. */
+function textWithHash(source: Uint8Array, hash: Uint8Array): string | undefined {
+  if (hashed === undefined || compareBytes(hashed.source, source) !== 0) {
+    hashed = { source: new Uint8Array(source), hash: sha1(source), text: stringOfBytes(source) };
+  }
+  return compareBytes(hashed.hash, hash) === 0 ? hashed.text : undefined;
+}
+
 interface Compiled {
   readonly script: () => LuaFunction;
   readonly isReadOnly: boolean;
@@ -133,9 +144,10 @@ export class StateScriptRunner implements ScriptRunner {
       known.request = request;
       return known;
     }
-    if (compareBytes(sha1(source), hash) !== 0) return failure("INVALID_ARGUMENT");
+    const whole = textWithHash(source, hash);
+    if (whole === undefined) return failure("INVALID_ARGUMENT");
     try {
-      const { text, isReadOnly } = readShebang(stringOfBytes(source));
+      const { text, isReadOnly } = readShebang(whole);
       const compiled = { script: this.#checked(name, text), isReadOnly, request, steps: undefined };
       this.#compiledBytes += Math.max(source.length, compiledBytesMin);
       this.#compiled.set(name, compiled);

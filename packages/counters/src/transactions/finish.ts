@@ -75,7 +75,8 @@ function settle(state: State, branch: Branch, commit: boolean): void {
 function applyReservations(state: State, branch: Branch, reservations: readonly Reservation[]): void {
   const holds: (KeyName & { readonly hold: Uint8Array })[] = [];
   for (const each of reservations) {
-    if (each.mode === "write" && each.hold !== null) holds.push({ database: each.database, key: each.key, hold: each.hold });
+    if (each.mode === "write" && each.hold !== null)
+      holds.push({ database: each.database, key: each.key, hold: each.hold });
   }
   // Holds take from counters, so they go before the counters change, and come back afterwards.
   for (const { database, key } of holds) state.holds.drop(database, key);

@@ -55,8 +55,10 @@ export function redoEntries(state: State, entries: readonly EntryChange[]): void
   for (const change of entries) if (change.wasRemoved && !isOfField(change)) redoRemoval(state, change);
   for (const change of entries) if (change.wasRemoved && isOfField(change)) redoRemoval(state, change);
   // The first field makes its hash, which then gets its expiry.
-  for (const change of entries) if (change.content !== null && isOfField(change)) redoContent(state, change, change.content);
-  for (const change of entries) if (change.content !== null && !isOfField(change)) redoContent(state, change, change.content);
+  for (const change of entries)
+    if (change.content !== null && isOfField(change)) redoContent(state, change, change.content);
+  for (const change of entries)
+    if (change.content !== null && !isOfField(change)) redoContent(state, change, change.content);
   state.counters.fields.removeEmptied(state.lsn, state.index);
 }
 
