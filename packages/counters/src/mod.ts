@@ -114,4 +114,4 @@ export { isWithinShare, ownedId, OwnerUsage } from "./users/owners.ts";
 export { resourceBits, type StateResource, stateResources } from "./users/resources.ts";
 export { HoldSearch } from "./users/hold-search.ts";
 export { type CountedUser, type Usage, UsageSearch } from "./users/usage-search.ts";
-export { senderOf } from "./record-users.ts";
+export { exhaustedOfSender, senderOf } from "./record-users.ts";

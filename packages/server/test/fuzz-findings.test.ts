@@ -18,6 +18,8 @@ function multi(...lines: readonly string[]): Step {
   return sendRequests({ type: "multi", parts });
 }
 
+const asFullShop = (step: Step): Step => (step.type === "send" ? { ...step, client: "full-shop" } : step);
+
 const refusedOnce: Request = {
   type: "wrapper",
   words: ["Q.ONCE", "2"],
@@ -149,6 +151,15 @@ test.each([
   {
     name: "a refused MULTI under Q.ONCE is forgotten early, also if its repetition has stored the reply",
     steps: [sendRequests(refusedOnce, refusedOnce), sleep(70_000), sendRequests(refusedOnce)],
+  },
+  {
+    name: "a user at its limits gets the same errors for a hold over shards",
+    steps: [
+      send("SET {t}b text"),
+      { type: "split", key: "{t}b" } as const,
+      asFullShop(send("Q.HOLD a 500 ADD {t}b 5", "Q.HOLD cart2 500 ADD {t}b 5")),
+      asFullShop(multi("Q.HOLD cart1 500 ADD {t}a 2", "Q.HOLD a 500 ADD {t}a 2")),
+    ],
   },
   {
     name: "a MULTI of commands on whole databases",

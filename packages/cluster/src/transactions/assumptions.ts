@@ -28,8 +28,12 @@ export interface Revision {
   readonly no: No | undefined;
 }
 
-/** `outcomes`: of the votes, by place; undefined for additions that have succeeded. */
-export function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue | undefined)[]): Revision {
+/** `outcomes`: of the votes, by place; undefined for additions that have succeeded. `isAtLimit`: the user has exhausted a resource. */
+export function revise(
+  flat: FlatTransaction,
+  outcomes: readonly (OutcomeValue | undefined)[],
+  isAtLimit: boolean,
+): Revision {
   const assumptions: Assumption[] = [];
   let no: No | undefined;
   let from = 0;
@@ -41,8 +45,9 @@ export function revise(flat: FlatTransaction, outcomes: readonly (OutcomeValue |
       plan.probes === 0 || hasSameShares(operation, assumption.probed, probed, assumption.isOnOneShard === true);
     const refusal = isAsAssumed ? refusalOf(plan, own) : undefined;
     const isPartly = refusal !== undefined && isWholeOrNothing(plan);
-    // Without the others there would be room for it: each attempt would undo what the last one found.
-    if (refusal !== undefined && (flat.atomicity === "all" || (isPartly && refusal.code === "OVERLOADED"))) {
+    // Without the others a full shard would have room for it: each attempt would undo what the last one found.
+    const isShardFull = isPartly && refusal.code === "OVERLOADED" && !isAtLimit;
+    if (refusal !== undefined && (flat.atomicity === "all" || isShardFull)) {
       no ??= { ...refusal, type: "refused", place: from };
     }
     const withheld = isPartly ? own.slice(plan.probes).map((outcome) => outcome?.type !== "error") : [];

@@ -49,7 +49,11 @@ export function isWholeOrNothing(plan: ReplyPlan): boolean {
 export function refusalOf(plan: ReplyPlan, own: readonly (OutcomeValue | undefined)[]): Refusal | undefined {
   const ofProbes = plan.type === "rename" ? refusalOfRename(own) : firstRefusal(own.slice(0, plan.probes));
   const done = own.slice(plan.probes);
-  return ofProbes ?? (isCheckedByKind(plan) ? refusalByKind(done) : undefined) ?? firstRefusal(done);
+  // One shard looks for room only when nothing else is wrong.
+  const others = done.filter((each) => each?.type === "error" && each.code !== "OVERLOADED");
+  return (
+    ofProbes ?? (isCheckedByKind(plan) ? refusalByKind(done) : undefined) ?? firstRefusal(others) ?? firstRefusal(done)
+  );
 }
 
 /** True if one shard looks at the types of all keys of the command, then at their rules, and only then at each value. */

@@ -3,13 +3,14 @@
  * time.
  */
 import { InternalError, QuipuError } from "@quipu/core";
-import type {
-  CommitProtocol,
-  Operation,
-  OutcomeValue,
-  TransactionCommand,
-  TransactionId,
-  TransactionOnce,
+import {
+  type CommitProtocol,
+  exhaustedOfSender,
+  type Operation,
+  type OutcomeValue,
+  type TransactionCommand,
+  type TransactionId,
+  type TransactionOnce,
 } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
 import { Attempt, type AttemptResult, type No } from "./attempt.ts";
@@ -130,6 +131,10 @@ export class Request {
     else this.#fail(this.#unanswered, `a shard did not answer within ${requestMs} ms; nothing was changed`);
   }
 
+  get #isAtLimit(): boolean {
+    return exhaustedOfSender(this.#options.user ?? null) !== 0;
+  }
+
   /** Why a shard does not answer. */
   get #unanswered(): "NOQUORUM" | "OVERLOADED" {
     const slots = this.#attempt?.options.branches.map(({ slot }) => slot) ?? [this.#flat.anchorSlot];
@@ -215,7 +220,7 @@ export class Request {
   }
 
   #objection(outcomes: readonly (OutcomeValue | undefined)[]): No | undefined {
-    const { assumptions, no } = revise(this.#flat, outcomes);
+    const { assumptions, no } = revise(this.#flat, outcomes, this.#isAtLimit);
     this.#revised = assumptions;
     // A RENAMENX whose new name is taken has nothing but its probes. That is a refusal, like an unmet condition.
     const isTaken =
@@ -281,7 +286,8 @@ export class Request {
   #mayHideOther({ place, code }: Extract<No, { readonly type: "refused" }>): boolean {
     let end = 0;
     const plan = this.#flat.replies.find(({ count }) => place < (end += count));
-    if (plan === undefined || place < 0 || code === "WRONG_TYPE" || code === "OVERLOADED") return false;
+    if (plan === undefined || place < 0 || code === "WRONG_TYPE") return false;
+    if (code === "OVERLOADED") return this.#isAtLimit && isWholeOrNothing(plan);
     return isCheckedByKind(plan) && isWholeOrNothing(plan) && this.#command.type !== "release";
   }
 

@@ -28,6 +28,7 @@ const events = [
   ...["splits", "replays", "loaded checkpoints", "repeated requests", "steps compared between one shard and several"],
   ...["transactions over shards", "holds over shards", "scripts in transactions over shards", "aborted EXECs"],
   ...["failed scripts", "writes of a user", "requests that a user may not send", "accepted words of 64 KiB"],
+  "requests past the limit of a user",
 ];
 
 export class Coverage {
@@ -47,6 +48,7 @@ export class Coverage {
     const parts = innermost(request, reply);
     if (parts.some(isFailedScript)) this.count("failed scripts");
     if (client === "shop" && reply.text.startsWith("NOPERM")) this.count("requests that a user may not send");
+    if (client === "full-shop" && reply.text.startsWith("OVERLOADED")) this.count("requests past the limit of a user");
     if (request.type === "multi" && reply.type === "_") this.count("aborted EXECs");
     const done = parts.filter(
       (part) => !isError(part.reply) && !(part.request.type === "multi" && part.reply.type === "_"),

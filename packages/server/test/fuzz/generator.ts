@@ -269,7 +269,8 @@ class Generator {
   }
 
   #send(requests: readonly Request[]): SendStep {
-    const client = !this.#isForRedis && this.#random.chance(1, 6) ? "shop" : "admin";
+    const client =
+      !this.#isForRedis && this.#random.chance(1, 4) ? this.#pick(["shop", "shop", "full-shop"] as const) : "admin";
     // A wrapper that is refused leaves its MULTI open.
     const closed = (request: Request): readonly Request[] =>
       request.type === "wrapper" && treeOf(request).some(({ type }) => type === "multi")

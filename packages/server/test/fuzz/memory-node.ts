@@ -250,7 +250,8 @@ export class MemoryNode {
     if (socket === undefined || socket.destroyed) {
       socket = new MemorySocket();
       sockets.set(client, socket);
-      const user = client === "shop" ? new User("shop", shopRights, "0".repeat(64)) : admin;
+      const exhausted = client === "full-shop" ? (["keys", "bytes", "holds", "locks"] as const) : [];
+      const user = client.endsWith("shop") ? new User("shop", { ...shopRights, exhausted }, "0".repeat(64)) : admin;
       (client === "cluster-visitor" ? cluster : plain).accept(socket, user);
     }
     const { replies } = socket.inbox;

@@ -175,6 +175,7 @@ class CheckedNode {
     if (
       isError(reply) &&
       /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) &&
+      !(client === "full-shop" && reply.text.startsWith("OVERLOADED")) &&
       !["q.why", "q.batch"].includes(headOf(request))
     ) {
       throw new Failure("answered", `${this.#name}: ${shown(reply)}`);
@@ -232,7 +233,7 @@ class CheckedNode {
   }
 
   #checkChanges(before: MemoryNode["entries"], client: string, mustBeUnchanged: boolean): void {
-    if (!mustBeUnchanged && client !== "shop") return;
+    if (!mustBeUnchanged && !client.endsWith("shop")) return;
     const changed = changedEntries(before, this.node.entries, bookkeeping);
     if (mustBeUnchanged && changed.length > 0) {
       const summary = `a request that should change nothing changes table ${changed[0]?.table} on ${this.#name}`;

@@ -37,7 +37,7 @@ function* simplerRequests(request: Request): Generator<Request> {
 
 function* simplerSteps(step: Step): Generator<Step> {
   if (step.type !== "send") return;
-  if (step.client === "shop") yield { ...step, client: "admin" };
+  if (step.client.endsWith("shop")) yield { ...step, client: "admin" };
   for (const requests of simplerLists(step.requests, simplerRequests))
     if (requests.length > 0) yield { ...step, requests };
 }
