@@ -58,7 +58,7 @@ import { encodeStepAnswer } from "./transactions/codec-answer.ts";
 import { readStep } from "./transactions/codec-steps.ts";
 import type { TransactionStep } from "./transactions/commands.ts";
 import { needsNow } from "./transactions/needs.ts";
-import { isAddFree, Stall, stallOf, stallOfRun, standInLine, waitsOn } from "./transactions/stall.ts";
+import { isAddFree, Stall, stallOf, stallOfRun, standInLine, mustStillWait } from "./transactions/stall.ts";
 import type { Waiting } from "./transactions/claims.ts";
 import { KeyWatch, type KeyWatcher } from "./watch/key-watch.ts";
 import { CrossingWatch } from "./warnings/crossing-watch.ts";
@@ -414,7 +414,7 @@ export class CounterMachine extends MachineView {
     const ended = line.ended.pop();
     if (ended !== undefined) return ended;
     for (let waiting = line.nextCandidate(); waiting !== undefined; waiting = line.nextCandidate()) {
-      if (line.mayRun(waiting) && !waitsOn(this.state, waiting)) return this.#run(waiting);
+      if (line.mayRun(waiting) && !mustStillWait(this.state, waiting)) return this.#run(waiting);
     }
     return undefined;
   }

@@ -50,7 +50,7 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
 }
 
 /** True if a command that is the first in all its lines, and whose claims allow it, has to wait all the same. */
-export function waitsOn(state: State, { places, fields }: Waiting): boolean {
+export function mustStillWait(state: State, { places, fields }: Waiting): boolean {
   if (!places.some(({ claim }) => claim.isOwned)) return false;
   return (
     places.some(({ claim }) => isOverdue(state, claim)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
