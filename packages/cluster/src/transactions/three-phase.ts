@@ -17,7 +17,7 @@ export async function threePhase(
   attempt.isDeciding = true;
   const proposal = { transaction, deadlineMs, participants };
   const verdict =
-    (await preCommit(steps, proposal, 0, { commit: true, decidedAtMs: steps.stampNowMs(participants) })) ??
+    (await preCommit(steps, proposal, 0, { commit: true, decidedAtMs: steps.logTimeMs(participants) })) ??
     (await terminate(steps, proposal, { ...options, untilMs, isPreparedHere: false }));
   if (verdict?.commit === true) return await attempt.finish(verdict.decidedAtMs);
   if (verdict === undefined)
