@@ -4,7 +4,16 @@
  */
 import type { Lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
-import { type Caller, type CounterDoor, type DoorRequest, machinesOf, type ReplicaDoor } from "./caller.ts";
+import {
+  type Caller,
+  type CounterDoor,
+  type DoorRequest,
+  machinesOf,
+  type ReplicaDoor,
+  type ShardSummary,
+  summariesOf,
+} from "./caller.ts";
+import { searchElsewhere, type SearchResult, type ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";
 
 export class ShardDoor<Target extends CounterDoor = ReplicaDoor> implements CounterDoor {
@@ -38,6 +47,14 @@ export class ShardDoor<Target extends CounterDoor = ReplicaDoor> implements Coun
 
   get machines(): readonly CounterMachine[] {
     return machinesOf(this.target ?? { machine: this.#machine() });
+  }
+
+  get summaries(): readonly ShardSummary[] {
+    return summariesOf(this.target ?? { machine: this.#machine() });
+  }
+
+  searchElsewhere(search: ShardSearch): Promise<readonly SearchResult[]> {
+    return searchElsewhere(this.target ?? {}, search);
   }
 
   get deliveringLsn(): Lsn {

@@ -17,6 +17,7 @@ import type { State } from "./state.ts";
 import { fingerprintOf, hasIgnoredParts } from "./transactions/fingerprint.ts";
 import type { TransactionOnce } from "./transactions/transaction-id.ts";
 import { isWithinShare, ownerBytesOf, ownerOf } from "./users/owners.ts";
+import { overUserLimit, resourceBits } from "./users/resources.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x66; // f
@@ -185,13 +186,17 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
   const owner = ownerOf(bytes, idStart, idEnd);
-  const hasRoom =
-    isWithinShare(idempotency.sizeOf(owner), idempotency.size, limits.idempotencyEntriesMax) &&
-    isWithinShare(idempotency.outcomeBytesOf(owner), idempotency.outcomeBytes, limits.idempotencyOutcomeBytesMax) &&
-    !state.isExhausted("idempotencyKeys") &&
-    !state.isExhausted("replyBytes") &&
-    state.shardHasRoom(0, length);
-  return hasRoom ? null : failure("OVERLOADED");
+  const { idempotencyKeys, replyBytes } = resourceBits;
+  const hasKeys = isWithinShare(idempotency.sizeOf(owner), idempotency.size, limits.idempotencyEntriesMax);
+  const hasBytes = isWithinShare(
+    idempotency.outcomeBytesOf(owner),
+    idempotency.outcomeBytes,
+    limits.idempotencyOutcomeBytesMax,
+  );
+  const lacking =
+    (state.exhausted & (idempotencyKeys | replyBytes)) | (hasKeys ? 0 : idempotencyKeys) | (hasBytes ? 0 : replyBytes);
+  if (lacking !== 0 && owner !== undefined) return overUserLimit(lacking);
+  return lacking === 0 && state.shardHasRoom(0, length) ? null : failure("OVERLOADED");
 }
 
 function storeOutcome(

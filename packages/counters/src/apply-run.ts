@@ -66,7 +66,10 @@ export function applyRun(
       : "OVERFLOW";
   }
   if (admitted === 0) return explain(state, run, found);
-  if (!isPresent && state.refusalOfStoring(-1, database, end - start, 0) !== null) return refuse(run, "OVERLOADED");
+  if (!isPresent && state.refusalOfStoring(-1, database, end - start, 0) !== null) {
+    if (state.exhausted !== 0) run.detail = { type: "userLimit", resources: state.exhausted };
+    return refuse(run, "OVERLOADED");
+  }
   const id = isPresent ? found : createCounter(state, database, bytes, start, end, found);
   run.admitted = admitted;
   run.first = afterSteps(value, delta, 1);

@@ -9,6 +9,7 @@ import { encodeReply, repeatReply } from "./session-reply.ts";
 import { revoked } from "./session-store.ts";
 import type { State } from "./state.ts";
 import { isWithinShare, ownerBytesOf, ownerOf } from "./users/owners.ts";
+import { overUserLimit, resourceBits, type StateResource } from "./users/resources.ts";
 
 export function applySession(state: State, command: SessionCommand): OutcomeValue {
   const before = state.index;
@@ -25,7 +26,8 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   const owner = ownerOf(command.session);
   if (found < 0) {
     const hasRoom = isWithinShare(sessions.owned.countOf(owner), sessions.size, limits.sessionsMax);
-    if (!hasRoom || state.isExhausted("sessions") || !hasRoomForReply(state, owner)) return failure("OVERLOADED");
+    if (!hasRoom || state.isExhausted("sessions")) return noRoom(owner, "sessions");
+    if (!hasRoomForReply(state, owner)) return noRoom(owner, "replyBytes");
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
   if (sessions.lowestOpen(found) === revoked) return failure("SESSION_EXPIRED");
@@ -34,8 +36,12 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   if (reply !== undefined) return repeatReply(reply, command.operations);
   // Also if the batch is then refused, because only acknowledged replies make room.
   sessions.acknowledge(found, command.lowestOpen);
-  const hasRoom = sessions.hasRoom(found, limits.sessionRepliesMax, limits.sessionReplyBytesMax);
-  return hasRoom && hasRoomForReply(state, owner) ? execute(state, command, found) : failure("OVERLOADED");
+  if (!sessions.hasRoom(found, limits.sessionRepliesMax, limits.sessionReplyBytesMax)) return failure("OVERLOADED");
+  return hasRoomForReply(state, owner) ? execute(state, command, found) : noRoom(owner, "replyBytes");
+}
+
+function noRoom(owner: string | undefined, resource: StateResource): OutcomeValue {
+  return owner === undefined ? failure("OVERLOADED") : overUserLimit(resourceBits[resource]);
 }
 
 function hasRoomForReply(state: State, owner: string | undefined): boolean {

@@ -15,6 +15,7 @@ const types: readonly (ErrorDetail["type"] | undefined)[] = [
   "endedHold",
   "lock",
   "largeHash",
+  "userLimit",
 ];
 const endings = ["settled", "released", "expired"] as const;
 
@@ -40,6 +41,8 @@ export function writeDetail(writer: ByteWriter, detail: ErrorDetail | undefined)
     case "largeHash":
       writer.bytesWithLength(detail.key);
       return writer.varint(detail.max);
+    case "userLimit":
+      return writer.varint(detail.resources);
     case "hold":
     case "spreadHold":
     case "forbiddenHold":
@@ -82,6 +85,8 @@ export function readDetail(reader: ByteReader): ErrorDetail | undefined {
       return { type, key: readCopy(reader), count: reader.varint() };
     case "largeHash":
       return { type, key: readCopy(reader), max: reader.varint() };
+    case "userLimit":
+      return { type, resources: reader.varint() };
     case "hold":
     case "spreadHold":
     case "forbiddenHold":

@@ -21,6 +21,9 @@ export interface MachineStatistics {
   readonly writers: number;
   /** Bytes of keys, byte strings and idempotency keys. */
   readonly storedBytes: number;
+  /** What counts against the limits of the shard: also the room that holds and prepared transactions have reserved. */
+  readonly takenKeys: number;
+  readonly takenBytes: number;
 }
 
 export function statisticsOf(state: State): MachineStatistics {
@@ -41,6 +44,8 @@ export function statisticsOf(state: State): MachineStatistics {
     lockPlaces: locks.places,
     writers: writers.size,
     storedBytes,
+    takenKeys: state.takenKeys,
+    takenBytes: state.takenBytes,
   };
 }
 

@@ -77,6 +77,7 @@ import type { OutcomeValue } from "./outcome.ts";
 import { failure, isEncodable } from "./outcomes.ts";
 import { findForRead, removeOverdueKey } from "./overdue.ts";
 import type { State } from "./state.ts";
+import { overUserLimit } from "./users/resources.ts";
 import { compareBytes } from "./store-key.ts";
 import type { ClaimMode } from "./transactions/claims.ts";
 
@@ -332,6 +333,9 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
     outcome = refusalOfSteps(error);
   }
   if (state.counters.fields.hasEmptied) state.counters.fields.removeEmptied(state.lsn, state.index);
+  if (state.exhausted !== 0 && outcome.type === "error" && outcome.code === "OVERLOADED") {
+    return overUserLimit(state.exhausted);
+  }
   return isEncodable(outcome) ? outcome : failure(isRead(operation) ? "OVERFLOW" : "INDOUBT");
 }
 

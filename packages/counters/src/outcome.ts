@@ -28,6 +28,8 @@ export type ErrorDetail =
   | { readonly type: "lock"; readonly name: Uint8Array; readonly token: Int64 }
   /** The hash has more than `max` fields, the most that one command returns. */
   | { readonly type: "largeHash"; readonly key: Uint8Array; readonly max: number }
+  /** The user gets no more of these `resourceBits`. */
+  | { readonly type: "userLimit"; readonly resources: number }
   | { readonly type: "openHolds"; readonly key: Uint8Array; readonly count: number }
   | { readonly type: "hold" | "spreadHold" | "forbiddenHold"; readonly id: Uint8Array }
   | {

@@ -171,12 +171,19 @@ export class State implements EndContext, Meta {
     return count === 0 || (!this.isExhausted("keys") && this.shardHasRoom(count, 0));
   }
 
+  /** Keys, and the room for those that prepared transactions and open holds may create. */
+  get takenKeys(): number {
+    return this.counters.size + this.branches.reservedKeys + this.counters.heldNames.keys;
+  }
+
+  get takenBytes(): number {
+    return this.storedBytes + this.branches.reservedBytes + this.counters.heldNames.bytes;
+  }
+
   /** Whether the shard can take so many more keys and bytes, whoever asks. */
   shardHasRoom(keys: number, bytes: number): boolean {
-    const { counters, branches, limits } = this;
-    const { heldNames } = counters;
-    if (keys > 0 && counters.size + branches.reservedKeys + heldNames.keys + keys > limits.keysMax) return false;
-    return bytes <= 0 || this.storedBytes + branches.reservedBytes + heldNames.bytes + bytes <= limits.storedBytesMax;
+    const { keysMax, storedBytesMax } = this.limits;
+    return (keys <= 0 || this.takenKeys + keys <= keysMax) && (bytes <= 0 || this.takenBytes + bytes <= storedBytesMax);
   }
 
   /** The error if a key or value is too long. */

@@ -220,6 +220,14 @@ test("keys, fields, holds and locks count for the prefixes of their names, and o
   expect(usageOf(feed.machine, "all", "")).toMatchObject({ keys: 6, holds: 1, locks: 2 });
 });
 
+test("counters that holds may create count as keys", () => {
+  const feed = new Feed();
+  feed.apply([holdOf("a:cart", 60_000, { "a:1": 1, "a:2": 1 }), hold("a:other", "a:1")], epochMs);
+  expect([usageOf(feed.machine, "a", "a:").keys, feed.machine.statistics.takenKeys]).toEqual([3, 3]);
+  feed.apply([settle("a:cart"), settle("a:other")], epochMs);
+  expect(usageOf(feed.machine, "a", "a:").keys).toBe(2);
+});
+
 describe("a user that has exhausted a resource", () => {
   /** One record: commands of that user, then those of another one. */
   function recordOf(

@@ -5,6 +5,9 @@ import {
   type DoorRequest,
   machinesOf,
   type RecordTimes,
+  searchElsewhere,
+  type SearchResult,
+  type ShardSearch,
   type ShardSummary,
   summariesOf,
 } from "@quipu/cluster";
@@ -36,6 +39,10 @@ export class PassingDoor implements CounterDoor {
 
   get summaries(): readonly ShardSummary[] {
     return summariesOf(this.#door);
+  }
+
+  searchElsewhere(search: ShardSearch): Promise<readonly SearchResult[]> {
+    return searchElsewhere(this.#door, search);
   }
 
   get deliveringLsn(): Lsn {

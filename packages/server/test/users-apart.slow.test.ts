@@ -14,7 +14,7 @@ import { adminSecret, type Client, openSecured, type SecuredServer } from "./sec
 import { shardedReplica } from "./sharded-replica.ts";
 import { until } from "./until.ts";
 
-const overloaded: unknown = expect.stringMatching(/^-OVERLOADED/);
+const overloaded: unknown = expect.stringMatching(/^-OVERLOADED the user has reached its limit of keys and locks/);
 
 async function clientAs(server: SecuredServer, name: string, rights: object): Promise<Client> {
   return await server.client(await server.add(name, rights));
@@ -108,15 +108,17 @@ describe.each([1, 3])("with %d shards", (shards) => {
       ["Q.ONCE", "k", "INCR", "a:4"],
       ["Q.TRANSACTION", "ADD", "a:1", "1", "ADD", "a:4", "1"],
       ["Q.HOLD", "a:cart", "60000", "ADD", "a:1", "1", "ADD", "a:4", "1"],
-      ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "a:4"],
       ["Q.LOCK", "a:other", "60000"],
       ["Q.LOCK", "a:other", "60000", "WAIT", "100"],
     ];
     for (const words of refused) expect(await a(...words), words.join(" ")).toEqual(overloaded);
+    expect(await a("EVAL", "return redis.call('INCR', KEYS[1])", "1", "a:4")).toMatch(/^-OVERLOADED/);
     expect(await server.ask(token, "PUT", "/v1/counters/a:4", { value: "1" })).toMatchObject([
       503,
       { code: "OVERLOADED" },
     ]);
+    for (const [from = "", to = ""] of ["a:3 a:6", "a:6 a:7", "a:7 a:3"].map((pair) => pair.split(" ")))
+      expect(await a("RENAME", from, to)).toBe("OK");
     expect([await a("INCR", "a:1"), await b("INCR", "b:1")]).toEqual([2, 1]);
     expect(await usageOf(server, "a")).toMatchObject({ usage: { keys: 3, locks: 1 }, limits: { keys: 3, locks: 1 } });
     await a("DEL", "a:1", "a:2");
@@ -132,15 +134,26 @@ describe.each([1, 3])("with %d shards", (shards) => {
     afterTest(() => sdk.close());
     const addToAll = (): Promise<readonly bigint[]> =>
       Promise.all(["a:1", "a:2", "a:3", "a:4"].map((key) => sdk.counter(key).add(1n)));
-    await addToAll();
+    // The other shards do not know its session.
+    await sdk.counter("a:1").add(1n);
+    const [session = ""] = (await a("Q.SESSION")) as string[];
+    await (
+      await clientAs(server, "boss", { isAdmin: true })
+    )("Q.HOLD", "a:boss", "60000", "ADD", "money", "-5");
     for (const n of ["1", "2", "3"]) await a("Q.HOLD", `a:cart${n}`, "60000", "ADD", "a:1", "-1", "ADD", "a:2", "-1");
     await b("Q.HOLD", "b:cart", "60000", "ADD", "b:1", "-1");
     expect((await usageOf(server, "a"))?.usage.sessions).toBe(1);
     const ended = await server.ask(adminSecret, "POST", "/v1/users/a/end", { sessions: true, holds: true });
     expect(ended).toEqual([200, { name: "a", releasedHolds: 3 }]);
     expect((await usageOf(server, "a"))?.usage.sessions).toBe(0);
-    expect([await a("Q.AVAILABLE", "a:2"), await b("Q.SETTLE", "b:cart")]).toEqual([1, ["SETTLED", -1]]);
-    expect(await addToAll()).toEqual([2n, 2n, 2n, 2n]);
+    expect([await a("Q.AVAILABLE", "a:2"), await b("Q.SETTLE", "b:cart")]).toEqual([0, ["SETTLED", -1]]);
+    expect(await addToAll()).toEqual([2n, 1n, 1n, 1n]);
+    for (const words of [
+      ["ADD", "a:2", "1"],
+      ["TXN", "ADD", "a:2", "1"],
+    ]) {
+      expect(await a("Q.BATCH", session, "1", "1", ...words)).toMatch(/^-SESSIONEXPIRED/);
+    }
   });
 });
 
@@ -232,6 +245,32 @@ test.each(["is removed", "loses its prefix"])("the waiting commands of a user th
   const noPermission: unknown = expect.stringMatching(/^-NOPERM/);
   expect(await Promise.all(waits)).toMatchObject([noPermission, noPermission, [403, {}]]);
   expect(await admin("Q.LOCK", "a:job", "1000")).toEqual(expect.any(Number));
+});
+
+test("a request whose body comes after its user was removed is refused", async () => {
+  const server = await openSecured();
+  const token = await server.add("a", { write: ["a:"] });
+  const client = await RawClient.open(server.httpPort);
+  afterTest(() => client.destroy());
+  const body = JSON.stringify({ value: "1" });
+  const headers = [
+    "host: x",
+    `authorization: Bearer ${token}`,
+    "content-type: application/json",
+    `content-length: ${body.length}`,
+  ];
+  client.lines("PUT /v1/counters/a:1 HTTP/1.1", ...headers, "");
+  await until(async () => (await usageOf(server, "a"))?.usage.connections === 1);
+  await server.ask(adminSecret, "DELETE", "/v1/users/a");
+  client.send(body);
+  expect(await client.takeThrough("\r\n")).toMatch(/^HTTP\/1.1 401/);
+});
+
+test("the connections of an admin end with that right", async () => {
+  const server = await openSecured();
+  const [client] = await logIn(server, await server.add("boss", { isAdmin: true }));
+  await server.add("boss", { read: ["a:"] });
+  await client.closed();
 });
 
 test("quipu user sets limits, shows the usage, and ends sessions", async () => {

@@ -16,6 +16,8 @@ export const noFigures: ShardFigures = {
     idempotencyEntries: 0,
     openHolds: 0,
     holds: 0,
+    takenKeys: 0,
+    takenBytes: 0,
     lockPlaces: 0,
     locks: 0,
     writers: 0,

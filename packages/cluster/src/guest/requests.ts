@@ -294,6 +294,8 @@ const statisticsFields: readonly (keyof MachineStatistics)[] = [
   "lockPlaces",
   "writers",
   "storedBytes",
+  "takenKeys",
+  "takenBytes",
 ];
 
 function writeFigures(writer: ByteWriter, { statistics, databases, position }: ShardFigures): void {

@@ -1,4 +1,5 @@
-/** Finds the open holds of a user by the prefixes of their ids, so that an admin can release them. It works in slices, outside the log. */
+/** Finds the open holds of a user by the prefixes of their ids and counters, so that an admin can release them. It works in slices, outside the log. */
+import { mayChangeAll } from "../holds/writable.ts";
 import type { KeyName } from "../keys.ts";
 import type { State } from "../state.ts";
 import { beginsWith } from "../store-key.ts";
@@ -22,13 +23,16 @@ export class HoldSearch {
   }
 
   /** Looks at the next slice. False: it has seen all holds, or has found enough. */
-  look({ holds }: State): boolean {
+  look(state: State): boolean {
+    const { holds } = state;
     const end = Math.min(this.#id + sliceEntries, holds.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       if (!holds.isOpen(id) || holds.isPart(id) || holds.openedAtMs(id) > this.#untilMs) continue;
       const key = holds.name(id);
       if (!this.#prefixes.some((prefix) => beginsWith(key, prefix))) continue;
+      // An admin has made this one.
+      if (!mayChangeAll(state, id, { writable: this.#prefixes })) continue;
       if (this.found.push({ database: holds.database(id), key }) === foundHoldsMax) return false;
     }
     return this.#id < holds.idLimit;

@@ -1,4 +1,6 @@
 /** The resources of the replicated state of which a user can have too much (decision 0077). */
+import type { OutcomeValue } from "../outcome.ts";
+import { failure } from "../outcomes.ts";
 
 export const stateResources = [
   "keys",
@@ -24,3 +26,8 @@ export const resourceBits: Readonly<Record<StateResource, number>> = {
   replyBytes: 64,
   scripts: 128,
 };
+
+/** The refusal of a command that would take more of these resources. */
+export function overUserLimit(resources: number): OutcomeValue {
+  return failure("OVERLOADED", { type: "userLimit", resources });
+}

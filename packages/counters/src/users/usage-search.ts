@@ -94,16 +94,22 @@ export class UsageSearch {
   }
 
   #lookAtKeys({ counters }: State): boolean {
+    const { heldNames } = counters;
     const end = Math.min(this.#counter + sliceEntries, counters.idLimit);
     for (; this.#counter < end; this.#counter++) {
       const id = this.#counter;
-      if (!counters.isPresent(id)) continue;
+      // Each hold on a key that does not exist has room for it.
+      const held = heldNames.keys === 0 || heldNames.hasLost(id) ? 0 : heldNames.amounts.holds(id);
+      const isPresent = counters.isPresent(id);
+      if (!isPresent && held === 0) continue;
       const [database, length] = [counters.database(id), counters.keyLength(id)];
       if (database === systemDatabase || isLeftoverDatabase(database)) continue;
       if (length > this.#scratch.length) this.#scratch = new Uint8Array(2 * length);
       counters.copyKey(id, this.#scratch);
       const key = database < firstFieldDatabase ? undefined : clientKeyOf(database, this.#scratch, 0, length);
-      this.#tree.count(key ?? this.#scratch, key?.length ?? length, "keys", 1, length + counters.textBytes(id));
+      const count = held + (isPresent ? 1 : 0);
+      const bytes = count * length + (isPresent ? counters.textBytes(id) : 0);
+      this.#tree.count(key ?? this.#scratch, key?.length ?? length, "keys", count, bytes);
     }
     return this.#counter < counters.idLimit;
   }
@@ -151,10 +157,10 @@ function usageOf({ sessions, idempotency, scripts }: State, name: string, nodes:
   };
 }
 
-function totalOf({ counters, storedBytes, holds, locks, sessions, idempotency, scripts }: State): Usage {
+function totalOf({ takenKeys, takenBytes, holds, locks, sessions, idempotency, scripts }: State): Usage {
   return {
-    keys: counters.size,
-    bytes: storedBytes,
+    keys: takenKeys,
+    bytes: takenBytes,
     holds: holds.size,
     locks: locks.places,
     sessions: sessions.size,

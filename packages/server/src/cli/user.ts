@@ -1,7 +1,7 @@
 /** `quipu user …`: who may use the servers, and for what. */
 import { Command, InvalidArgumentError } from "commander";
 import type { LimitsOfUser, UserEnded, UserList, UserToken, UserUsage } from "../http/users.ts";
-import { type Resource, resources } from "../users/limits.ts";
+import { type Resource, resources, wordOf } from "../users/limits.ts";
 import { QuipuError } from "@quipu/core";
 import { requestDocument } from "./endpoint.ts";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
@@ -110,9 +110,6 @@ function usageCommand(): Command {
   );
 }
 
-/** `idempotencyKeys` is `idempotency-keys` on the command line. */
-const wordOf = (resource: Resource): string => resource.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-
 type LimitChanges = Readonly<Partial<Record<Resource, number | null>>>;
 
 function limitCommand(): Command {
@@ -154,7 +151,10 @@ function endCommand(): Command {
     .argument("<NAME>", "name of the user")
     .option("--sessions", "end its SDK sessions; calls whose reply was lost end with an unknown outcome")
     .option("--connections", "close its connections on all nodes, with their readers of events and waits for locks")
-    .option("--holds", "release all open holds whose ids have its prefixes; they cannot be settled any more")
+    .option(
+      "--holds",
+      "release all open holds whose ids and counters have its prefixes; they cannot be settled any more",
+    )
     .action(async (name: string, { endpoint, output, ...wanted }: EndOptions) => {
       const { sessions = false, connections = false, holds = false } = wanted;
       if (!sessions && !connections && !holds) {

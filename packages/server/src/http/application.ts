@@ -20,7 +20,7 @@ import { admitClients, type HttpClients } from "./client-connections.ts";
 import { docsPage, type OpenApiDocument } from "./docs-page.ts";
 import { problemOf, problemOfFailure, sendProblem } from "./problem.ts";
 import { refusalOfHeaders } from "./relied-headers.ts";
-import { countConnection, identify, openPaths } from "./request-user.ts";
+import { countConnection, identify, identifyAgain, openPaths } from "./request-user.ts";
 import { inTurn, refuseMalformed } from "./turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
 import { logInternalError } from "../internal-error.ts";
@@ -87,6 +87,12 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
       identify(request, options.users) ??
       countConnection(request, reply, options.users, clients.slots.max) ??
       refusalOfHeaders(request);
+    if (refusal === undefined) done();
+    else void sendProblem(reply, problemOf(refusal));
+  });
+  // A client can hold back its body until its user is removed.
+  application.addHook("preHandler", (request, reply, done) => {
+    const refusal = identifyAgain(request, options.users);
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });

@@ -38,6 +38,9 @@ const routesOfAllUsers: ReadonlySet<string> = new Set([
 
 const usersOfRequests = new WeakMap<FastifyRequest, User>();
 
+/** {@link Users.changes} when the user of the request was found. */
+const identifiedAt = new WeakMap<FastifyRequest, number>();
+
 export function userOf(request: FastifyRequest): User {
   const user = usersOfRequests.get(request);
   invariant(user !== undefined, "a request that no user sent reached the counters");
@@ -57,9 +60,15 @@ export function identify(request: FastifyRequest, users: Users): QuipuError | un
   const found = users.areRequired ? findUser(request, users) : everyone;
   if (found instanceof QuipuError) return found;
   usersOfRequests.set(request, found);
+  if (users.areRequired) identifiedAt.set(request, users.changes);
   // Nothing is at this path, which its reply says.
   if (url === "") return undefined;
   return refusalFor(found, `${request.method} ${url}`);
+}
+
+/** As {@link identify}, if users have changed since. */
+export function identifyAgain(request: FastifyRequest, users: Users): QuipuError | undefined {
+  return (identifiedAt.get(request) ?? users.changes) === users.changes ? undefined : identify(request, users);
 }
 
 const countedSockets = new WeakSet<Socket>();

@@ -2,7 +2,7 @@
 import type { KeyEvents } from "@quipu/cluster";
 import { defaultLimits, stateResources } from "@quipu/counters";
 import { z } from "zod";
-import { endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
+import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { type Resource, resources, type UserLimits, userLimitsSchema } from "../users/limits.ts";
 import { measureUsers, type UsagePort } from "../users/usage.ts";
 import type { ListedUser, Users } from "../users/users.ts";
@@ -151,7 +151,7 @@ function registerUsage(application: HttpApplication, options: UsersOptions): voi
       const user = users.get(name);
       if (body.holds) requireOwnPrefixes(user, users.list());
       if (body.connections) await users.disconnect(name);
-      if (body.sessions) await endSessionsOf(options, name);
+      if (body.sessions) await endSessionsOf(options, users, name);
       return { name, releasedHolds: body.holds ? await releaseHoldsOf(options, user) : 0 };
     },
   });
@@ -207,7 +207,7 @@ function registerRights(application: HttpApplication, options: UsersOptions): vo
     handler: async ({ params: { name } }, reply) => {
       await users.remove(name);
       // Nobody could end them later. If a shard does not answer, they still end by themselves within a week.
-      await endSessionsOf(options, name).catch(() => undefined);
+      await dropSessionsOf(options, name).catch(() => undefined);
       return reply.status(204).send();
     },
   });

@@ -31,7 +31,7 @@ import { StepWindow } from "./step-window.ts";
 import { heldBytesOf, TransactionState } from "./transaction-state.ts";
 import type { TurnTaker } from "./turns.ts";
 import { guardedDoor } from "../users/guarded-door.ts";
-import { haveSameRights, type User } from "../users/rights.ts";
+import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 
 /** What a connection needs of its door. */
 export interface ConnectionOwner extends DoorServices {
@@ -92,6 +92,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   /** The next turn comes with {@link Connection.takeTurn}, not before. */
   #waitsForTurn = false;
   countedPending = 0;
+  /** False if it serves a request over HTTP, whose connection counts for its user already. */
+  isCounted = true;
   /** When the replica first refused this connection, in monotonic ms. 0: it did not. */
   stalledSinceMs = 0;
   /** True inside replica.read(), where a failure means that the read was refused. */
@@ -148,7 +150,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.client.user = user;
     // AUTH and HELLO wait for earlier commands. A removed user may have some in progress, and they keep the name.
     if (user !== undefined) this.user = user.sender;
-    if (!this.#socket.destroyed) this.door.users.connections.assign(this.#socket, user);
+    if (this.isCounted && !this.#socket.destroyed) this.door.users.connections.assign(this.#socket, user);
     this.#parser.authenticated = user !== undefined;
     this.replicaChanged();
   }
@@ -159,7 +161,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     if (user === undefined) return;
     const renewed = this.door.users.renewed(user);
     if (renewed === undefined || !haveSameRights(renewed, user)) this.transaction.isBroken ||= this.transaction.isOpen;
-    else if (renewed.sender === user.sender && renewed.limits.readers === user.limits.readers) return;
+    else if (haveSameLimits(renewed, user)) return;
     // A subscriber sends nothing, so it would never find out.
     if (renewed === undefined && this.transaction.isSubscribed) this.#socket.destroy();
     this.login(renewed);

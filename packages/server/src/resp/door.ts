@@ -264,7 +264,9 @@ class Door implements RespDoor, ConnectionOwner {
     const connection = new Connection(this, socket, this.#lastId);
     this.#connections.set(this.#lastId, connection);
     this.memory.add(connection);
-    if (user !== undefined) connection.login(user);
+    if (user === undefined) return;
+    connection.isCounted = false;
+    connection.login(user);
   }
 
   connectionClosed(connection: Connection): void {

@@ -1,6 +1,7 @@
 /** Texts for what an error knows besides its code: how much a counter has left, how a hold ended, who has lost a lock. */
 import type { ErrorCode } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import { type OutcomeValue, resourceBits, stateResources } from "@quipu/counters";
+import { wordOf } from "../users/limits.ts";
 
 type ErrorDetail = NonNullable<Extract<OutcomeValue, { readonly type: "error" }>["detail"]>;
 
@@ -17,6 +18,10 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.key)} has ${detail.count} open ${detail.count === 1 ? "hold" : "holds"}`;
     case "largeHash":
       return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
+    case "userLimit": {
+      const names = stateResources.filter((each) => (detail.resources & resourceBits[each]) !== 0).map(wordOf);
+      return `the user has reached its limit of ${names.join(" and ")}, so nothing was done; an admin sees it with quipu user usage`;
+    }
     case "hold":
       return code === "NO_HOLD"
         ? `there is no hold ${shown(detail.id)}, or it ended more than an hour ago`

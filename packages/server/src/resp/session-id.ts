@@ -1,6 +1,6 @@
 /**
- * Ids of SDK sessions: `<expiry, 12 hexadecimal digits>-<128 random bits>`. The server does not store them. The state
- * machine creates an entry at the first use, and refuses the id after its expiry in log time (RIFL).
+ * Ids of SDK sessions: `<expiry>-<time of issue><80 random bits>`, in hexadecimal digits, 12 for each time. The server does not store them.
+ * The state machine creates an entry at the first use, and refuses the id after its expiry in log time (RIFL).
  */
 import type { Random } from "@quipu/core";
 
@@ -8,10 +8,16 @@ const expiryDigits = 12;
 const randomDigits = 32;
 export const sessionIdLength: number = expiryDigits + 1 + randomDigits;
 
-export function makeSessionId(random: Random, expiresAtMs: number): string {
-  let id = `${expiresAtMs.toString(16).padStart(expiryDigits, "0")}-`;
-  for (let word = 0; word < 4; word++) id += random.uint32().toString(16).padStart(8, "0");
-  return id;
+/** Both times are log time, in ms since the epoch. */
+export function makeSessionId(random: Random, issuedAtMs: number, expiresAtMs: number): string {
+  const hex = (value: number, digits: number): string => value.toString(16).padStart(digits, "0");
+  const unique = hex(random.uint32(), 8) + hex(random.uint32(), 8) + hex(random.uint32() & 0xffff, 4);
+  return `${hex(expiresAtMs, expiryDigits)}-${hex(issuedAtMs, expiryDigits)}${unique}`;
+}
+
+/** When the id was issued. It must have an {@link expiryOfSessionId}. */
+export function issueOfSessionId(id: Uint8Array): number {
+  return Number.parseInt(String.fromCharCode(...id.subarray(expiryDigits + 1, 2 * expiryDigits + 1)), 16);
 }
 
 /** The expiry of the id in ms since the epoch. Undefined: it is not an id of ours. */

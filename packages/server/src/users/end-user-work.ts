@@ -5,10 +5,20 @@ import { encodeUtf8 } from "@quipu/protocol";
 import { errorOf } from "../outcome-error.ts";
 import { submit } from "../promise-caller.ts";
 import { searchAllShards, type UsagePort } from "./usage.ts";
-import type { ListedUser } from "./users.ts";
+import type { ListedUser, Users } from "./users.ts";
+
+/** The log times of two nodes differ by less. */
+const timesDifferMs = 1_000;
 
 /** Batches in progress get SESSION_EXPIRED, and the SDK goes on in a new session. Rejects if a shard does not answer. */
-export async function endSessionsOf({ replica }: UsagePort, name: string): Promise<void> {
+export async function endSessionsOf(port: UsagePort, users: Users, name: string): Promise<void> {
+  // In this order, so that the nodes refuse every session that some shard refuses.
+  await dropSessionsOf(port, name);
+  await users.endSessions(name, presentMsOf(port.replica) + timesDifferMs);
+}
+
+/** Frees the room that the sessions of a user take in the shards. Rejects if a shard does not answer. */
+export async function dropSessionsOf({ replica }: UsagePort, name: string): Promise<void> {
   const { outcome } = await submit(replica, { type: "endSessions", database: null, owner: name });
   if (outcome.type === "error") throw errorOf(outcome);
 }

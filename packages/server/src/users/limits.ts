@@ -13,3 +13,8 @@ export const resources: readonly [Resource, ...Resource[]] = [...stateResources,
 export type UserLimits = Readonly<Partial<Record<Resource, number>>>;
 
 export const userLimitsSchema: z.ZodType<UserLimits, UserLimits> = z.partialRecord(z.enum(resources), z.int().min(0));
+
+/** The name for people: `idempotency-keys`. */
+export function wordOf(resource: Resource): string {
+  return resource.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+}

@@ -35,13 +35,20 @@ export class User {
    * the login is switched on.
    */
   readonly owner: string | undefined;
+  /** Sessions that were issued up to this log time are refused. 0: no admin has ended any. */
+  readonly sessionsEndedAtMs: number;
   readonly #read: readonly Uint8Array[];
   readonly #write: readonly Uint8Array[];
 
-  constructor(name: string, rights: Rights & Partial<Limited>, tokenHash: string | undefined) {
+  constructor(
+    name: string,
+    rights: Rights & Partial<Limited & Pick<User, "sessionsEndedAtMs">>,
+    tokenHash: string | undefined,
+  ) {
     this.name = name;
     this.rights = rights;
     this.tokenHash = tokenHash;
+    this.sessionsEndedAtMs = rights.sessionsEndedAtMs ?? 0;
     this.limits = rights.limits ?? {};
     const exhausted = (rights.exhausted ?? []).reduce((bits, resource) => bits | resourceBits[resource], 0);
     this.sender = tokenHash === undefined ? undefined : senderOf(name, exhausted);
@@ -98,6 +105,12 @@ function beginsWith(bytes: Uint8Array, start: number, end: number, prefix: Uint8
 
 export function haveSameRights({ rights: left }: User, { rights: right }: User): boolean {
   const text = ({ isAdmin, read, write }: Rights): string => JSON.stringify([isAdmin, read, write]);
+  return text(left) === text(right);
+}
+
+export function haveSameLimits(left: User, right: User): boolean {
+  const text = ({ sender, limits, sessionsEndedAtMs }: User): string =>
+    JSON.stringify([sender, limits, sessionsEndedAtMs]);
   return text(left) === text(right);
 }
 

@@ -9,6 +9,7 @@ import {
   stateResources,
   type Usage,
 } from "@quipu/counters";
+import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { type RulesPort, searchHere } from "../rules/finish-rules.ts";
 import type { ListedUser } from "./users.ts";
@@ -28,8 +29,8 @@ export type PoolLimits = Pick<MachineLimits, "keysMax" | "storedBytesMax" | "hol
 
 /** These have no owner, so only a look at all entries tells who has them. The state machine keeps users within their share of the others. */
 const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: keyof PoolLimits }>> = {
-  keys: { total: "keys", max: "keysMax" },
-  bytes: { total: "storedBytes", max: "storedBytesMax" },
+  keys: { total: "takenKeys", max: "keysMax" },
+  bytes: { total: "takenBytes", max: "storedBytesMax" },
   holds: { total: "holds", max: "holdsMax" },
   locks: { total: "lockPlaces", max: "lockPlacesMax" },
 };
@@ -47,7 +48,8 @@ const hasShare = ({ isAdmin, write }: ListedUser): boolean => !isAdmin && !write
 export async function searchAllShards(port: UsagePort, search: ShardSearch): Promise<readonly SearchResult[]> {
   const results = [...(await searchElsewhere(port.replica, search))];
   for (const machine of machinesOf(port.replica)) results.push(await searchHere(port, machine, search));
-  return results;
+  if (results.length === summariesOf(port.replica).length) return results;
+  throw new QuipuError("OVERLOADED", "a shard was moved or split while it was searched; retry");
 }
 
 /** `looksAtKeys` false: keys, bytes, holds and locks are 0, and it takes no time. Rejects if a shard does not answer. */

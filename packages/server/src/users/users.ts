@@ -42,6 +42,7 @@ const storedUser = z.object({
   exhausted: z.array(z.enum(stateResources)).readonly(),
   /** When this grows, all nodes close the connections of the user. */
   disconnects: z.number(),
+  sessionsEndedAtMs: z.number(),
 });
 type StoredUser = z.infer<typeof storedUser>;
 
@@ -64,6 +65,8 @@ export class Users {
   #door: CounterDoor | undefined;
   /** Attempts with a wrong name or token, since the start. */
   loginsRefused = 0;
+  /** Grows whenever a user changes. */
+  changes = 0;
   readonly connections: UserConnections = new UserConnections();
 
   /** `adminSecrets`: the tokens of the user admin. None: everyone may connect, and do everything. */
@@ -93,10 +96,14 @@ export class Users {
     const stored = first === undefined ? undefined : (entry.knownTo(first) ?? []);
     const text = JSON.stringify(stored);
     if (stored === undefined || text === this.#storedText) return;
-    const before = new Map(this.#stored?.map(({ name, disconnects }) => [name, disconnects]));
-    for (const { name, disconnects } of stored) {
-      if (disconnects > (before.get(name) ?? Infinity)) this.connections.closeAllOf(name);
+    const present = new Map(stored.map((user) => [user.name, user]));
+    for (const { name, disconnects, isAdmin } of this.#stored ?? []) {
+      const now = present.get(name);
+      // What only admins may ask for, such as a backup, can take long, and is checked only when it begins.
+      const isDemoted = isAdmin && now?.isAdmin !== true;
+      if (isDemoted || (now?.disconnects ?? 0) > disconnects) this.connections.closeAllOf(name);
     }
+    this.changes += 1;
     this.#stored = stored;
     this.#storedText = text;
     for (const listener of this.#listeners) listener();
@@ -130,7 +137,7 @@ export class Users {
   }
 
   list(): readonly ListedUser[] {
-    return (this.#stored ?? []).map(({ tokenHashes, disconnects: _, ...user }) => ({
+    return (this.#stored ?? []).map(({ tokenHashes, disconnects: _, sessionsEndedAtMs: __, ...user }) => ({
       ...user,
       tokens: tokenHashes.length,
     }));
@@ -159,7 +166,14 @@ export class Users {
       isNew = present === undefined;
       if (isNew && users.length >= usersMax)
         throw new QuipuError("OVERLOADED", `there are ${usersMax} users, the maximum`);
-      const kept = present ?? { name, tokenHashes: [hashOf(token)], limits: {}, exhausted: [], disconnects: 0 };
+      const kept = present ?? {
+        name,
+        tokenHashes: [hashOf(token)],
+        limits: {},
+        exhausted: [],
+        disconnects: 0,
+        sessionsEndedAtMs: 0,
+      };
       const next = { ...kept, read: [...rights.read], write: [...rights.write], isAdmin: rights.isAdmin };
       return [...users.filter((user) => user.name !== name), next].toSorted(byName);
     });
@@ -193,6 +207,13 @@ export class Users {
   /** All nodes close the connections of the user within a second. That ends its readers of events, and its waits for locks. */
   async disconnect(name: string): Promise<void> {
     await this.#changeOne(name, ({ disconnects }) => ({ disconnects: disconnects + 1 }));
+  }
+
+  /** Within a second, all nodes refuse the sessions of the user that were issued up to this log time. */
+  async endSessions(name: string, untilMs: number): Promise<void> {
+    await this.#changeOne(name, ({ sessionsEndedAtMs }) => ({
+      sessionsEndedAtMs: Math.max(sessionsEndedAtMs + 1, untilMs),
+    }));
   }
 
   async #changeOne(name: string, change: (user: StoredUser) => Partial<StoredUser>): Promise<void> {
@@ -246,6 +267,12 @@ export class Users {
 }
 
 function noUser(name: string): QuipuError {
+  if (name === adminName) {
+    return new QuipuError(
+      "INVALID_ARGUMENT",
+      "the user admin comes from --admin-secret-file, and has no limits; add a user for each application",
+    );
+  }
   return new QuipuError("NOT_FOUND", `there is no user ${JSON.stringify(name)}`);
 }
 

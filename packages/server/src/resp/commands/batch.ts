@@ -16,9 +16,9 @@ import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMa
 import { keysOfOperations, OperationList } from "../operation-words.ts";
 import type { ReplyContext } from "../plan.ts";
 import { type PlannedReply, writeReplies } from "../planned-reply.ts";
-import { failureText, notAnIntegerText, Refusal, wrongArity } from "../refusal.ts";
+import { errorText, failureText, notAnIntegerText, Refusal, wrongArity } from "../refusal.ts";
 import { formatByContext, formatInteger, writeOutcome } from "../reply-format.ts";
-import { expiryOfSessionId } from "../session-id.ts";
+import { expiryOfSessionId, issueOfSessionId } from "../session-id.ts";
 import { keysOfTransaction, readTransaction } from "../transaction-words.ts";
 import { underSession } from "./strict-transaction.ts";
 
@@ -127,6 +127,9 @@ export function submitBatch(connection: RespConnection, words: Words): void {
   const session = wordAt(words, 1);
   const expiresAtMs = expiryOfSessionId(session);
   if (expiresAtMs === undefined) throw new Refusal("ERR this is not a session id from Q.SESSION");
+  // A shard knows only the sessions that have used it, and transactions use none.
+  const endedAtMs = connection.client.user?.sessionsEndedAtMs ?? 0;
+  if (endedAtMs > 0 && issueOfSessionId(session) <= endedAtMs) throw new Refusal(errorText("SESSION_EXPIRED"));
   const number = numberAt(words, 2);
   const lowestOpen = numberAt(words, 3);
   if (typeof number === "bigint" || typeof lowestOpen === "bigint" || lowestOpen < 1 || lowestOpen > number) {

@@ -41,14 +41,17 @@ function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions
 }
 
 /** `Q.SESSION [ttl-ms]`: [id, expires-at-ms]. */
-function openSession({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+function openSession({ door, client }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const lifetimeMs = args.length === 2 ? integerAt(args, 1) : sessionLifetimeMsDefault;
   if (lifetimeMs < 1 || lifetimeMs > sessionLifetimeMsMax) {
     throw new Refusal(`ERR a session lives between 1 and ${sessionLifetimeMsMax} ms`);
   }
-  const expiresAtMs = presentMsOf(door.replica) + lifetimeMs;
+  const nowMs = presentMsOf(door.replica);
+  const expiresAtMs = nowMs + lifetimeMs;
+  // The clock of this node may be behind that of the node that has ended the earlier ones.
+  const issuedAtMs = Math.max(nowMs, (client.user?.sessionsEndedAtMs ?? 0) + 1);
   reply.arrayHeader(2);
-  reply.bulkText(makeSessionId(door.random, expiresAtMs));
+  reply.bulkText(makeSessionId(door.random, issuedAtMs, expiresAtMs));
   reply.integer(expiresAtMs);
 }
 
