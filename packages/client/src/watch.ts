@@ -23,6 +23,8 @@ export interface WatchOptions {
   readonly after?: string;
   /** Ends the iteration. */
   readonly signal?: AbortSignal;
+  /** Called for each failure after which the client asks again by itself, and with undefined for each answer. */
+  readonly onTrouble?: (error: QuipuError | undefined) => void;
 }
 
 export interface CounterChanged {
@@ -133,6 +135,7 @@ export async function* watch(
         const page = pageOf(await connection.ask([...words, ...after, "WAIT", String(waitMs)]));
         position = page.position;
         failed = undefined;
+        options.onTrouble?.(undefined);
         yield* page.events;
       } catch (error) {
         connection?.close();
@@ -140,6 +143,7 @@ export async function* watch(
         if (isAborted()) return;
         if (!(error instanceof QuipuError) || requests.isClosed) throw error;
         if (!isTemporary(error.code) && error.code !== "CONNECTION_LOST") throw error;
+        options.onTrouble?.(error);
         await new Promise<void>((resolve) => void clock.setTimer(outagePauseMs, resolve));
       }
     }

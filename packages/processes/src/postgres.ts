@@ -19,6 +19,8 @@ export interface PostgresOptions {
   readonly tls?: { readonly certificate: string; readonly key: string };
   /** Lines of `pg_hba.conf` that apply before all others, which let everyone in. */
   readonly access?: readonly string[];
+  /** Additional settings, for example `max_prepared_transactions=2`. */
+  readonly settings?: readonly string[];
 }
 
 export interface Postgres {
@@ -147,6 +149,7 @@ class Servers implements Postgres {
       `unix_socket_directories=${this.#directory.path}`,
       ...(waits ? ["synchronous_commit=on", "synchronous_standby_names=*"] : []),
       ...(tls === undefined ? [] : ["ssl=on"]),
+      ...(this.#options.settings ?? []),
     ];
     const words = ["-D", this.#dataOf(member), ...settings.flatMap((setting) => ["-c", setting])];
     const [program = "", ...rest] = [...this.#owner.prefix, join(programs, "postgres"), ...words];

@@ -121,20 +121,43 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
     await table.close();
   });
 
-  test("the table of an older version is refused, and the message has the statement that mends it", async () => {
-    const table = new ChangesTable(address(), "old:");
-    await table.prepare(true);
-    await table.progress();
+  test("a table that somebody empties, changes or drops is filled anew", async () => {
+    const all = { "stock:c": "54", "stock:z": "2" };
+    await client.counter("stock:z").set(2n);
+    await start();
+    await untilEqual(all);
     await pool.query(
-      "ALTER TABLE quipu_changes_position DROP COLUMN version, ADD COLUMN token bigint NOT NULL DEFAULT 1",
+      "DELETE FROM quipu_changes WHERE key = 'stock:z'; INSERT INTO quipu_changes VALUES ('stock:own', 1, now(), 99)",
     );
-    const error = await table.prepare(true).catch((cause: unknown) => cause as Error);
-    expect(error).toMatchObject({ code: "INVALID_CONFIGURATION" });
-    await pool.query(/ALTER TABLE .*;/.exec(String(error))?.[0] ?? "");
-    await table.prepare(false);
-    const progress = await table.progress();
-    expect(await table.write(new Map([["old:a", 1n]]), progress)).toBe(true);
-    await table.close();
+    await untilEqual(all);
+    for (const statement of ["TRUNCATE quipu_changes", "DROP TABLE quipu_changes"]) {
+      await follower?.stop("SIGTERM");
+      await pool.query(statement);
+      await start();
+      await untilEqual(all);
+    }
+    // Without the position, rows of counters that have gone meanwhile must go too.
+    await follower?.stop("SIGTERM");
+    await pool.query("TRUNCATE quipu_changes_position");
+    await client.counter("stock:z").delete();
+    await start();
+    await untilEqual({ "stock:c": "54" });
+  });
+
+  test("it says so while it cannot keep the table right", async () => {
+    await pool.query("ALTER TABLE quipu_changes DISABLE TRIGGER quipu_changes_refill");
+    await vi.waitFor(() => expect(follower?.stderr).toContain("missing or disabled"), waitMsMax);
+    await pool.query("ALTER TABLE quipu_changes ENABLE TRIGGER quipu_changes_refill");
+    await server.stop("SIGKILL");
+    await vi.waitFor(() => expect(follower?.stderr).toContain("Quipu sends no changes"), waitMsMax);
+    await server.restart();
+    await follower?.stop("SIGKILL");
+    await pool.query(`CREATE ROLE blind LOGIN; GRANT ALL ON quipu_changes, quipu_changes_position TO blind;
+      ALTER TABLE quipu_changes ENABLE ROW LEVEL SECURITY`);
+    const table = new ChangesTable(address().replace("postgres@", "blind@"), "stock:");
+    onTestFinished(() => table.close());
+    await expect(table.prepare(false)).rejects.toThrow("row-level security");
+    await pool.query("ALTER TABLE quipu_changes DISABLE ROW LEVEL SECURITY");
   });
 
   test("who writes notices that another one has written, or that the table was restored", async () => {

@@ -13,6 +13,7 @@ import { OnceSender } from "../src/commands-table/once-sender.ts";
 import type { CommandLink } from "../src/commands-table/patient-links.ts";
 import { PostgresRows } from "../src/commands-table/postgres-rows.ts";
 import { nothingSettled } from "../src/commands-table/row.ts";
+import { schema } from "../src/commands-table/schema.ts";
 import { serveTable } from "../src/commands-table/serve-table.ts";
 import { Waker } from "../src/commands-table/waker.ts";
 import { ChildServer } from "../src/local-cell/child-server.ts";
@@ -38,7 +39,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   const runners = new Set<ServerProcess>();
 
   beforeAll(async () => {
-    postgres = await startPostgres();
+    postgres = await startPostgres({ settings: ["max_prepared_transactions=2"] });
     pool = new pg.Pool({ connectionString: address(), max: 32 });
     pool.on("error", () => undefined);
     server = await ChildServer.start({
@@ -51,7 +52,6 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   beforeEach(async () => {
     await pool.query("DROP TABLE IF EXISTS orders, quipu_commands");
     await pool.query("CREATE TABLE orders (item text NOT NULL, amount integer NOT NULL)");
-    await pool.query("DROP FUNCTION IF EXISTS quipu_commands_notify");
   });
 
   afterEach(async () => {
@@ -68,11 +68,11 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
 
   const address = (): string => `postgresql://postgres@127.0.0.1:${postgres.ports[0]}/postgres`;
 
-  const start = async (database: string = address(), ...words: readonly string[]): Promise<ServerProcess> => {
+  const start = async (database: string = address()): Promise<ServerProcess> => {
     const runner = new ServerProcess({
       name: "quipu commands",
       program: quipuCommand,
-      arguments: ["commands", database, "--create", "--endpoint", server.url, ...words],
+      arguments: ["commands", database, "--create", "--endpoint", server.url],
     });
     runners.add(runner);
     await runner.untilReady(() => runner.stdout.includes("is ready"), takeOverMsMax);
@@ -103,7 +103,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
 
   const openRows = async (): Promise<number> => {
     const { rows } = await pool.query<{ readonly count: string }>(
-      "SELECT count(*) FROM quipu_commands WHERE error IS NULL",
+      "SELECT count(*) FROM quipu_commands WHERE error IS NULL AND done_at IS NULL",
     );
     return Number(rows[0]?.count);
   };
@@ -193,9 +193,6 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     const other = address().replace(/postgres$/, "other");
     const there = new pg.Client(other);
     await there.connect();
-    await there.query(
-      "CREATE FUNCTION quipu_commands_notify() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'",
-    );
     await restore(other);
     await start(other);
     await until(
@@ -209,7 +206,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   });
 
   test("a table has one lock, also after a restore while it is served; another table has another one", async () => {
-    const rows = new PostgresRows({ address: address(), listens: false, onNotify: () => undefined });
+    const rows = new PostgresRows(address());
     onTestFinished(() => rows.close());
     await rows.create();
     const name = await rows.name();
@@ -280,7 +277,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
       };
       const ending = new AbortController();
       const waker = new Waker(new NodeClock());
-      const rows = new PostgresRows({ address: address(), listens: true, onNotify: () => waker.notify() });
+      const rows = new PostgresRows(address());
       const links: RespLink[] = [];
       const openLink = async (): Promise<CommandLink> => {
         const link = await openFirst(server.url);
@@ -342,18 +339,99 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     });
   });
 
-  test("only applications notify", async () => {
+  test("a row whose reply says no stays, and so does one whose reply only the application can judge", async () => {
+    await client.counter("no:a").set(5n);
+    await client.counter("no:held").set(9n);
+    await client.run(["HSET", "no:hash", "field", "1"]);
+    await client.hold({ "no:held": -2n }, { id: "no:hold", forMs: 600_000 });
+    await client.hold({ "yes:held": 2n }, { id: "yes:hold", forMs: 600_000 });
+    await client.run(["PEXPIRE", "no:held", "1"]);
+    await until(async () => (await client.run(["EXISTS", "no:held"])) === 0);
+    await client.run(["SET", "no:empty", "0"]);
+    await client.run(["Q.BOUND", "no:empty", "MIN", "0"]);
+    const no = [
+      ...[
+        "Q.SETTLE no:hold",
+        "Q.CAS no:a 4 6",
+        "SET no:a 1 NX",
+        "SET no:a 1 NX GET",
+        "SET no:none 1 XX",
+        "SETNX no:a 1",
+      ],
+      ...[
+        "MSETNX no:a 1 no:b 1",
+        "HSETNX no:hash field 2",
+        "RENAMENX no:a no:hash",
+        "EXPIRE no:none 60",
+        "GETEX no:none EX 5",
+      ],
+      ...["DELEX no:a IFEQ 4", "Q.HOLD no:nothing 60000 UPTO ADD no:empty -1", "CL.THROTTLE no:bucket 1 1 60 5", "INCREX no:a BYINT 5 UBOUND 6"],
+      ...["Q.TRANSACTION INCR no:other CAS no:a 4 6", "Q.TRANSACTION IF no:a EXISTS *4 SET no:a 1 NX"],
+    ];
+    const yes = [
+      ...[
+        "Q.SETTLE yes:hold",
+        "Q.CAS yes:a ~ 0",
+        "SET yes:b NX",
+        "SET yes:c 1 NX GET",
+        "SET yes:c 2 XX GET",
+        "DEL yes:none",
+      ],
+      ...["INCRBY yes:zero 0", "EXPIRE yes:c 60", "CL.THROTTLE yes:bucket 1 1 60", "INCREX yes:d BYINT 5 UBOUND 6"],
+      ...["Q.HOLD yes:other 60000 ADD yes:e 1", "Q.TRANSACTION INCR yes:f CAS yes:a 0 1"],
+    ];
+    const unknown = [`EVAL "return redis.call('INCRBY', KEYS[1], 0)" 1 no:a`, "Q.HOLD no:some 60000 UPTO ADD no:a -1"];
     await start();
-    const listener = new pg.Client(address());
-    await listener.connect();
-    let notifications = 0;
-    listener.on("notification", () => (notifications += 1));
-    await listener.query("LISTEN quipu_commands");
-    await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCR told'), ('MISTAKE')");
+    await pool.query("INSERT INTO quipu_commands (command) SELECT unnest($1::text[])", [[...no, ...yes, ...unknown]]);
     await untilDone();
-    await listener.query("SELECT 1");
-    expect(notifications).toBe(1);
-    await listener.end();
+    const { rows } = await pool.query(
+      "SELECT command, split_part(error, ' ', 1) AS word FROM quipu_commands ORDER BY id",
+    );
+    expect(rows).toEqual([
+      ...no.map((command, index) => ({ command, word: index === 0 ? "GONE" : "DECLINED" })),
+      ...unknown.map((command) => ({ command, word: null })),
+    ]);
+  });
+
+  test("the application reads each result by its own id, also of a prepared transaction", async () => {
+    await start();
+    await pool.query(String.raw`BEGIN;
+      INSERT INTO quipu_commands (reference, command) VALUES
+        ('large', 'INCRBY own:a 9223372036854775807'), ('full', 'INCR own:a'), ('taken', 'Q.CAS own:a 0 1'),
+        ('set', 'SET own:text "it''s \"\\\x00"'), ('text', 'GET own:text');
+      PREPARE TRANSACTION 'order'`);
+    await pool.query("COMMIT PREPARED 'order'");
+    await untilDone();
+    // Rows that stay are not run again with later ones.
+    await pool.query("INSERT INTO quipu_commands (command) VALUES ('DECR own:a')");
+    await untilDone();
+    const text =
+      "SELECT reference, reply::text, done_at IS NOT NULL, error IS NOT NULL FROM quipu_commands ORDER BY id";
+    expect((await pool.query({ text, rowMode: "array" })).rows).toEqual([
+      ["large", "9223372036854775807", true, false],
+      ["full", null, false, true],
+      ["taken", "[0, 9223372036854775807]", false, true],
+      ["set", '"OK"', true, false],
+      ["text", JSON.stringify("it's \"\\?"), true, false],
+    ]);
+  });
+
+  test("it says so if it cannot see all rows, at the start and later, and goes on with a policy", async () => {
+    await pool.query(schema);
+    await pool.query(`CREATE ROLE blind LOGIN; GRANT SELECT, UPDATE, DELETE ON quipu_commands TO blind;
+      CREATE SCHEMA tenant; CREATE TABLE tenant.quipu_commands ()`);
+    onTestFinished(async () => void (await pool.query("DROP SCHEMA tenant CASCADE")));
+    const blind = address().replace("postgres@", "blind@");
+    const runner = await start(blind);
+    await until(() => runner.stderr.includes("tenant.quipu_commands"), takeOverMsMax);
+    await pool.query(`ALTER TABLE quipu_commands ENABLE ROW LEVEL SECURITY;
+      CREATE POLICY some_rows ON quipu_commands USING (id < 0); INSERT INTO quipu_commands (command) VALUES ('INCR seen')`);
+    await until(() => runner.stderr.includes("row-level security"), takeOverMsMax);
+    const { code, stderr } = await runCli(["commands", blind, "--endpoint", server.url]);
+    expect(code).toBe(2);
+    await pool.query(/CREATE POLICY .*\(true\)/.exec(stderr)?.[0] ?? "");
+    await untilDone();
+    expect(await client.counter("seen").get()).toBe(1n);
   });
 
   test("the guide happens as it is written", async () => {
@@ -399,6 +477,14 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     expect(await order(3_000_000_000)).toBe(500);
     await untilDone();
     expect(await client.counter("stock:shirt").get()).toBe(5n);
+    await pool.query(/^```sql\n(.*?)^```/ms.exec(page)?.[1] ?? "");
+    for (const amount of [3, 30]) expect(await order(amount)).toBe(201);
+    await untilDone();
+    const { rows } = await pool.query("SELECT amount, state FROM orders WHERE amount IN (3, 30) ORDER BY amount");
+    expect(rows).toEqual([
+      { amount: 3, state: "confirmed" },
+      { amount: 30, state: "refused" },
+    ]);
   });
 
   test("roles need no more rights than the guide says", async () => {
@@ -443,7 +529,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("add --create") });
     const { stdout } = await runCli(["commands", "--schema"]);
     await pool.query(stdout);
-    await start(address(), "--no-listen");
+    await start();
     await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCR polled')");
     await untilDone();
     expect(await client.counter("polled").get()).toBe(1n);

@@ -115,6 +115,7 @@ describe("sending", () => {
     once: `key-${id}`,
     command,
     sentAtMs: 1000,
+    hasReference: false,
   });
 
   /** "lost": the connection ends before the replies. "closed": it cannot even be opened. */
@@ -161,7 +162,7 @@ describe("sending", () => {
   }
 
   const error = (text: string): ReplyError => new ReplyError(text);
-  const settledAll = { refused: [], open: 0, needsNewToken: false };
+  const settledAll = { answered: [], refused: [], open: 0, needsNewToken: false };
 
   test("what has no answer is repeated with the same key and time", async () => {
     const { sender, sent, troubles } = conversation("lost", [1, error("NOQUORUM wait")], [2], [3]);
@@ -201,6 +202,7 @@ describe("sending", () => {
     // A node that was cut off may still do the first copy of row 1, as long as its token holds the lock.
     expect(await sender.settle(rows, fence, signal)).toEqual({
       done: [rows[1]],
+      answered: [],
       refused: [],
       open: 2,
       needsNewToken: true,
@@ -209,6 +211,14 @@ describe("sending", () => {
     const next = await sender.settle([rows[0] as CommandRow], { ...fence, token: 8n }, signal);
     expect(next).toEqual({ ...settledAll, done: [], refused });
     expect(sent.at(-1)).toContain("Q.FENCE table 8 DECRBY stock 2");
+  });
+
+  test("a reply that says no is believed only under a new token, too", async () => {
+    const { sender } = conversation("lost", [null], [null]);
+    const rows = [row(1, "SET seat anna NX")];
+    expect(await sender.settle(rows, fence, signal)).toMatchObject({ done: [], refused: [], needsNewToken: true });
+    const { refused } = (await sender.settle(rows, { ...fence, token: 8n }, signal)) ?? {};
+    expect(refused).toEqual([{ row: rows[0], error: expect.stringMatching(/^DECLINED SET/), reply: "null" }]);
   });
 
   test("a server with a problem of its own refuses no row", async () => {
@@ -271,8 +281,8 @@ describe("sending", () => {
 });
 
 describe("serving the table", () => {
-  const row: CommandRow = { id: "1", once: "key", command: "INCR a", sentAtMs: 1000 };
-  const nothing: Sent = { done: [], refused: [], open: 0, needsNewToken: false };
+  const row: CommandRow = { id: "1", once: "key", command: "INCR a", sentAtMs: 1000, hasReference: false };
+  const nothing: Sent = { done: [], answered: [], refused: [], open: 0, needsNewToken: false };
 
   /** The numbers of rows for which it asks, until it ends. */
   async function limitsFor(...results: Sent[]): Promise<{ readonly limits: number[]; readonly written: Settled[] }> {

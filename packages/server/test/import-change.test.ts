@@ -3,12 +3,14 @@ import { describe, expect, test } from "vitest";
 import { changeFor, type Plan } from "../src/transfer/change.ts";
 import type { Taken } from "../src/transfer/entry-file.ts";
 import { splitHosts } from "../src/transfer/resp-address.ts";
+import { isSameSource, lossSince, type ServerMark } from "../src/transfer/source-history.ts";
 
 const second = 1000;
 const readAtMs = 1_000_000;
 const plan: Plan = {
   isCopied: true,
-  isRestarted: false,
+  isCounter: () => true,
+  mayHaveLost: false,
   readAtMs,
   nowMs: readAtMs + second,
   expiryToleranceMs: 0,
@@ -27,7 +29,14 @@ describe("change", () => {
   test.each([
     ["the same: nothing", entry("5"), entry("5"), undefined],
     ["more: the difference", entry("7"), entry("5"), { type: "add", delta: 2n }],
-    ["less: the difference", entry("1"), entry("5"), { type: "add", delta: -4n }],
+    ["less: Redis may have lost it", entry("1"), entry("5"), { type: "keep", before: 5n }],
+    ["new and negative: only if Quipu has none", entry("-1"), undefined, { type: "create" }],
+    [
+      "perhaps the old one with a later expiry: only if Quipu has none",
+      entry("41", later),
+      entry("40", earlier),
+      { type: "create" },
+    ],
     ["new: all of it, because Quipu may have counted", entry("5"), undefined, { type: "add", delta: 5n }],
     ["a new string: only if Quipu has none", entry("x"), undefined, { type: "create" }],
     [
@@ -58,16 +67,48 @@ describe("change", () => {
     expect(changeFor(entry("5"), undefined, { ...plan, isCopied: false })?.step).toEqual({ type: "create" });
   });
 
-  test("after a restart of Redis, a value that fell is left alone", () => {
-    const restarted = { ...plan, isRestarted: true };
-    expect(changeFor(entry("3"), entry("5"), restarted)?.step).toEqual({ type: "keep", before: 5n });
-    expect(changeFor(entry("6"), entry("5"), restarted)?.step).toMatchObject({ type: "add", delta: 1n });
+  test("an integer that is not named as a counter is never added, and does not fall after a loss", () => {
+    const unnamed = { ...plan, isCounter: () => false };
+    expect(changeFor(entry("6"), undefined, unnamed)?.step).toEqual({ type: "create" });
+    for (const value of ["3", "6"]) expect(changeFor(entry(value), entry("5"), unnamed)?.step.type).toBe("replace");
+    expect(changeFor(entry("3"), entry("5"), { ...unnamed, mayHaveLost: true })?.step.type).toBe("keep");
   });
 
   test("an addition sets the expiry again: Quipu may have deleted the counter a moment ago", () => {
     expect(changeFor(entry("7", later), entry("5", later), plan)).toMatchObject({ setsExpiry: true });
     expect(changeFor(entry("7"), entry("5"), plan)).toMatchObject({ setsExpiry: false });
     expect(changeFor(entry("7"), entry("5", later), plan)).toMatchObject({ setsExpiry: true });
+  });
+});
+
+describe("the history of the source", () => {
+  const none = { formerId: "", formerEnd: -1, evictions: 0, flushes: 0, canEvict: false };
+  const old: ServerMark = { ...none, name: "a", runId: "a", replicationId: "first", offset: 100, evictions: 2 };
+  const successor: ServerMark = {
+    ...none,
+    name: "b",
+    runId: "b",
+    replicationId: "second",
+    offset: 120,
+    formerId: "first",
+    formerEnd: 101,
+  };
+
+  test.each<[string, ServerMark, boolean, string | undefined]>([
+    ["the same process", old, true, undefined],
+    ["a replica that had everything", successor, true, undefined],
+    [
+      "a replica that was behind",
+      { ...successor, formerEnd: 100 },
+      true,
+      "b has taken over without the last writes of a",
+    ],
+    ["a replica of a cache", { ...successor, canEvict: true }, true, "a may have evicted keys before b took over"],
+    ["another process", { ...old, runId: "c" }, false, "a was restarted or replaced"],
+    ["a process that has followed another", { ...old, formerId: "other" }, true, "a was restarted or replaced"],
+    ["CONFIG RESETSTAT", { ...old, evictions: 0 }, true, "the statistics of a were reset"],
+  ])("%s", (_, now, isSame, loss) => {
+    expect([isSameSource([old], [now]), lossSince([old], [now])]).toEqual([isSame, loss]);
   });
 });
 

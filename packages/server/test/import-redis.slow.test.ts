@@ -1,9 +1,11 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
+import { rmSync } from "node:fs";
 import path from "node:path";
-import { freePort, type LocalService, startRedis } from "@quipu/processes";
+import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
 import { stride } from "@quipu/processes/testing";
+import { replyText } from "@quipu/protocol";
 import { type Client, connect } from "quipudb-client";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { Comparison, comparePage } from "../src/transfer/compare.ts";
 import type { Target } from "../src/transfer/create-entry.ts";
 import type { EntryName } from "../src/transfer/entry.ts";
@@ -19,6 +21,7 @@ import type { Report } from "../src/transfer/report.ts";
 import { hasRedis } from "./real-redis.ts";
 import { afterTest, openTestDoor } from "./resp-door.ts";
 import { temporaryDirectory } from "./temporary.ts";
+import { until } from "./until.ts";
 
 const root = temporaryDirectory();
 let directories = 0;
@@ -44,8 +47,8 @@ class Move {
     this.state = path.join(root, `${directories++}`);
   }
 
-  static async open(): Promise<Move> {
-    const address = parseRespAddress(`redis://127.0.0.1:${server?.ports[0]}`);
+  static async open(redisPort = server?.ports[0]): Promise<Move> {
+    const address = parseRespAddress(`redis://127.0.0.1:${redisPort}`);
     const redis = await RespLink.open(address);
     afterTest(() => redis.close());
     await redis.run("FLUSHALL");
@@ -58,7 +61,7 @@ class Move {
   }
 
   async run(options: Partial<ImportOptions> = {}, state = this.state): Promise<Report> {
-    const directory = await ImportDirectory.open(state, { source: this.source.name, match: "" });
+    const directory = await ImportDirectory.open(state, { database: "0 to 0", match: "" });
     try {
       return await importRedis({
         target: this.quipu,
@@ -67,6 +70,8 @@ class Move {
         source: this.source,
         directory,
         overwrites: false,
+        counters: ["*", "* *"],
+        isSameSource: false,
         nowMs: () => this.source.nowMs(),
         ...options,
       });
@@ -101,15 +106,15 @@ class Move {
 describe.skipIf(!hasRedis())("from a running Redis", () => {
   test("a counter that has changed by more than 64 bits hold is named, and the others go on", async () => {
     const move = await Move.open();
-    await move.redis.run("MSET", "wide", "5000000000000000000", "other", "1");
+    await move.redis.run("MSET", "wide", "-5000000000000000000", "other", "1");
     await move.run();
-    await move.redis.run("MSET", "wide", "-5000000000000000000", "other", "2");
+    await move.redis.run("MSET", "wide", "5000000000000000000", "other", "2");
     expect(await move.run()).toMatchObject({ added: 1, problems: [{ key: "wide" }] });
-    await move.quipu.counter("wide").set(-5_000_000_000_000_000_000n);
+    await move.quipu.counter("wide").set(5_000_000_000_000_000_000n);
     expect(await move.run()).toMatchObject({ problemCount: 0 });
     await move.redis.run("INCR", "wide");
     await move.run();
-    expect(await move.values("wide", "other")).toEqual(["-4999999999999999999", "2"]);
+    expect(await move.values("wide", "other")).toEqual(["5000000000000000001", "2"]);
   });
 
   test("values, expiries and bytes arrive exactly; other types are skipped and counted", async () => {
@@ -235,15 +240,16 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     await redis.run("MSET", "name", "Berta", "title", "new");
     const ends = Date.now() + 60_000;
     await redis.run("PEXPIREAT", "stock", String(ends));
-    const report = await move.run();
-    expect(report).toMatchObject({ added: 3, replaced: 1, problemCount: 1 });
+    const counters = ["hits", "n?w"];
+    const report = await move.run({ counters });
+    expect(report).toMatchObject({ added: 2, replaced: 2, problemCount: 1 });
     expect(report.problems).toEqual([
-      { key: "title", why: "new in the source, that of Quipu in Quipu", next: "left alone" },
+      { key: "title", why: "new in the source, that of Quipu in Quipu", next: "again" },
     ]);
     expect(await move.values("hits", "stock", "new")).toEqual(["113", "3", "8"]);
     expect(await quipu.run(["GET", "name"])).toEqual(new TextEncoder().encode("Berta"));
     expect(await quipu.counter("stock").info()).toMatchObject({ expiresAtMs: ends });
-    expect(await move.run()).toMatchObject({ added: 0, unchanged: 4 });
+    expect(await move.run({ counters })).toMatchObject({ added: 0, unchanged: 4 });
     expect(await move.values("hits", "stock", "new")).toEqual(["113", "3", "8"]);
   });
 
@@ -284,7 +290,6 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
           return reply;
         };
         const target: Target = {
-          transaction: (build, options) => move.quipu.transaction(build, options),
           run: async (words, options) => {
             const reply = await move.quipu.run(words, options);
             return words[0] === "EXISTS" ? reply : mayStop(reply);
@@ -309,20 +314,141 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     },
   );
 
-  test("after a restart of Redis, nothing that it has lost is subtracted", async () => {
+  test("integers that are not named as counters are not added up; naming one later adds what is missing", async () => {
     const move = await Move.open();
-    await move.redis.run("MSET", "fallen", "100", "grown", "5");
+    const { redis, quipu } = move;
+    await redis.run("MSET", "hits", "10", "both", "1");
+    await move.run({ counters: [] });
+    await redis.run("HSET", "user:7", "seen", "1798000000", "logins", "1");
+    await quipu.run(["HSET", "user:7", "seen", "1798000060", "logins", "1"]);
+    await redis.run("MSET", "hits", "13", "both", "2");
+    await quipu.counter("hits").add(100);
+    await quipu.counter("both").add(1);
+    const report = await move.run({ counters: ["user:*", "user:* logins"] });
+    expect(report.problems.map(({ key }) => key).toSorted()).toEqual(["both", "hits", "user:7 seen"]);
+    expect(report.conflicts?.first).toEqual([expect.stringContaining("both: both sides have changed it to 2")]);
+    const fields = (await quipu.run(["HMGET", "user:7", "seen", "logins"])) as Uint8Array[];
+    expect(fields.map((value) => Buffer.from(value).toString())).toEqual(["1798000060", "2"]);
+    await move.run({ counters: ["hits"] });
+    expect(await move.values("hits")).toEqual(["113"]);
+  });
+
+  test("a value that a rule refuses leaves the old one", async () => {
+    const move = await Move.open();
+    await move.quipu.setRule("stock:", { min: 0n });
+    await move.redis.run("SET", "stock:1", "4");
+    await move.run({ counters: [] });
+    await move.redis.run("DECRBY", "stock:1", "5");
+    expect(await move.run({ counters: [] })).toMatchObject({
+      problems: [{ why: expect.stringContaining("OUTOFBOUNDS") }],
+    });
+    expect(await move.values("stock:1")).toEqual(["4"]);
+  });
+
+  const losses: Readonly<Record<string, (redis: RespLink) => Promise<unknown>>> = {
+    "was flushed": (redis) => redis.run("FLUSHDB"),
+    "has evicted keys": async (redis) => {
+      await redis.run("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", "1");
+      await until(async () => (await redis.run("DBSIZE")) === 0);
+      await redis.run("CONFIG", "SET", "maxmemory", "0");
+    },
+  };
+
+  test.each(Object.entries(losses))(
+    "after Redis %s, nothing is subtracted, and every run says so",
+    async (what, lose) => {
+      const move = await Move.open();
+      const options = { counters: ["usage"] };
+      await move.redis.run("MSET", "usage", "1000", "unnamed", "50", "later", "70");
+      await move.run(options);
+      await move.quipu.counter("usage").add(10);
+      await lose(move.redis);
+      await move.redis.run("MSET", "usage", "1", "unnamed", "1");
+      const { conflicts } = await move.run(options);
+      expect(conflicts).toMatchObject({ count: 4, first: expect.arrayContaining([expect.stringContaining(what)]) });
+      await move.redis.run("MSET", "usage", "3", "later", "1");
+      expect(await move.run(options)).toMatchObject({
+        added: 1,
+        problems: [{ key: "later" }],
+        conflicts: { count: 4 },
+      });
+      expect(await move.values("usage", "unnamed", "later")).toEqual(["1012", "50", "70"]);
+      rmSync(conflicts?.file ?? "");
+      expect((await move.run(options)).conflicts).toBeUndefined();
+    },
+  );
+
+  async function otherRedis(...words: readonly string[]): Promise<{ readonly port: number; readonly link: RespLink }> {
+    const started = await startRedis({ arguments: words });
+    onTestFinished(() => started.stop());
+    const [port = 0] = started.ports;
+    const link = await RespLink.open(parseRespAddress(`redis://127.0.0.1:${port}`));
+    afterTest(() => link.close());
+    return { port, link };
+  }
+
+  async function sourceAt(port: number): Promise<RedisSource> {
+    const source = await RedisSource.open(parseRespAddress(`redis://127.0.0.1:${port}`));
+    afterTest(() => source.close());
+    return source;
+  }
+
+  const textOf = async (link: RespLink, ...words: readonly string[]): Promise<string> =>
+    replyText(await link.run(...words)) ?? "";
+
+  test("it goes on with the replica that has taken over, and with no other server", async () => {
+    const primary = await otherRedis("--repl-diskless-sync-delay", "0");
+    const move = await Move.open(primary.port);
+    const replica = await otherRedis("--replicaof", "127.0.0.1", String(primary.port));
+    await until(async () => (await textOf(primary.link, "INFO", "replication")).includes("state=online"));
+    await move.redis.run("SET", "hits", "100");
     await move.run();
-    const directory = await ImportDirectory.open(move.state, { source: move.source.name, match: "" });
-    await directory.save({ runId: "another process" });
-    await directory.close();
-    await move.redis.run("MSET", "fallen", "90", "grown", "6");
-    const report = await move.run();
-    expect(report.problems).toMatchObject([{ key: "fallen", why: expect.stringContaining("fell from 100 to 90") }]);
-    expect(await move.values("fallen", "grown")).toEqual(["100", "6"]);
-    await move.redis.run("INCR", "fallen");
-    expect(await move.run()).toMatchObject({ added: 1, problemCount: 0 });
-    expect(await move.values("fallen")).toEqual(["101"]);
+    await move.redis.run("INCRBY", "hits", "5");
+    await until(async () => (await textOf(replica.link, "GET", "hits")) === "105");
+    const source = await sourceAt(replica.port);
+    await expect(move.run({ source })).rejects.toThrow(
+      `is a replica, whose values may be behind: name its primary, 127.0.0.1:${primary.port}`,
+    );
+    await replica.link.run("REPLICAOF", "NO", "ONE");
+    await replica.link.run("INCR", "hits");
+    expect(await move.run({ source })).toMatchObject({ added: 1, conflicts: undefined });
+    expect(await move.values("hits")).toEqual(["106"]);
+    // The old primary has 105.
+    await expect(move.run()).rejects.toThrow("add --same-source");
+    expect(await move.run({ isSameSource: true })).toMatchObject({ added: 0, conflicts: { count: 2 } });
+    expect(await move.values("hits")).toEqual(["106"]);
+  });
+
+  test("a Redis Cluster is read as a whole, so a slot that moves changes nothing", async () => {
+    const buses = (await freePorts(2)).map(String);
+    const [a, b] = await Promise.all(buses.map((bus) => otherRedis("--cluster-enabled", "yes", "--cluster-port", bus)));
+    if (a === undefined || b === undefined) throw new Error("two servers were started");
+    await a.link.run("CLUSTER", "ADDSLOTSRANGE", "0", "8191");
+    await b.link.run("CLUSTER", "ADDSLOTSRANGE", "8192", "16383");
+    await a.link.run("CLUSTER", "MEET", "127.0.0.1", String(b.port), buses[1] ?? "");
+    for (const { link } of [a, b])
+      await until(async () => (await textOf(link, "CLUSTER", "INFO")).includes("state:ok"), 30_000);
+    // The key b is in slot 3300, and the key a in slot 15495.
+    const move = await Move.open(a.port);
+    await b.link.run("SET", "a", "7");
+    await a.link.run("SET", "b", "1000");
+    expect(await move.run()).toMatchObject({ created: 2 });
+    expect(await move.compare()).toMatchObject({ same: 2 });
+    const names = ["a", "b"].map((key) => ({ key: Buffer.from(key) }));
+    expect((await move.source.read(names)).map((entry) => Buffer.from(entry?.value ?? []).toString())).toEqual([
+      "7",
+      "1000",
+    ]);
+    const [from, to] = [await textOf(a.link, "CLUSTER", "MYID"), await textOf(b.link, "CLUSTER", "MYID")];
+    await b.link.run("CLUSTER", "SETSLOT", "3300", "IMPORTING", from);
+    await a.link.run("CLUSTER", "SETSLOT", "3300", "MIGRATING", to);
+    await a.link.run("MIGRATE", "127.0.0.1", String(b.port), "b", "0", "5000");
+    await expect(move.run()).rejects.toThrow("is moving slots");
+    for (const { link } of [b, a]) await link.run("CLUSTER", "SETSLOT", "3300", "NODE", to);
+    await expect(move.run()).rejects.toThrow("is moving slots");
+    await b.link.run("INCR", "b");
+    expect(await move.run({ source: await sourceAt(b.port) })).toMatchObject({ added: 1, conflicts: undefined });
+    expect(await move.values("a", "b")).toEqual(["7", "1001"]);
   });
 
   test("a counter that has ended begins anew on both sides", async () => {
@@ -378,10 +504,10 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     const move = await Move.open();
     await move.redis.run("SET", "a", "1");
     await move.run();
-    const open = await ImportDirectory.open(move.state, { source: move.source.name, match: "" });
+    const open = await ImportDirectory.open(move.state, { database: "0 to 0", match: "" });
     await expect(move.run()).rejects.toMatchObject({ code: "DATA_DIRECTORY_IN_USE" });
     await open.close();
-    await expect(ImportDirectory.open(move.state, { source: move.source.name, match: "b*" })).rejects.toThrow(
+    await expect(ImportDirectory.open(move.state, { database: "0 to 0", match: "b*" })).rejects.toThrow(
       /whose match is "", not "b\*"/,
     );
     const other = await connect(`quipu://127.0.0.1:${(await openTestDoor()).port}`);

@@ -120,6 +120,29 @@ describe.skipIf(!hasRedis())("with a real Redis", () => {
     }
   });
 
+  test("no database is left out without a word, and each arrives in the database with its number", async () => {
+    const quipu = (...words: readonly string[]): ReturnType<typeof runCli> =>
+      runCli(words, { QUIPU_ENDPOINT: server.url });
+    const directory = path.join(root, "databases");
+    mkdirSync(directory);
+    const shell = (command: string): Promise<string> => inShell(command, directory);
+    await shell(
+      "old -n 2 MSET credit 250 plan 1 invoice:1 9; old -n 2 HSET user logins 1; redis Q.RULE SET invoice: ONLYUP",
+    );
+    const refused = { code: 2, stderr: expect.stringMatching(/has keys in databases? (0, )?2, /) };
+    expect(await quipu("import", address(), "--verify")).toMatchObject(refused);
+    const words = ["import", `${address()}/2`, "--counters", "credit", "--state", path.join(directory, "state")];
+    expect(await quipu(...words)).toMatchObject({ code: 0, stdout: expect.stringContaining("created: 4") });
+    await shell("old -n 2 MSET credit 255 plan 2; redis -n 2 INCR credit");
+    expect(await quipu(...words)).toMatchObject({ code: 0 });
+    expect(await shell("redis --raw -n 2 MGET credit plan invoice:1; redis --raw EXISTS credit")).toBe("256\n2\n9\n0");
+    expect(await quipu("export")).toMatchObject({ ...refused, stdout: "" });
+    expect(await quipu("export", "--prefix", "other")).toMatchObject({ code: 0 });
+    await shell("quipu export --database 2 two.jsonl && quipu import two.jsonl --database 3");
+    await shell("quipu export --database 3 --format redis | old --pipe");
+    expect(await shell("old --raw -n 3 GET credit")).toBe("256");
+  });
+
   interface RunningImport {
     readonly process: ChildProcess;
     readonly ended: Promise<number | null>;
@@ -128,7 +151,7 @@ describe.skipIf(!hasRedis())("with a real Redis", () => {
   }
 
   function startImport(match: string): RunningImport {
-    const process = spawn(program, ["import", address(), "--match", match], {
+    const process = spawn(program, ["import", address(), "--match", match, "--counters", match], {
       cwd: root,
       env: environment(),
       stdio: "ignore",

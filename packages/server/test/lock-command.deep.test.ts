@@ -1,9 +1,9 @@
 /** `quipu lock` with real processes and signals. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ChildServer } from "../src/local-cell/child-server.ts";
 import { type CliResult, runCli } from "./run-cli.ts";
 import { temporaryDirectory } from "./temporary.ts";
@@ -32,6 +32,15 @@ async function started(file: string, ...words: readonly string[]): Promise<Child
   return child;
 }
 
+function isAlive(pid: number): boolean {
+  try {
+    // A zombie that nobody waits for counts as ended.
+    return !/^State:\s+Z/m.test(readFileSync(`/proc/${pid}/status`, "utf8"));
+  } catch {
+    return false;
+  }
+}
+
 test("the command has the token, and its exit code becomes that of quipu lock", async () => {
   const script = 'echo "$QUIPU_LOCK_NAME $QUIPU_LOCK_TOKEN"; exit 7';
   expect(await lock("job", "--", "sh", "-c", script)).toEqual({ code: 7, stdout: "job 1\n", stderr: "" });
@@ -53,6 +62,38 @@ test("a second command waits for the first, or does not run; signals reach the c
   expect(await next).toMatchObject({ code: 0, stdout: "my turn\n" });
 });
 
+test.each([
+  ["without a terminal", (line: string) => ["sh", "-c", line]],
+  ["in a terminal", (line: string) => ["script", "-qec", `${line}; sleep 600`, "/dev/null"]],
+])("%s: if quipu lock is killed, the command ends with all that it has started", async (name, inside) => {
+  const file = path.join(directory, name.replaceAll(" ", "-"));
+  writeFileSync(`${file}.sh`, `setsid sleep 600 & a=$!; sleep 600 & echo $PPID $$ $a $! > ${file}; wait`);
+  const [program = "", ...words] = inside(`${quipu} lock '${name}' --endpoint ${endpoint} -- sh ${file}.sh`);
+  const outer = spawn(program, words, { stdio: ["pipe", "ignore", "ignore"] });
+  onTestFinished(() => void outer.kill("SIGKILL"));
+  await until(() => existsSync(file) && readFileSync(file, "utf8").endsWith("\n"), startMsMax);
+  const pids = readFileSync(file, "utf8").split(" ").map(Number);
+  onTestFinished(() => pids.filter(isAlive).forEach((pid) => process.kill(pid, "SIGKILL")));
+  process.kill(pids[0] as number, "SIGKILL");
+  await until(() => !pids.some(isAlive));
+});
+
+test.each(["setsid", "env -i"])("a process that the command leaves behind keeps the lock: %s", async (prefix) => {
+  const script = `${prefix} sleep 600 >/dev/null 2>&1 & echo $!; exit 3`;
+  const words = ["lock", "left", "--endpoint", endpoint, "--", "sh", "-c", script];
+  const child = spawn(quipu, words, { stdio: ["ignore", "pipe", "pipe"] });
+  const exited = once(child, "exit");
+  const told = Promise.race([once(child.stderr, "data"), exited]);
+  const left = Number(String(await once(child.stdout, "data")));
+  try {
+    expect(String(await told)).toContain(`keeping the lock left until its processes have too: ${left}`);
+    expect(await lock("left", "--wait", "0s", "--", "true")).toMatchObject({ code: 1 });
+  } finally {
+    process.kill(left, "SIGKILL");
+  }
+  expect(await exited).toEqual([3, null]);
+});
+
 test("if the lock is lost, the command ends with all that it has started", async () => {
   const file = path.join(directory, "pids");
   const script = `trap '' TERM; sleep 600 & echo $! > ${file}; wait; wait`;
@@ -60,14 +101,5 @@ test("if the lock is lost, the command ends with all that it has started", async
   const grandchild = Number(readFileSync(file, "utf8"));
   server.killNow();
   expect(await once(child, "exit")).toEqual([1, null]);
-  const isAlive = (): boolean => {
-    try {
-      process.kill(grandchild, 0);
-      // A zombie that nobody waits for counts as ended.
-      return !/^State:\s+Z/m.test(readFileSync(`/proc/${grandchild}/status`, "utf8"));
-    } catch {
-      return false;
-    }
-  };
-  await until(() => !isAlive());
+  await until(() => !isAlive(grandchild));
 });

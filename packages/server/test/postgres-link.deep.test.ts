@@ -12,12 +12,11 @@ const waitMsMax = 20_000;
 describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL", { timeout: 120_000 }, () => {
   let postgres: Postgres;
   let primary = "";
-  let standby = "";
   let client: pg.Client;
 
   beforeAll(async () => {
     postgres = await startPostgres({ hasReplica: true });
-    [primary = "", standby = ""] = postgres.endpoints;
+    [primary = ""] = postgres.endpoints;
     client = await connect(primary);
   }, 120_000);
   afterAll(async () => {
@@ -45,14 +44,6 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     }, waitMsMax);
   }
 
-  test("a standby, which accepts no LISTEN, is left without open connections", async () => {
-    const link = linkTo(standby, { channel: "c" });
-    for (let i = 0; i < 5; i++) await expect(link.query("SELECT 1")).rejects.toThrow(/LISTEN/);
-    const other = await connect(standby);
-    await untilNoneIsOpen(other);
-    await other.end();
-  });
-
   test("a statement that gets no answer in time does not go on waiting in the server", async () => {
     await client.query("CREATE TABLE held AS SELECT 1 AS id");
     const other = await connect(primary);
@@ -68,13 +59,13 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     const address = primary.replace(/postgres$/, "latin");
     const latin = await connect(address);
     onTestFinished(() => latin.end());
-    const rows = new PostgresRows({ address, listens: false, onNotify: () => undefined });
+    const rows = new PostgresRows(address);
     onTestFinished(() => rows.close());
     await rows.create();
     await latin.query("INSERT INTO quipu_commands (command) VALUES ('NONSENSE')");
     const [row] = (await rows.exchange(nothingSettled, 10)) ?? [];
     const refused = [{ row: row as CommandRow, error: "ERR unknown command 'caf\u00E9\0 \u65E5\u{1F600}'" }];
-    expect(await rows.exchange({ done: [], refused }, 10)).toEqual([]);
+    expect(await rows.exchange({ ...nothingSettled, refused }, 10)).toEqual([]);
     expect((await latin.query("SELECT error FROM quipu_commands")).rows).toEqual([
       { error: "ERR unknown command 'caf\u00E9? ??'" },
     ]);
@@ -99,7 +90,7 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     // The server itself would write them down after this time.
     await client.query("ALTER SYSTEM SET wal_writer_delay = '10s'");
     await client.query("SELECT pg_reload_conf()");
-    const rows = new PostgresRows({ address: primary, listens: false, onNotify: () => undefined });
+    const rows = new PostgresRows(primary);
     onTestFinished(() => rows.close());
     await rows.create();
     const application = await connect(primary);

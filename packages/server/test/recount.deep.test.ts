@@ -3,8 +3,12 @@ import path from "node:path";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import pg from "pg";
 import { connect } from "quipudb-client";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { schema } from "../src/commands-table/schema.ts";
 import { ChildServer } from "../src/local-cell/child-server.ts";
+import { truthOfPostgres } from "../src/transfer/postgres-truth.ts";
+import { QuipuReader } from "../src/transfer/quipu-reader.ts";
+import { recount, type RecountResult } from "../src/transfer/recount.ts";
 import { runCli } from "./run-cli.ts";
 import { temporaryDirectory } from "./temporary.ts";
 
@@ -17,7 +21,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
   let server: ChildServer;
 
   beforeAll(async () => {
-    postgres = await startPostgres();
+    postgres = await startPostgres({ hasReplica: true, settings: ["max_prepared_transactions=2"] });
     database = new pg.Pool({ connectionString: address(), max: 8 });
     await database.query("CREATE TABLE orders (item text NOT NULL, amount integer NOT NULL)");
     const extraArguments = ["--log-level", "warn"];
@@ -62,6 +66,58 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
       code: 0,
       stdout: expect.stringContaining('"drifts": []'),
     });
+  });
+
+  /** Mends the counters `left:…` by the table `stock`. */
+  async function mend(source = address(), sql = "SELECT item, amount FROM stock"): Promise<RecountResult> {
+    const [target, reader] = await Promise.all([connect(server.url), QuipuReader.open(server.url)]);
+    const options = { reader, target, prefix: "left:", settle: async () => undefined, id: `mend ${mends++}` };
+    try {
+      return await recount({ ...options, truth: truthOfPostgres(source, sql, "left:") });
+    } finally {
+      reader.close();
+      await target.close();
+    }
+  }
+  let mends = 0;
+
+  test("rows that may be old, hidden or misnamed mend nothing", async () => {
+    await database.query(`CREATE TABLE stock (item text, amount integer); INSERT INTO stock VALUES ('cap', 4), ('hat', 2);
+      CREATE MATERIALIZED VIEW stock_view AS SELECT * FROM stock;
+      CREATE ROLE tenant LOGIN; GRANT SELECT ON stock TO tenant;
+      ALTER TABLE stock ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON stock USING (item = 'cap')`);
+    await expect(mend(postgres.endpoints[1], "SELECT 'cap', 1")).rejects.toThrow("this server is a standby");
+    await expect(mend(address(), "SELECT * FROM stock_view")).rejects.toThrow("stock_view is a materialized view");
+    await expect(mend(address().replace("postgres@", "tenant@"))).rejects.toThrow(/row-level security.*BYPASSRLS/);
+    await expect(mend(address(), "SELECT item::char(8), amount FROM stock")).rejects.toThrow('"cap     " is padded');
+    expect(await mend()).toMatchObject({ compared: 2, mended: 2 });
+  });
+
+  test("what is still on its way to Quipu or to the database is not mended", async () => {
+    const problems = async (): Promise<unknown> =>
+      (await mend()).drifts.map(({ key, problem }) => [key, problem]).toSorted();
+    await database.query(schema);
+    onTestFinished(async () => void (await database.query("DROP TABLE quipu_commands")));
+    await database.query(
+      "UPDATE stock SET amount = amount + 1; INSERT INTO quipu_commands (command) VALUES ('INCR left:cap')",
+    );
+    const waits = expect.stringContaining("row 1 of quipu_commands waits");
+    expect(await problems()).toEqual([
+      ["left:cap", waits],
+      ["left:hat", waits],
+    ]);
+    await database.query("UPDATE quipu_commands SET error = 'OUTOFBOUNDS'");
+    expect(await problems()).toEqual([
+      ["left:cap", expect.stringContaining("was refused")],
+      ["left:hat", undefined],
+    ]);
+    await database.query("DELETE FROM quipu_commands");
+    await database.query("BEGIN; UPDATE stock SET amount = 4 WHERE item = 'cap'; PREPARE TRANSACTION 'late'");
+    expect(await problems()).toEqual([
+      ["left:cap", expect.stringContaining("a prepared transaction has written to stock")],
+    ]);
+    await database.query("COMMIT PREPARED 'late'");
+    expect(await problems()).toEqual([]);
   });
 
   test("a query that fails, or changes something, is refused", async () => {

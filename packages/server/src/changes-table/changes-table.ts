@@ -7,9 +7,10 @@ import { randomUUID } from "node:crypto";
 import { QuipuError } from "@quipu/core";
 import pg from "pg";
 import { changing, PostgresLink } from "../commands-table/postgres-link.ts";
+import { requireAllRows } from "../commands-table/row-security.ts";
 import { charactersLacking, hasAny } from "../commands-table/server-encoding.ts";
 import { tableNameSql } from "../commands-table/table-name.ts";
-import { schema, upgrade } from "./schema.ts";
+import { schema, writerSetting } from "./schema.ts";
 
 export interface Progress {
   /** Null: not all counters have been read. */
@@ -44,26 +45,27 @@ export class ChangesTable {
     this.#onLeftOut = onLeftOut;
   }
 
-  /** @throws QuipuError INVALID_CONFIGURATION: there is no table, and it is not to be created; or it is that of an older version */
+  /** @throws QuipuError INVALID_CONFIGURATION: there is no table, and it is not to be created; or it cannot be kept right */
   async prepare(creates: boolean): Promise<void> {
     const [row] = await this.#link.query<{ readonly found: boolean }>(
       "SELECT to_regclass('quipu_changes') IS NOT NULL AS found",
     );
-    if (row?.found === true) return await this.#requireVersion();
+    if (row?.found === true) return await this.#requireUsable();
     if (creates) await this.#link.query(schema);
     else throw new QuipuError("INVALID_CONFIGURATION", "the database has no table quipu_changes: add --create");
   }
 
-  /** Before the first release, the table had another column instead. */
-  async #requireVersion(): Promise<void> {
-    const columns = await this.#link.query(
-      "SELECT FROM pg_attribute WHERE attrelid = to_regclass('quipu_changes_position') AND attname = 'version' AND NOT attisdropped",
-    );
-    if (columns.length > 0) return;
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `the table quipu_changes_position is that of an older version of Quipu. Change it, and start again:\n  ${upgrade}`,
-    );
+  /** @throws QuipuError INVALID_CONFIGURATION: this process would not notice that rows are wrong or missing */
+  async #requireUsable(): Promise<void> {
+    const whole = await this.#link.query(`SELECT FROM pg_trigger
+WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill' AND tgenabled IN ('O', 'A')
+  AND to_regclass('quipu_changes_position') IS NOT NULL`);
+    if (whole.length === 0) {
+      const text =
+        "the table quipu_changes, its trigger quipu_changes_refill or the table quipu_changes_position is missing or disabled: run DROP TABLE IF EXISTS quipu_changes, and start again with --create";
+      throw new QuipuError("INVALID_CONFIGURATION", text);
+    }
+    for (const table of ["quipu_changes", "quipu_changes_position"]) await requireAllRows(this.#link, table);
   }
 
   /** The lock of the processes that write into this table has it in its name. */
@@ -74,9 +76,13 @@ export class ChangesTable {
 
   /** How far the table is. From here on, this process writes. */
   async progress(): Promise<Progress> {
+    await this.#requireUsable();
     const prefix = pg.escapeLiteral(this.#prefix);
+    // If somebody has deleted the position, the next round must still differ from that of all rows.
     const [row] = await this.#link.query<PositionRow>(`${changing}
-INSERT INTO quipu_changes_position (prefix, round, version) VALUES (${prefix}, 0, '${randomUUID()}') ON CONFLICT DO NOTHING;
+INSERT INTO quipu_changes_position (prefix, round, version)
+SELECT ${prefix}, (SELECT coalesce(max(round), 0) FROM quipu_changes WHERE starts_with(key, ${prefix})), '${randomUUID()}'
+WHERE NOT EXISTS (SELECT FROM quipu_changes_position WHERE prefix = ${prefix}) ON CONFLICT DO NOTHING;
 SELECT position, round, version FROM quipu_changes_position WHERE prefix = ${prefix}`);
     if (row === undefined) throw new QuipuError("CONNECTION_LOST", "quipu_changes_position was emptied just now");
     this.#version = row.version;
@@ -86,12 +92,13 @@ SELECT position, round, version FROM quipu_changes_position WHERE prefix = ${pre
 
   /** False: the table is not as this process left it. Call {@link ChangesTable.progress}, and continue from there. */
   async isAsLeft(): Promise<boolean> {
+    await this.#requireUsable();
     const rows = await this.#link.query(`SELECT FROM quipu_changes_position WHERE ${this.#isAsLeft()}`);
     return rows.length > 0;
   }
 
   /**
-   * One statement: all or nothing. If it fails, it can be repeated. `isComplete`: counters of older rounds do not exist any more.
+   * One statement: all or nothing. If it fails, it can be repeated. `isComplete`: counters of other rounds do not exist any more.
    *
    * Resolves to false if the table is not as this process left it; see {@link ChangesTable.isAsLeft}. Then nothing is written.
    */
@@ -103,8 +110,9 @@ SELECT position, round, version FROM quipu_changes_position WHERE prefix = ${pre
     const keysOf = (some: typeof entries): string =>
       `ARRAY[${some.map(([key]) => pg.escapeLiteral(key)).join()}]::text[]`;
     const at = position === null ? "NULL" : pg.escapeLiteral(position);
-    const older = `starts_with(key, ${pg.escapeLiteral(this.#prefix)}) AND round < ${round}`;
+    const older = `starts_with(key, ${pg.escapeLiteral(this.#prefix)}) AND round <> ${round}`;
     const rows = await this.#link.query(`${changing}
+SET LOCAL ${writerSetting} = on;
 WITH held AS (
   UPDATE quipu_changes_position SET position = ${at}, round = ${round}, version = '${this.#nextVersion}'
   WHERE ${this.#isAsLeft()}

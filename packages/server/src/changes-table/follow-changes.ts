@@ -37,7 +37,9 @@ export async function followChanges(options: FollowOptions): Promise<void> {
       progress = await (progress.position === null ? readAll(options, progress) : follow(options, progress));
     }
     if (signal.aborted) return;
-    onTrouble("the database went back to an earlier state, or another process writes; continuing from what is there");
+    onTrouble(
+      "somebody else has changed the table, or the database went back to an earlier state; making the table right again",
+    );
     await pause(retryMs);
   }
 }
@@ -64,10 +66,15 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
   let unwritten = new Map<string, bigint | null>();
   let last = position;
   let isAsLeft = true;
+  let isLookDue = false;
   let writing: Promise<void> | undefined;
   const write = async (): Promise<void> => {
-    if (unwritten.size === 0) isAsLeft = (await persistently(options, () => table.isAsLeft())) ?? true;
-    while (isAsLeft && unwritten.size > 0 && !signal.aborted) {
+    while (isAsLeft && (isLookDue || unwritten.size > 0) && !signal.aborted) {
+      if (isLookDue) {
+        isAsLeft = (await persistently(options, () => table.isAsLeft())) ?? true;
+        isLookDue = false;
+        continue;
+      }
       const values = unwritten;
       const progress = { position: last, round };
       unwritten = new Map();
@@ -82,6 +89,7 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
     writing.catch(() => failing.abort());
   };
   const look = (): void => {
+    isLookDue = true;
     startWriting();
     cancelLook = clock.setTimer(lookMs, look);
   };

@@ -1,8 +1,14 @@
 /** The table `quipu_changes`: the last value of each counter, for joins and reports. `quipu changes` keeps it up to date. */
 
+/** `quipu changes` sets this in its own transactions. */
+export const writerSetting = "quipu.writes_changes";
+
 /**
  * `round` belongs to `quipu changes`: after it has read all counters anew, rows of an older round are those of counters that no longer exist.
  * The second table says up to where changes are written down. `version` is another one after each write (decision 0058).
+ *
+ * If anybody else changes the rows, the trigger forgets all positions, so that the counters are read anew. It runs before the statement, so that
+ * both writers lock the position first, and with the rights of its owner, so that the other writer needs none for the second table.
  */
 export const schema: string = `CREATE TABLE quipu_changes (
   key text PRIMARY KEY,
@@ -10,6 +16,7 @@ export const schema: string = `CREATE TABLE quipu_changes (
   changed_at timestamptz NOT NULL DEFAULT now(),
   round bigint NOT NULL
 ) WITH (fillfactor = 70);
+DROP TABLE IF EXISTS quipu_changes_position;
 CREATE TABLE quipu_changes_position (
   prefix text PRIMARY KEY,
   position text,
@@ -17,8 +24,15 @@ CREATE TABLE quipu_changes_position (
   version uuid NOT NULL
 );
 COMMENT ON TABLE quipu_changes IS 'The counters of Quipu, kept up to date by "quipu changes"';
+CREATE OR REPLACE FUNCTION quipu_changes_refill() RETURNS trigger LANGUAGE plpgsql
+  SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF current_setting('${writerSetting}', true) IS DISTINCT FROM 'on' THEN
+    EXECUTE format('UPDATE %I.quipu_changes_position SET position = NULL, version = gen_random_uuid()', TG_TABLE_SCHEMA);
+  END IF;
+  RETURN NULL;
+END $$;
+REVOKE ALL ON FUNCTION quipu_changes_refill FROM PUBLIC;
+CREATE TRIGGER quipu_changes_refill BEFORE INSERT OR UPDATE OF key, value, round OR DELETE OR TRUNCATE ON quipu_changes
+  FOR EACH STATEMENT EXECUTE FUNCTION quipu_changes_refill();
 `;
-
-/** Positions stay as they are. Any version will do: the next write leaves another one. */
-export const upgrade =
-  "ALTER TABLE quipu_changes_position DROP COLUMN IF EXISTS token, ADD COLUMN version uuid NOT NULL DEFAULT md5('')::uuid;";

@@ -19,7 +19,8 @@ The table has a row for each counter, for joins and reports:
 
   SELECT items.name, c.value FROM items JOIN quipu_changes AS c ON c.key = 'stock:' || items.id
 
-It follows some milliseconds later. After a stop or a crash, it continues where it was. Start it on several machines: one of them does the work, and
+It follows some milliseconds later. After a stop or a crash, it continues where it was. If somebody empties or changes the table, it
+fills it anew. Whenever the table falls behind, the log says why. Start it on several machines: one of them does the work, and
 another one continues if it fails. Prefixes of different processes must not overlap.
 
 Example:

@@ -10,7 +10,6 @@ export function commandsCommand(): Command {
     .argument("[ADDRESS]", "postgresql://user:password@host/database")
     .option("--create", "create the table quipu_commands if there is none")
     .option("--schema", "print the SQL that creates the table, for your migrations, and exit")
-    .option("--no-listen", "do not use LISTEN; behind PgBouncer in transaction mode, rows then wait for up to 0.1 s")
     .addOption(new Option("--log-level <LEVEL>", "least severe messages to log").choices(logLevels).default("info"))
     .addOption(endpointOption("address of the server, http://host:port or quipu://host:port,host:port"))
     .addHelpText(
@@ -23,8 +22,11 @@ Your application inserts commands in the transactions that change its own rows:
   INSERT INTO quipu_commands (command) VALUES ('INCRBY stock:7 -2');
   COMMIT;
 
-Each command runs once, right after the commit, whatever crashes. Then its row is deleted. A command that Quipu refuses stays, with
-the reason in the column error. Commands on the same key run in the order of their rows.
+Each command runs once, right after the commit, whatever crashes. Then its row is deleted. If Quipu refuses the command, or replies no
+(GONE, a failed Q.CAS or SET NX), the row stays, with the reason in the column error. Commands on the same key run in the order of their rows.
+
+To read the result, put an id of your own into the column reference. Such a row stays until you delete it, with done_at or error, and
+the reply as JSON. So does the row of a command whose reply only you can judge, such as a script.
 
 Start it on several machines: one of them does the work, and another one continues if it fails.
 

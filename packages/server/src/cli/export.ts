@@ -4,9 +4,12 @@ import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 import { Command, Option } from "commander";
 import { fileProblem } from "../file-problem.ts";
+import { databaseCount } from "../resp/limits.ts";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "../transfer/export.ts";
 import { formatOf } from "../transfer/import-file.ts";
 import { QuipuReader } from "../transfer/quipu-reader.ts";
+import { databaseIn, withDatabase } from "../transfer/resp-address.ts";
+import { databaseOption, requireOnlyDatabaseZero } from "./databases.ts";
 import { respAddressOf } from "./endpoint.ts";
 import { AlreadyReported } from "./exit.ts";
 import { endpointOption } from "./output.ts";
@@ -16,6 +19,7 @@ import { formatCount } from "./terminal/table.ts";
 interface ExportCommandOptions {
   readonly endpoint: string;
   readonly prefix: string;
+  readonly database?: number;
   readonly format?: ExportFormat;
 }
 
@@ -27,6 +31,7 @@ export function exportCommand(): Command {
     .addOption(
       new Option("--format <FORMAT>", "default: by the name of the file, otherwise jsonl").choices(exportFormats),
     )
+    .addOption(databaseOption("the database to export; needed if others than 0 have keys"))
     .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
     .addHelpText(
       "after",
@@ -48,7 +53,13 @@ Examples:
 
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
   const format = options.format ?? formatOf(file) ?? "jsonl";
-  const reader = await QuipuReader.open(await respAddressOf(options.endpoint, process.env));
+  const address = await respAddressOf(options.endpoint, process.env);
+  const database = options.database ?? databaseIn(address);
+  if (database === undefined) {
+    const advice = "export each to a file of its own, with --database";
+    requireOnlyDatabaseZero("Quipu", await databasesWithKeys(address, options.prefix), advice);
+  }
+  const reader = await QuipuReader.open(withDatabase(address, database ?? 0));
   let output: Output | undefined;
   try {
     const total = options.prefix === "" ? { total: await reader.keyCount() } : {};
@@ -58,6 +69,7 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
       reader,
       format,
       prefix: options.prefix,
+      database: database ?? 0,
       write: output.write,
       onProgress: (entries) => bar.update(entries),
     });
@@ -68,6 +80,15 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
     output?.discard();
     reader.close();
   }
+}
+
+async function databasesWithKeys(address: string, prefix: string): Promise<readonly number[]> {
+  const used: number[] = [];
+  for (let database = 0; database < databaseCount; database++) {
+    const reader = await QuipuReader.open(withDatabase(address, database));
+    if (await reader.hasKeys(prefix).finally(() => reader.close())) used.push(database);
+  }
+  return used;
 }
 
 function describe({ omitted }: ExportResult): void {

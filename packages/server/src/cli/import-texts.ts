@@ -23,22 +23,33 @@ export function describeReport(report: Report, source: string, seconds: number):
       .map(([what, count]) => `${what}: ${formatCount(count)}`)
       .join(", "),
   ];
-  const skipped = Object.entries(report.skipped);
-  // Types of Redis are single words.
-  const types = skipped.filter(([what]) => !what.includes(" ")).map(([type, count]) => `${formatCount(count)} ${type}`);
-  if (types.length > 0) lines.push(`skipped, because Quipu has only counters, strings and hashes: ${types.join(", ")}`);
-  for (const [what, count] of skipped) if (what.includes(" ")) lines.push(`skipped: ${formatCount(count)} × ${what}`);
+  lines.push(...describeSkipped(report.skipped));
   lines.push(...describeBadLines(report.badLines, report.badLineCount));
   if (report.problemCount > 0) {
     lines.push(`problems with ${countOf(report.problemCount, "key")}:`);
     const shown = report.problems.slice(0, linesShown);
     lines.push(...shown.map(({ key, why }) => `  ${key}: ${why}`), ...others(report.problemCount - shown.length));
   }
+  if (report.conflicts !== undefined) {
+    const { file, count, first } = report.conflicts;
+    lines.push(`${countOf(count, "conflict")} in ${file}; correct these keys in Quipu, then delete the file:`);
+    lines.push(...first.slice(0, linesShown).map((line) => `  ${line}`), ...others(count - linesShown));
+  }
   if (report.isStopped) lines.push("The import was stopped. Run the same command again to continue.");
   return lines.filter((line) => line !== "").join("\n");
 }
 
-export function describeComparison(result: Comparison, badLines: readonly BadLine[], badLineCount: number): string {
+function describeSkipped(counts: Report["skipped"]): readonly string[] {
+  const skipped = Object.entries(counts);
+  // Types of Redis are single words.
+  const types = skipped.filter(([what]) => !what.includes(" ")).map(([type, count]) => `${formatCount(count)} ${type}`);
+  const lines =
+    types.length > 0 ? [`skipped, because Quipu has only counters, strings and hashes: ${types.join(", ")}`] : [];
+  for (const [what, count] of skipped) if (what.includes(" ")) lines.push(`skipped: ${formatCount(count)} × ${what}`);
+  return lines;
+}
+
+export function describeComparison(result: Comparison, { badLines, badLineCount, skipped }: Report): string {
   const { compared, same, changing, missing, different, differences } = result;
   const counts = [
     `${formatCount(same)} the same in Quipu`,
@@ -52,7 +63,7 @@ export function describeComparison(result: Comparison, badLines: readonly BadLin
     lines.push("", formatTable([{ title: "key" }, { title: "source" }, { title: "Quipu" }], rows));
     lines.push(...others(missing + different - rows.length));
   }
-  return [...lines, ...describeBadLines(badLines, badLineCount)].join("\n");
+  return [...lines, ...describeSkipped(skipped), ...describeBadLines(badLines, badLineCount)].join("\n");
 }
 
 function describeBadLines(badLines: readonly BadLine[], count: number): readonly string[] {

@@ -82,6 +82,8 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
         async (leadership) => {
           log.info({ token: String(leadership.token) }, "this process does the work");
           await work(leadership, AbortSignal.any([signal, leadership.signal]));
+          if (leadership.signal.aborted)
+            log.warn({}, "this process has lost its lock, and waits until it gets it again");
         },
         { forMs: leaseMs, delayMs, signal },
       );
@@ -96,11 +98,18 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
   }
 }
 
-/** Tells each reason once, until another one or none follows. */
+/** A trouble that lasts is told again after this time, so that it is among the last lines of the log. */
+const reminderMs = 60_000;
+
+/** Tells each reason once in a minute, until another one or none follows. */
 export function changesOf(tell: (why: string) => void): (why: string | undefined) => void {
   let last: string | undefined;
+  let toldAtMs = 0;
   return (why) => {
-    if (why !== last && why !== undefined) tell(why);
+    if (why !== undefined && (why !== last || performance.now() - toldAtMs >= reminderMs)) {
+      toldAtMs = performance.now();
+      tell(why);
+    }
     last = why;
   };
 }

@@ -27,9 +27,11 @@ export function lockCommand(): Command {
       "after",
       `
 The command gets the name of the lock and its fencing token in QUIPU_LOCK_NAME and QUIPU_LOCK_TOKEN. If the lock is lost, for example because
-no server can be reached, the command gets SIGTERM, and soon after SIGKILL. So do all processes that it has started, unless it runs in a terminal.
+no server can be reached, the command gets SIGTERM, and soon after SIGKILL. So do all processes that it has started.
 That is before others can get the lock, unless "quipu lock" itself is paused, for example because the machine sleeps: then the command may go on while
 others have the lock. Writes with Q.FENCE are refused then.
+
+The lock is released when the command and all processes that it has started have ended. If "quipu lock" is killed, they get SIGKILL.
 
 Exit codes: that of the command; 1 if others have the lock for the whole time, or if it was lost.
 

@@ -2,6 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
 import { replyText, type ReplyValue } from "@quipu/protocol";
+import type { WatchOptions } from "quipudb-client";
 import { ChangesTable, type Values } from "../changes-table/changes-table.ts";
 import { followChanges } from "../changes-table/follow-changes.ts";
 import { createLog, type LogLevel } from "../log.ts";
@@ -39,8 +40,10 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
   try {
     await whenReachable(log, () => table.prepare(create));
     const onTrouble = changesOf((why) => log.warn({ why }, "changes have to wait"));
+    const onWatchTrouble = changesOf((why) => log.warn({ why }, "Quipu sends no changes, so the table falls behind"));
     const source = {
-      watch: client.watch.bind(client),
+      watch: (watched: WatchOptions) =>
+        client.watch({ ...watched, onTrouble: (error) => onWatchTrouble(error?.message) }),
       position: () => positionOf(quipu, prefix),
       pages: () => pagesOf(quipu, prefix),
     };

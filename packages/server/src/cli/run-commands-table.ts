@@ -16,7 +16,6 @@ export interface CommandsOptions {
   readonly endpoint: string;
   readonly create?: boolean;
   readonly schema?: boolean;
-  readonly listen: boolean;
   readonly logLevel: LogLevel;
 }
 
@@ -29,7 +28,7 @@ export async function runCommandsTable(address: string | undefined, options: Com
   const log = createLog(options.logLevel);
   const clock = new NodeClock();
   const waker = new Waker(clock);
-  const rows = new PostgresRows({ address: database, listens: options.listen, onNotify: () => waker.notify() });
+  const rows = new PostgresRows(database);
   const quipu = await whenReachable(log, () => respAddressOf(options.endpoint, process.env));
   const client = await whenReachable(log, () => connectTo(quipu, process.env));
   const onTrouble = changesOf((why) => log.warn({ why }, "commands have to wait"));
@@ -42,7 +41,11 @@ export async function runCommandsTable(address: string | undefined, options: Com
     await whenReachable(log, async () => {
       if (options.create === true && (await rows.create())) log.info({}, "created the table quipu_commands");
       // Without the table, the command ends here.
-      await rows.name();
+      const table = await rows.name();
+      const others = await rows.namesakes();
+      if (others.length === 0) return;
+      const text = "other schemas have a table quipu_commands too, and this process does not run their rows";
+      log.warn({ table, others }, `${text}; the search_path of its role chooses the table`);
     });
     const onSettled = ({ refused, open }: Sent): void => {
       if (open === 0) onTrouble(undefined);
@@ -50,7 +53,7 @@ export async function runCommandsTable(address: string | undefined, options: Com
     };
     const service = { rows, sender, waker, pause, onTrouble, onSettled };
     const work = (leadership: Lock, signal: AbortSignal): Promise<void> => {
-      signal.addEventListener("abort", () => waker.notify(), { once: true });
+      signal.addEventListener("abort", () => waker.wake(), { once: true });
       return serveTable(service, leadership, signal);
     };
     await leadUntilStopped("quipu commands", { client, name: () => rows.name(), work, log, onTrouble }, close);

@@ -5,6 +5,7 @@ import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { sizeOf } from "../file-problem.ts";
 import { Comparison, comparePage, type ComparedStores } from "../transfer/compare.ts";
+import { targetOn } from "../transfer/create-entry.ts";
 import { type FileFormat, formatOf, importFile, readRecords } from "../transfer/import-file.ts";
 import { ImportDirectory } from "../transfer/import-directory.ts";
 import { importRedis } from "../transfer/import-redis.ts";
@@ -12,8 +13,10 @@ import type { BoundedEntry } from "../transfer/quipu-reader.ts";
 import { QuipuReader } from "../transfer/quipu-reader.ts";
 import { RedisSource } from "../transfer/redis-source.ts";
 import { Report } from "../transfer/report.ts";
-import { isRespAddress, parseRespAddress } from "../transfer/resp-address.ts";
+import { databaseIn, isRespAddress, parseRespAddress, withDatabase } from "../transfer/resp-address.ts";
 import { openFirst } from "../transfer/resp-link.ts";
+import { SessionLink } from "../transfer/session-link.ts";
+import { requireOnlyDatabaseZero } from "./databases.ts";
 import { connectTo, respAddressOf } from "./endpoint.ts";
 import { AlreadyReported } from "./exit.ts";
 import { describeComparison, describeReport } from "./import-texts.ts";
@@ -25,6 +28,10 @@ export interface ImportCommandOptions {
   readonly output: OutputForm;
   readonly match?: string;
   readonly state: string;
+  readonly counters?: readonly string[];
+  readonly sameSource?: boolean;
+  /** In Quipu. */
+  readonly database?: number;
   readonly overwrite?: boolean;
   readonly verify?: boolean;
   readonly dryRun?: boolean;
@@ -48,7 +55,11 @@ export async function runImport(source: string, options: ImportCommandOptions): 
   }
   const redis = await RedisSource.open(parseRespAddress(source), { match: options.match });
   try {
-    await (isComparing ? compareRedis(redis, options) : fromRedis(redis, options));
+    const from = databaseIn(source);
+    const advice = `name each in the address, as in ${redis.name}/0, with a --state of its own`;
+    if (from === undefined) requireOnlyDatabaseZero(redis.name, await redis.databases(), advice);
+    const settled = { ...options, database: options.database ?? from ?? 0 };
+    await (isComparing ? compareRedis(redis, settled) : fromRedis(redis, from ?? 0, settled));
   } finally {
     redis.close();
   }
@@ -62,9 +73,10 @@ function rdbFile(file: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", text);
 }
 
-async function fromRedis(source: RedisSource, options: ImportCommandOptions): Promise<void> {
+async function fromRedis(source: RedisSource, from: number, options: ImportCommandOptions): Promise<void> {
   const startMs = performance.now();
-  const directory = await ImportDirectory.open(options.state, { source: source.name, match: options.match ?? "" });
+  const names = { database: `${from} to ${options.database}`, match: options.match ?? "" };
+  const directory = await ImportDirectory.open(options.state, names);
   const stop = stopOnInterrupt();
   try {
     const report = await copyFrom(source, directory, options, () => stop.isAsked);
@@ -85,8 +97,7 @@ async function copyFrom(
   const reading = progressBar("reading", total);
   // Begins when the first keys are written, so that its rate is right.
   let writing: Progress | undefined;
-  const address = await respAddressOf(options.endpoint, process.env);
-  const report = await withClient(options, (target) =>
+  const report = await withTarget(options, (target, address) =>
     importRedis({
       target,
       openLink: () => openFirst(address),
@@ -94,6 +105,8 @@ async function copyFrom(
       source,
       directory,
       overwrites: options.overwrite === true,
+      counters: options.counters ?? [],
+      isSameSource: options.sameSource === true,
       nowMs: () => source.nowMs(),
       onRead: (keys) => reading.update(keys),
       onTaken: (keys) => {
@@ -110,8 +123,7 @@ async function copyFrom(
 async function fromFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
   const bytes = fileProgress(file, "importing");
   const startMs = performance.now();
-  const address = await respAddressOf(options.endpoint, process.env);
-  const report = await withClient(options, (target) =>
+  const report = await withTarget(options, (target, address) =>
     importFile({
       target,
       openLink: () => openFirst(address),
@@ -130,10 +142,12 @@ async function fromFile(file: string, format: FileFormat, options: ImportCommand
 function finish(report: Report, source: string, startMs: number, { output }: ImportCommandOptions): void {
   const seconds = (performance.now() - startMs) / 1000;
   printResult(output, Object.assign({}, report, { seconds }), () => describeReport(report, source, seconds));
-  if (report.problemCount > 0 || report.badLineCount > 0 || report.isStopped) throw new AlreadyReported();
+  const hasProblems = report.problemCount > 0 || report.badLineCount > 0 || report.conflicts !== undefined;
+  if (hasProblems || report.isStopped) throw new AlreadyReported();
 }
 
 async function compareRedis(source: RedisSource, options: ImportCommandOptions): Promise<void> {
+  await source.marks();
   const result = new Comparison();
   const bar = progressBar("comparing", options.match === undefined ? await source.keyCount() : undefined);
   await withReader(options, async (reader) => {
@@ -147,8 +161,10 @@ async function compareRedis(source: RedisSource, options: ImportCommandOptions):
       bar.update(result.compared);
     }
   });
+  // Slots may have moved meanwhile.
+  await source.marks();
   bar.finish(result.compared);
-  finishComparison(result, new Report(), options);
+  finishComparison(result, Object.assign(new Report(), { skipped: Object.fromEntries(source.skipped) }), options);
 }
 
 /** Lines that are looked up in Quipu together. */
@@ -175,29 +191,38 @@ async function compareFile(file: string, format: FileFormat, options: ImportComm
   finishComparison(result, report, options);
 }
 
-function finishComparison(result: Comparison, { badLines, badLineCount }: Report, options: ImportCommandOptions): void {
-  const document = Object.assign({}, result, { badLineCount, badLines });
-  printResult(options.output, document, () => describeComparison(result, badLines, badLineCount));
+function finishComparison(result: Comparison, report: Report, options: ImportCommandOptions): void {
+  const { badLines, badLineCount, skipped } = report;
+  const document = Object.assign({}, result, { badLineCount, badLines, skipped });
+  printResult(options.output, document, () => describeComparison(result, report));
   if (result.missing + result.different + badLineCount > 0) throw new AlreadyReported();
 }
 
-async function withClient<Result>(
-  { endpoint }: ImportCommandOptions,
-  use: (client: Client) => Promise<Result>,
+/** `use` also gets the address of the database, for more connections. */
+async function withTarget<Result>(
+  { endpoint, database = 0 }: ImportCommandOptions,
+  use: (target: Pick<Client, "run" | "setRule">, address: string) => Promise<Result>,
 ): Promise<Result> {
-  const client = await connectTo(endpoint, process.env);
+  const server = await respAddressOf(endpoint, process.env);
+  const address = withDatabase(server, database);
+  const client = await connectTo(server, process.env);
+  const link = new SessionLink(() => openFirst(address), pause);
   try {
-    return await use(client);
+    if (database === 0) return await use(client, address);
+    // A database that Quipu does not have is refused here, not for each key.
+    (await openFirst(address)).close();
+    return await use({ ...targetOn(link), setRule: client.setRule.bind(client) }, address);
   } finally {
-    await client.close();
+    await Promise.all([client.close(), link.close()]);
   }
 }
 
 async function withReader(
-  { endpoint }: ImportCommandOptions,
+  { endpoint, database }: ImportCommandOptions,
   use: (reader: QuipuReader) => Promise<void>,
 ): Promise<void> {
-  const reader = await QuipuReader.open(await respAddressOf(endpoint, process.env));
+  const address = await respAddressOf(endpoint, process.env);
+  const reader = await QuipuReader.open(withDatabase(address, database ?? databaseIn(address) ?? 0));
   try {
     await use(reader);
   } finally {

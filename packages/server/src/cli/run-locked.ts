@@ -1,11 +1,10 @@
 /** `quipu lock`: takes the lock, runs the command, and stops it if the lock is lost. */
-import { type ChildProcess, spawn } from "node:child_process";
-import { constants } from "node:os";
-import { isatty } from "node:tty";
+import { setTimeout as pause } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
 import type { Lock } from "quipudb-client";
 import { connectTo } from "./endpoint.ts";
 import { ExitWith } from "./exit.ts";
+import { LockedJob } from "./locked-job.ts";
 
 export interface LockedOptions {
   readonly endpoint: string;
@@ -42,50 +41,56 @@ export async function runLocked(name: string, words: readonly string[], options:
 /** Signals that are meant for the command. A terminal sends SIGINT to both. */
 const forwarded: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"];
 
-/** Resolves to the exit code of the command. */
-function run(lock: Lock, [file = "", ...args]: readonly string[], graceMs: number): Promise<number> {
-  const hasTerminal = isatty(0);
-  const env = { ...process.env, QUIPU_LOCK_NAME: lock.name, QUIPU_LOCK_TOKEN: lock.token.toString() };
-  // In a process group of its own, it can be stopped with everything that it has started. But there it could not read from a terminal.
-  const child = spawn(file, args, { stdio: "inherit", env, detached: !hasTerminal });
-  const handlers = forwarded.map((signal) => {
-    const forward = (): void => {
-      if (signal !== "SIGINT" || !hasTerminal) signalAll(child, signal, hasTerminal);
-    };
-    process.on(signal, forward);
-    return () => void process.removeListener(signal, forward);
-  });
+/** Between two looks for processes that the command has left. Each reads two small files for every process of the machine. */
+const lookMs = 100;
+
+/** Resolves to the exit code of the command, when all its processes have ended. */
+async function run(lock: Lock, words: readonly string[], graceMs: number): Promise<number> {
+  const environment = { ...process.env, QUIPU_LOCK_NAME: lock.name, QUIPU_LOCK_TOKEN: lock.token.toString() };
+  const job = new LockedJob(words, environment);
+  let hasExited = false;
+  const forward = (signal: NodeJS.Signals): void => {
+    if (signal !== "SIGINT" || !job.hasTerminal) job.signal(signal);
+    // Processes that a shell has put into the background ignore SIGINT.
+    else if (hasExited) job.signal("SIGTERM");
+  };
+  for (const signal of forwarded) process.on(signal, forward);
   let killTimer: NodeJS.Timeout | undefined;
+  // Again and again, because a process may start another one meanwhile.
+  const kill = (): void => {
+    job.signal("SIGKILL");
+    killTimer = setTimeout(kill, lookMs);
+  };
   const stop = (): void => {
-    signalAll(child, "SIGTERM", hasTerminal);
-    killTimer = setTimeout(() => signalAll(child, "SIGKILL", hasTerminal), graceMs);
+    job.signal("SIGTERM");
+    killTimer = setTimeout(kill, graceMs);
   };
   lock.signal.addEventListener("abort", stop, { once: true });
   if (lock.signal.aborted) stop();
-  const end = (): void => {
+  try {
+    const code = await job.exited;
+    hasExited = true;
+    await untilNoneIsLeft(job, lock);
+    return code;
+  } finally {
     clearTimeout(killTimer);
     lock.signal.removeEventListener("abort", stop);
-    for (const remove of handlers) remove();
-    // What it has started may still run.
-    if (lock.signal.aborted) signalAll(child, "SIGKILL", hasTerminal);
-  };
-  return new Promise((resolve, reject) => {
-    child.once("error", (cause) => {
-      end();
-      reject(new QuipuError("INVALID_CONFIGURATION", `${file} cannot be started: ${cause.message}`, { cause }));
-    });
-    child.once("exit", (code, signal) => {
-      end();
-      resolve(code ?? 128 + (signal === null ? 0 : constants.signals[signal]));
-    });
-  });
+    for (const signal of forwarded) process.removeListener(signal, forward);
+    job.close();
+  }
 }
 
-function signalAll({ pid }: ChildProcess, signal: NodeJS.Signals, hasTerminal: boolean): void {
-  if (pid === undefined) return;
-  try {
-    process.kill(hasTerminal ? pid : -pid, signal);
-  } catch {
-    // It has ended.
+async function untilNoneIsLeft(job: LockedJob, { name, signal }: Lock): Promise<void> {
+  // Twice, because one look misses a process that starts another one and ends meanwhile.
+  const isOver = (): boolean => job.processes().length === 0 && job.processes().length === 0;
+  for (let looks = 0; !isOver(); looks++) {
+    // Not at once: most end a moment after the command.
+    if (looks === 5 && !signal.aborted) {
+      const left = job.processes().join(", ");
+      process.stderr.write(
+        `quipu: the command has ended; keeping the lock ${name} until its processes have too: ${left}\n`,
+      );
+    }
+    await pause(lookMs);
   }
 }

@@ -11,6 +11,7 @@ import type { CommandArguments } from "../resp/command-arguments.ts";
 import { nameAt } from "../resp/command-arguments.ts";
 import { wordsOf } from "./command-words.ts";
 import { type Answer, type CommandLink, PatientLinks } from "./patient-links.ts";
+import { jsonOf, meaningOf } from "./reply-meaning.ts";
 import type { CommandRow, Settled } from "./row.ts";
 import { doubtsMax, Reign, Round, type Sending, type Verdict } from "./sending.ts";
 import { accessOf, wavesOf } from "./waves.ts";
@@ -85,8 +86,8 @@ export class OnceSender {
     for (const wave of wavesOf(sendings)) {
       if (!(await this.#settleWave(wave, answers, { round, fence, signal }))) return undefined;
     }
-    const { done, refused, open } = round;
-    return { done, refused, open, needsNewToken: round.needsNewToken || reign.doubts.size > doubtsMax };
+    const { done, answered, refused, open } = round;
+    return { done, answered, refused, open, needsNewToken: round.needsNewToken || reign.doubts.size > doubtsMax };
   }
 
   close(): void {
@@ -152,14 +153,21 @@ export class OnceSender {
       }
       this.#reign.settled(row);
       if (verdict === "done") round.done.push(row);
-      else round.refused.push({ row, error: verdict.error });
+      else if ("error" in verdict) round.refused.push({ row, ...verdict });
+      else round.answered.push({ row, ...verdict });
     }
     return again;
   }
 
   #judge({ row, words }: Sending, reply: ReplyValue, fence: Fence): Verdict {
-    if (!(reply instanceof ReplyError)) return "done";
     const { doubts, storedDoubts } = this.#reign;
+    const refusal = (verdict: Verdict): Verdict => (doubts.has(row.once) && isFenced(words) ? "unsure" : verdict);
+    if (!(reply instanceof ReplyError)) {
+      const meaning = meaningOf(words, reply);
+      // Quipu forgets a no as soon as any other refusal.
+      if (typeof meaning !== "string") return refusal({ error: meaning.no, reply: jsonOf(reply) });
+      return meaning === "yes" && !row.hasReference ? "done" : { reply: jsonOf(reply) };
+    }
     if (reply.text === storedDoubt) {
       const count = (storedDoubts.get(row.once) ?? 0) + 1;
       storedDoubts.set(row.once, count);
@@ -168,7 +176,7 @@ export class OnceSender {
     if (reply.code === "INDOUBT") doubts.add(row.once);
     if (temporary.has(reply.code)) return "later";
     if (isLost(reply, fence, words)) return "lost";
-    return doubts.has(row.once) && isFenced(words) ? "unsure" : { error: errorOf(reply) };
+    return refusal({ error: errorOf(reply) });
   }
 
   /** Undefined: they are under way, and their answers come later. */

@@ -23,10 +23,6 @@ export interface PostgresLinkOptions {
   readonly address: string;
   /** Shown in `pg_stat_activity`. */
   readonly name: string;
-  /** Undefined: no `LISTEN`. */
-  readonly channel?: string | undefined;
-  /** Called for each notification, and when the connection is lost. */
-  readonly onNotify?: () => void;
   /** Default: 30 s. */
   readonly answerTimeoutMs?: number;
 }
@@ -70,7 +66,7 @@ export class PostgresLink {
   }
 
   async #connect(): Promise<pg.Client> {
-    const { address, name, channel, onNotify = () => undefined, answerTimeoutMs } = this.#options;
+    const { address, name, answerTimeoutMs } = this.#options;
     const client = new pg.Client({
       connectionString: address,
       application_name: name,
@@ -79,17 +75,14 @@ export class PostgresLink {
       keepAlive: true,
     });
     // A lost connection also rejects the query in progress, or else the next one.
-    client.on("error", () => onNotify());
-    client.on("notification", () => onNotify());
+    client.on("error", () => undefined);
     client.on("notice", ({ routine }) => {
       // The text depends on the language of the server.
       if (routine === "SyncRepWaitForLSN") this.#isUnreplicated = true;
     });
     try {
       await client.connect();
-      if (channel !== undefined) await client.query(`LISTEN ${channel}`);
     } catch (error) {
-      // A standby accepts the connection, but no LISTEN.
       client.end().catch(() => undefined);
       throw error;
     }

@@ -2,16 +2,27 @@
 import { QuipuError } from "@quipu/core";
 import pg from "pg";
 import { changing, PostgresLink } from "./postgres-link.ts";
-import type { CommandRow, RefusedRow, Settled } from "./row.ts";
-import { channel, schema } from "./schema.ts";
+import type { CommandRow, Settled } from "./row.ts";
+import { requireAllRows } from "./row-security.ts";
+import { isOpenSql, schema } from "./schema.ts";
 import { charactersLacking } from "./server-encoding.ts";
 import { tableNameSql } from "./table-name.ts";
 import { Vacuum } from "./vacuum.ts";
 
 const name = "quipu commands";
 
+/** Somebody may switch row-level security on while this process runs. */
+const securityCheckMs = 1_000;
+
+/** The result for a row that stays. Null: the column is null. */
+interface Kept {
+  readonly row: CommandRow;
+  readonly error: string | null;
+  readonly reply: string | null;
+}
+
 /**
- * One message, and so one commit: removes the rows that are done, writes errors into those that were refused, and takes the next ones.
+ * One message, and so one commit: removes the rows that are done, writes the results into those that stay, and takes the next ones.
  *
  * Nobody else has rows in progress, so an open row that another process has taken was left behind by it, and is taken too. `once` tells rows
  * apart, because a restored database counts its ids again.
@@ -19,28 +30,32 @@ const name = "quipu commands";
  * Deleted rows stay in the index until the next vacuum. Only a plain scan of the index marks them, so that the next one passes them quickly. For this the
  * planner is told to use no other. `SET LOCAL` ends with the message, also behind a proxy. It allows no parameters in the message.
  */
-function exchangeSql({ done, refused }: Settled, limit: number): string {
+function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: number): string {
   const ids = (rows: readonly CommandRow[]): string => `'{${rows.map(({ id }) => id).join()}}'::bigint[]`;
   const keys = (rows: readonly CommandRow[]): string => `'{${rows.map(({ once }) => once).join()}}'::uuid[]`;
-  const refusedRows = refused.map(({ row }) => row);
-  const errors = refused.map(({ error }) => pg.escapeLiteral(error)).join();
+  const keptRows = kept.map(({ row }) => row);
+  const texts = (column: "error" | "reply"): string =>
+    `ARRAY[${kept.map(({ [column]: text }) => (text === null ? "NULL" : pg.escapeLiteral(text))).join()}]::text[]`;
   return `${changing}
 SET LOCAL enable_seqscan = off;
 SET LOCAL enable_bitmapscan = off;
 WITH done AS (
   DELETE FROM quipu_commands WHERE id = ANY (${ids(done)}) AND once = ANY (${keys(done)})
-), refused AS (
-  UPDATE quipu_commands AS c SET error = r.error, sent_at = NULL, once = gen_random_uuid()
-  FROM unnest(${keys(refusedRows)}, ARRAY[${errors}]::text[]) AS r (once, error)
-  WHERE c.id = ANY (${ids(refusedRows)}) AND c.once = r.once
+), kept AS (
+  UPDATE quipu_commands AS c SET error = r.error, reply = r.reply::jsonb,
+    done_at = CASE WHEN r.error IS NULL THEN clock_timestamp() END,
+    sent_at = CASE WHEN r.error IS NULL THEN c.sent_at END,
+    once = CASE WHEN r.error IS NULL THEN c.once ELSE gen_random_uuid() END
+  FROM unnest(${keys(keptRows)}, ${texts("error")}, ${texts("reply")}) AS r (once, error, reply)
+  WHERE c.id = ANY (${ids(keptRows)}) AND c.once = r.once
 )
 UPDATE quipu_commands SET sent_at = coalesce(sent_at, clock_timestamp())
 WHERE id = ANY (ARRAY(
   SELECT id FROM quipu_commands
-  WHERE error IS NULL AND once <> ALL (${keys([...done, ...refusedRows])})
+  WHERE ${isOpenSql} AND once <> ALL (${keys([...done, ...keptRows])})
   ORDER BY id LIMIT ${limit}
-)) AND error IS NULL
-RETURNING id, once, command, sent_at, (${tableNameSql("quipu_commands")}) AS name`;
+)) AND ${isOpenSql}
+RETURNING id, once, command, sent_at, reference IS NOT NULL AS has_reference, (${tableNameSql("quipu_commands")}) AS name`;
 }
 
 interface TableRow {
@@ -48,16 +63,9 @@ interface TableRow {
   readonly once: string;
   readonly command: string;
   readonly sent_at: Date;
+  readonly has_reference: boolean;
   /** That of the table. */
   readonly name: string;
-}
-
-export interface PostgresRowsOptions {
-  readonly address: string;
-  /** Called when an application may have inserted rows. */
-  readonly onNotify: () => void;
-  /** False behind a proxy that gives each transaction another connection. */
-  readonly listens: boolean;
 }
 
 export class PostgresRows {
@@ -65,9 +73,10 @@ export class PostgresRows {
   readonly #vacuumLink: PostgresLink;
   readonly #vacuum: Vacuum;
   #name: string | undefined;
+  #checkedAtMs = Number.NEGATIVE_INFINITY;
 
-  constructor({ address, onNotify, listens }: PostgresRowsOptions) {
-    this.#link = new PostgresLink({ address, name, onNotify, channel: listens ? channel : undefined });
+  constructor(address: string) {
+    this.#link = new PostgresLink({ address, name });
     this.#vacuumLink = new PostgresLink({ address, name });
     this.#vacuum = new Vacuum(this.#vacuumLink);
   }
@@ -80,16 +89,25 @@ export class PostgresRows {
     return true;
   }
 
-  /** A name for the table, for the lock of those who serve it. @throws QuipuError INVALID_CONFIGURATION: there is no table */
+  /** A name for the table, for the lock of those who serve it. @throws QuipuError INVALID_CONFIGURATION: there is no table, or this role cannot see all its rows */
   async name(): Promise<string> {
     if (!(await this.#exists())) {
       const text =
         "the database has no table quipu_commands: add --create, or put the output of --schema into a migration";
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
+    await requireAllRows(this.#link, "quipu_commands");
     const [row] = await this.#link.query<{ readonly name: string }>(tableNameSql("quipu_commands"));
     this.#name = row?.name ?? "quipu_commands";
     return this.#name;
+  }
+
+  /** Tables with the same name in other schemas. This process does not see the rows that an application inserts there. */
+  async namesakes(): Promise<readonly string[]> {
+    const rows = await this.#link.query<{ readonly name: string }>(
+      "SELECT oid::regclass::text AS name FROM pg_class WHERE relname = 'quipu_commands' AND oid <> 'quipu_commands'::regclass",
+    );
+    return rows.map((row) => row.name);
   }
 
   /**
@@ -98,12 +116,22 @@ export class PostgresRows {
    * Undefined: the address leads to another table than when {@link PostgresRows.name} was called, and others may serve it under its own lock.
    */
   async exchange(settled: Settled, limit: number): Promise<readonly CommandRow[] | undefined> {
-    const refused = await this.#withStorableErrors(settled.refused);
-    const rows = await this.#link.query<TableRow>(exchangeSql({ ...settled, refused }, limit));
-    this.#vacuum.deleted(settled.done.length);
+    if (performance.now() - this.#checkedAtMs >= securityCheckMs) {
+      await requireAllRows(this.#link, "quipu_commands");
+      this.#checkedAtMs = performance.now();
+    }
+    const kept = await this.#storable(settled);
+    const rows = await this.#link.query<TableRow>(exchangeSql(settled.done, kept, limit));
+    this.#vacuum.deleted(settled.done.length + kept.length);
     if (this.#name !== undefined && rows.some(({ name: current }) => current !== this.#name)) return undefined;
     return rows
-      .map(({ id, once, command, sent_at }) => ({ id, once, command, sentAtMs: sent_at.getTime() }))
+      .map(({ id, once, command, sent_at, has_reference }) => ({
+        id,
+        once,
+        command,
+        sentAtMs: sent_at.getTime(),
+        hasReference: has_reference,
+      }))
       .sort((one, other) => (BigInt(one.id) < BigInt(other.id) ? -1 : 1));
   }
 
@@ -111,12 +139,15 @@ export class PostgresRows {
     await Promise.all([this.#link.close(), this.#vacuumLink.close()]);
   }
 
-  /** An error can have words of the command, and these any character. */
-  async #withStorableErrors(refused: readonly RefusedRow[]): Promise<readonly RefusedRow[]> {
-    const errors = refused.map(({ error }) => error);
-    const lacking = await charactersLacking(this.#link, errors);
-    const storable = (character: string): string => (character === "\0" || lacking.has(character) ? "?" : character);
-    return refused.map(({ row, error }) => ({ row, error: Array.from(error, storable).join("") }));
+  /** Errors and replies can have any character. */
+  async #storable({ answered, refused }: Settled): Promise<readonly Kept[]> {
+    const kept = [...answered, ...refused].map((each): Kept => ({ error: null, reply: null, ...each }));
+    const texts = kept.flatMap(({ error, reply }) => [error ?? "", reply ?? ""]);
+    const lacking = await charactersLacking(this.#link, texts);
+    const storable = (text: string | null): string | null =>
+      text?.replaceAll(/[^ -~]/gu, (character) => (character === "\0" || lacking.has(character) ? "?" : character)) ??
+      null;
+    return kept.map(({ row, error, reply }) => ({ row, error: storable(error), reply: storable(reply) }));
   }
 
   async #exists(): Promise<boolean> {

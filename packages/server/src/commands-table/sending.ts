@@ -1,7 +1,7 @@
 /** What `OnceSender` keeps in mind about the commands that it sends. */
 import type { ReplyValue } from "@quipu/protocol";
 import type { CommandArguments } from "../resp/command-arguments.ts";
-import type { CommandRow, RefusedRow } from "./row.ts";
+import type { AnsweredRow, CommandRow, RefusedRow } from "./row.ts";
 import type { Access } from "./waves.ts";
 
 /** Rows whose last answer is unknown. Those that somebody deletes from the table stay here until the next token. */
@@ -33,11 +33,12 @@ export class Reign {
   }
 }
 
-export type Verdict = "done" | "later" | "unsure" | "lost" | { readonly error: string };
+export type Verdict = "done" | "later" | "unsure" | "lost" | Omit<AnsweredRow, "row"> | Omit<RefusedRow, "row">;
 
 /** One call of `settle`. */
 export class Round {
   readonly done: CommandRow[] = [];
+  readonly answered: AnsweredRow[] = [];
   readonly refused: RefusedRow[] = [];
   open = 0;
   needsNewToken = false;

@@ -11,8 +11,8 @@ export interface TableService {
   readonly sender: Pick<OnceSender, "settle">;
   readonly waker: Waker;
   readonly pause: (ms: number) => Promise<void>;
-  /** Called for each reason why rows have to wait. */
-  readonly onTrouble: (why: string) => void;
+  /** Called for each reason why rows have to wait, and with undefined when none waits. */
+  readonly onTrouble: (why: string | undefined) => void;
   readonly onSettled?: (sent: Sent) => void;
 }
 
@@ -48,7 +48,7 @@ export async function serveTable(service: TableService, fence: Fence, signal: Ab
     onSettled?.(result);
     if (result.needsNewToken) break;
     limit = Math.min(rowsPerExchangeMax, rowsPerExchange + result.open);
-    if (result.done.length + result.refused.length === 0) await pause(retryMs);
+    if (result.done.length + result.answered.length + result.refused.length === 0) await pause(retryMs);
   }
   // If this fails, the next process sends these rows again, and gets the same replies.
   if (settled !== nothingSettled) await service.rows.exchange(settled, 0).catch(ignoreLoss);
@@ -63,7 +63,9 @@ async function exchange(
 ): Promise<readonly CommandRow[] | undefined> {
   while (!signal.aborted) {
     try {
-      return await rows.exchange(settled, limit);
+      const taken = await rows.exchange(settled, limit);
+      if (taken?.length === 0) onTrouble(undefined);
+      return taken;
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
       onTrouble(error.message);

@@ -1,14 +1,13 @@
 /**
- * Tells the process when to look for rows: at once after a notification, and otherwise more and more rarely.
+ * Tells the process when to look for rows: soon after it has found some, and then more rarely.
  *
- * A notification can come before the rows: of transactions that are in progress together only one notifies. The others end soon after it, so the
- * first looks follow each other closely.
+ * Applications do not notify it, because PostgreSQL cannot prepare a transaction that has used NOTIFY (decision 0074).
  */
 import type { Clock } from "@quipu/core";
 
 /** A look finds an index of open rows, which is empty: some 0.1 ms of the database. */
 const firstMs = 1;
-const lastMs = 100;
+const lastMs = 25;
 
 export class Waker {
   readonly #clock: Pick<Clock, "setTimer">;
@@ -20,8 +19,8 @@ export class Waker {
     this.#clock = clock;
   }
 
-  /** There may be rows. */
-  notify(): void {
+  /** Ends the rest at once. */
+  wake(): void {
     this.#isDue = true;
     this.#wake();
   }
@@ -40,7 +39,6 @@ export class Waker {
       });
       this.#wake = () => undefined;
     }
-    if (this.#isDue) this.#delayMs = firstMs;
     this.#isDue = false;
   }
 

@@ -97,6 +97,21 @@ export function keysOfOperations(args: CommandArguments, from: number): readonly
   return indexes;
 }
 
+/** The words of each operation from `from` on, with the full name of its command. */
+export function splitOperations(args: CommandArguments, from: number): readonly NamedWords[] {
+  const operations: NamedWords[] = [];
+  for (let found = findOperation(args, from); found !== undefined; found = findOperation(args, found.end)) {
+    operations.push({ name: found.entry.name, words: found.words });
+  }
+  return operations;
+}
+
+export interface NamedWords {
+  /** In lower case. */
+  readonly name: string;
+  readonly words: CommandArguments;
+}
+
 /** Commands on named keys only use the database of the context. */
 const noContext = { random: new SeededRandom(0), isFlushAllowed: false };
 

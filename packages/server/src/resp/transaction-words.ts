@@ -6,7 +6,7 @@
 import type { CommitProtocol, Condition, TransactionCommand } from "@quipu/counters";
 import { type CommandArguments, int64At, isWord, keyAt } from "./command-arguments.ts";
 import { transactionOperationsMax } from "./limits.ts";
-import { keysOfOperations, OperationList } from "./operation-words.ts";
+import { keysOfOperations, type NamedWords, OperationList, splitOperations } from "./operation-words.ts";
 import type { ReplyContext } from "./plan.ts";
 import { transactionReply } from "./planned-reply.ts";
 import { Refusal, syntaxError } from "./refusal.ts";
@@ -38,6 +38,12 @@ export function readTransaction(args: CommandArguments, from: number, database: 
 export function keysOfTransaction(args: CommandArguments, from: number): readonly number[] {
   const { keys, end } = readConditions(args, readProtocol(args, from) === undefined ? from : from + 2, 0);
   return [...keys, ...keysOfOperations(args, end)];
+}
+
+/** The operations of the transaction, without its conditions. */
+export function operationsOfTransaction(args: CommandArguments, from: number): readonly NamedWords[] {
+  const { end } = readConditions(args, readProtocol(args, from) === undefined ? from : from + 2, 0);
+  return splitOperations(args, end);
 }
 
 /** Undefined: the setting of the node. */

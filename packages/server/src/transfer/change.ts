@@ -1,5 +1,5 @@
-/** What an import has to change in Quipu so that it has what Redis has. */
-import { type Entry, integerOf, isEqual } from "./entry.ts";
+/** What an import has to change in Quipu so that it has what Redis has (decision 0073). */
+import { type Entry, type EntryName, integerOf, isEqual } from "./entry.ts";
 import type { Taken } from "./entry-file.ts";
 
 export interface Change {
@@ -15,9 +15,9 @@ export type Step =
   | { readonly type: "create" }
   /** What Redis has counted since the last time. */
   | { readonly type: "add"; readonly delta: bigint }
-  /** A string, if Quipu still has the one from before. */
+  /** Another value, if Quipu still has the one from before. */
   | { readonly type: "replace"; readonly from: Uint8Array }
-  /** Redis has less than before, because it was restarted: Quipu keeps what it has. */
+  /** Redis has less than before, and nothing shows that this is right: Quipu keeps what it has. */
   | { readonly type: "keep"; readonly before: bigint }
   /** Only the expiry. */
   | { readonly type: "none" };
@@ -25,8 +25,10 @@ export type Step =
 export interface Plan {
   /** Everything was copied once. Since then, Quipu may have counted, too. */
   readonly isCopied: boolean;
-  /** Redis was restarted since the last run, and perhaps lost its last seconds. */
-  readonly isRestarted: boolean;
+  /** True for what the user has named as counters. */
+  readonly isCounter: (name: EntryName) => boolean;
+  /** Redis may have lost keys or writes since the last run. */
+  readonly mayHaveLost: boolean;
   /** When all was read. */
   readonly readAtMs: number;
   readonly nowMs: number;
@@ -47,22 +49,35 @@ export function changeFor(entry: Entry, taken: Taken | undefined, plan: Plan): C
   const integer = integerOf(value);
   const setsExpiry = expiresAtMs !== null;
   if (taken === undefined || taken.isLeftAlone || hasEnded(taken, readAtMs)) {
-    // Once all was copied, Quipu may have begun to count under this key, too.
-    const isCounted = isCopied && taken?.isLeftAlone !== true && integer !== undefined;
-    if (isCounted) return { entry, setsExpiry, step: { type: "add", delta: integer } };
-    return { entry, setsExpiry, step: { type: "create" } };
+    const isCounted = isCopied && integer !== undefined && plan.isCounter(entry) && isAllNew(integer, taken);
+    return { entry, setsExpiry, step: isCounted ? { type: "add", delta: integer } : { type: "create" } };
   }
   const keepsExpiry = isSameTime(expiresAtMs, taken.expiresAtMs, expiryToleranceMs);
   if (isEqual(value, taken.value)) return keepsExpiry ? undefined : { entry, setsExpiry: true, step: { type: "none" } };
   // Also if the expiry is the same: Quipu may have deleted the counter a moment ago, and creates it without one.
-  return { entry, setsExpiry: setsExpiry || !keepsExpiry, step: stepFor(integer, taken.value, plan) };
+  return { entry, setsExpiry: setsExpiry || !keepsExpiry, step: stepFor(entry, taken.value, plan) };
 }
 
-function stepFor(now: bigint | undefined, from: Uint8Array, { isRestarted }: Plan): Step {
-  const before = integerOf(from);
+/** True if Quipu has got nothing of this value. `ended`: what was taken over, if its expiry is over or it was left alone. */
+function isAllNew(value: bigint, ended: Taken | undefined): boolean {
+  if (value < 0n) return false;
+  if (ended === undefined) return true;
+  // If it has not fallen, it may be the old counter with a later expiry, which Quipu may still have too.
+  return !ended.isLeftAlone && value < (integerOf(ended.value) ?? 0n);
+}
+
+function stepFor(entry: Entry, from: Uint8Array, { isCounter, mayHaveLost }: Plan): Step {
+  const [now, before] = [integerOf(entry.value), integerOf(from)];
   if (now === undefined || before === undefined) return { type: "replace", from };
-  if (isRestarted && now < before) return { type: "keep", before };
-  return { type: "add", delta: now - before };
+  // A counter that was deleted or evicted, and has begun again, looks like one from which somebody has subtracted.
+  if (isCounter(entry)) return now < before ? { type: "keep", before } : { type: "add", delta: now - before };
+  return mayHaveLost && now < before ? { type: "keep", before } : { type: "replace", from };
+}
+
+/** True if Redis no longer has an integer that was taken over, and Quipu may lack counts or be right alone. */
+export function isLost(taken: Taken, { isCounter, mayHaveLost, nowMs }: Plan): boolean {
+  if (taken.isLeftAlone || hasEnded(taken, nowMs) || integerOf(taken.value) === undefined) return false;
+  return mayHaveLost || isCounter(taken);
 }
 
 export function hasEnded({ expiresAtMs }: Pick<Entry, "expiresAtMs">, nowMs: number): boolean {

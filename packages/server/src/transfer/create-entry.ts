@@ -1,19 +1,32 @@
 /** Creates a counter or string in Quipu, unless there is one with this key. */
 import { QuipuError } from "@quipu/core";
-import { decodeUtf8 } from "@quipu/protocol";
-import type { Client, CommandWords } from "quipudb-client";
+import { appendCommand } from "@quipu/protocol";
+import type { Client, CommandWords, Reply } from "quipudb-client";
+import type { ScriptLink } from "./create-field.ts";
 import { type Entry, integerOf, isEqual } from "./entry.ts";
-import { isText } from "./lines.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
 import { different, refused, type Result } from "./result.ts";
 
-export type Target = Pick<Client, "run" | "transaction">;
+export type Target = Pick<Client, "run">;
+
+export interface Targets {
+  readonly target: Target;
+  /** For scripts. */
+  readonly server: ScriptLink;
+}
+
+/** A target in the database of the link, because the SDK only uses database 0. A command may be sent twice. */
+export function targetOn(server: ScriptLink): Target {
+  const wordOf = (word: CommandWords[number]): string | Uint8Array =>
+    word instanceof Uint8Array ? word : String(word);
+  return { run: (words) => server.ask((out) => appendCommand(out, words.map(wordOf))) as Promise<Reply> };
+}
 
 /**
  * `overwrites`: the entry replaces another value that Quipu has. Most changes of an import come here, so there are few promises: they cost
  * memory.
  */
-export function create(target: Target, entry: Entry, overwrites: boolean): Promise<Result> {
+export function create({ target, server }: Targets, entry: Entry, overwrites: boolean): Promise<Result> {
   const { key, value, expiresAtMs } = entry;
   const words: CommandWords =
     expiresAtMs === null
@@ -26,11 +39,11 @@ export function create(target: Target, entry: Entry, overwrites: boolean): Promi
       if (overwrites) return overwrite(target, entry, isSame);
       return isSame ? "unchanged" : different(entry, present);
     },
-    (error: unknown) => (isOnlyUp(error) ? createByAdding(target, entry) : refused(entry, error)),
+    (error: unknown) => (isOnlyUp(error) ? createByAdding(server, entry) : refused(entry, error)),
   );
 }
 
-async function overwrite(target: Target, entry: Entry, isSame: boolean): Promise<Result> {
+export async function overwrite(target: Target, entry: Entry, isSame: boolean): Promise<Result> {
   const { key, value, expiresAtMs } = entry;
   try {
     await target.run(["SET", key, value, ...(expiresAtMs === null ? [] : ["PXAT", String(expiresAtMs)])]);
@@ -41,32 +54,32 @@ async function overwrite(target: Target, entry: Entry, isSame: boolean): Promise
 }
 
 function isOnlyUp(error: unknown): boolean {
-  return error instanceof QuipuError && error.code === "ONLY_UP";
+  return error instanceof QuipuError && (error.code === "ONLY_UP" || error.message.includes(": ONLYUP "));
 }
 
+const addingScript = `
+local present = redis.call('GET', KEYS[1])
+if not present then redis.call('INCRBY', KEYS[1], ARGV[1]) end
+return present`;
+
 /** Under the rule ONLYUP, counters come into being only by additions. They never expire. */
-async function createByAdding(target: Target, entry: Entry): Promise<Result> {
-  const integer = integerOf(entry.value);
+async function createByAdding(server: ScriptLink, entry: Entry): Promise<Result> {
   try {
-    if (integer === undefined || !isText(entry.key))
+    if (integerOf(entry.value) === undefined)
       throw new QuipuError("ONLY_UP", "its rule allows only counters that grow");
-    const key = decodeUtf8(entry.key);
-    await target.transaction((t) => {
-      t.require(key, { exists: false });
-      return [t.add(key, integer)];
-    });
-    return "created";
+    const present = await server.ask((out) => appendCommand(out, ["EVAL", addingScript, "1", entry.key, entry.value]));
+    if (!(present instanceof Uint8Array)) return "created";
+    return isEqual(present, entry.value) ? "unchanged" : different(entry, present);
   } catch (error) {
-    if (!(error instanceof QuipuError) || error.code !== "PRECONDITION_FAILED") return refused(entry, error);
+    return refused(entry, error);
   }
-  const present = await target.run(["GET", entry.key]);
-  return present instanceof Uint8Array && isEqual(present, entry.value) ? "unchanged" : different(entry, present);
 }
 
 /** With its exceptions from the rules. */
-export async function createBounded(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
+export async function createBounded(targets: Targets, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
   const { key, value, min, max } = entry;
-  const result = await create(target, entry, overwrites);
+  const { target } = targets;
+  const result = await create(targets, entry, overwrites);
   if (min === null && max === null) return result;
   const words = [...(min === null ? [] : ["MIN", min]), ...(max === null ? [] : ["MAX", max])];
   try {

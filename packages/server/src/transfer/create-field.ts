@@ -47,8 +47,8 @@ export async function createField(server: ScriptLink, entry: FieldEntry, overwri
 /** If the field has another value than `from`, this stays. */
 export async function replaceField(server: ScriptLink, entry: FieldEntry, from: Uint8Array): Promise<Result> {
   const present = await write(server, entry, "replace", from);
-  const isDone = present === null || isEqual(present, from) || isEqual(present, entry.value);
-  return isDone ? "replaced" : different(entry, present);
+  if (present === null || isEqual(present, from)) return "replaced";
+  return isEqual(present, entry.value) ? "unchanged" : different(entry, present);
 }
 
 async function write(

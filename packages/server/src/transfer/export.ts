@@ -15,6 +15,8 @@ export interface ExportOptions {
   readonly format: ExportFormat;
   /** Only keys that begin with this, and rules whose prefix does. */
   readonly prefix: string;
+  /** That of the reader. Commands for Redis select it, unless it is 0. Default: 0. */
+  readonly database?: number;
   /** Resolves when more can be written. */
   readonly write: (bytes: Uint8Array) => Promise<void>;
   readonly onProgress?: (entries: number) => void;
@@ -28,9 +30,14 @@ export interface ExportResult {
 }
 
 export async function exportAll(options: ExportOptions): Promise<ExportResult> {
-  const { reader, format, prefix, write, onProgress } = options;
+  const { reader, format, prefix, database = 0, write, onProgress } = options;
   const result: ExportResult = { entries: 0, rules: 0, omitted: 0 };
   if (format === "csv") await write(encodeUtf8(csvHeader));
+  if (format === "redis" && database !== 0) {
+    const out = new RespWriter();
+    appendCommand(out, ["SELECT", String(database)]);
+    await write(out.take());
+  }
   if (format === "jsonl") {
     // First, so that they hold for the counters when these are imported.
     for (const [rule, properties] of await reader.rules(prefix)) {

@@ -1,15 +1,21 @@
 /**
  * What an import remembers, in a directory: `read` has what this run has found in Redis, `taken` what Quipu has of it, and `adding` the
- * additions that are in progress. So an import continues after a crash.
+ * additions that are in progress. So an import continues after a crash. `conflicts.txt` has what the user must look at.
  */
-import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { createReadStream, existsSync } from "node:fs";
+import { appendFile, mkdir, readdir, readFile, rm } from "node:fs/promises";
 import path from "node:path";
+import { createInterface } from "node:readline";
 import { QuipuError } from "@quipu/core";
 import { LevelStore } from "../ports/level-store.ts";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
+import { namedMax } from "./limits.ts";
+import type { Report } from "./report.ts";
+import type { ServerMark } from "./source-history.ts";
 
 export interface ImportNames {
-  readonly source: string;
+  /** Of Redis and of Quipu: "2 to 0". */
+  readonly database: string;
   readonly match: string;
 }
 
@@ -20,9 +26,12 @@ export interface Progress extends ImportNames {
   readonly skipped: Readonly<Record<string, number>>;
   /** Every key was copied once. */
   readonly isCopied: boolean;
-  /** The Redis process of the last run, and of the present reading. Empty: none. */
-  readonly runId: string;
-  readonly readRunId: string;
+  /** The servers when the last reading began, and when it ended. Empty: there was none. */
+  readonly marksBefore: readonly ServerMark[];
+  readonly marksAfter: readonly ServerMark[];
+  /** Of the last reading. An interrupted run continues with these, whatever the next command line says. */
+  readonly counters: readonly string[];
+  readonly mayHaveLost: boolean;
   /** The session of additions, and its first number that was never used. */
   readonly session?: { readonly id: string; readonly expiresAtMs: number };
   readonly nextNumber: number;
@@ -123,10 +132,33 @@ export class ImportDirectory {
     return rm(path.join(this.#adding, String(part)));
   }
 
+  /** They are on disk when it resolves. Each is one line. */
+  async addConflicts(texts: readonly string[]): Promise<void> {
+    if (texts.length === 0) return;
+    const time = new Date().toISOString();
+    const lines = texts.map((text) => `${time} ${text.replaceAll("\n", " ")}\n`);
+    await appendFile(this.#conflicts, lines.join(""), { mode: 0o600, flush: true });
+  }
+
+  /** Those of all runs, until the user deletes the file. */
+  async conflicts(): Promise<Report["conflicts"]> {
+    const file = this.#conflicts;
+    if (!existsSync(file)) return undefined;
+    const first: string[] = [];
+    let count = 0;
+    for await (const line of createInterface(createReadStream(file)))
+      if (line !== "" && count++ < namedMax) first.push(line);
+    return count === 0 ? undefined : { file, count, first };
+  }
+
   /** The next run reads Redis again. */
   async finishRun(): Promise<void> {
-    await this.save({ readAtMs: null, isCopied: true, runId: this.progress.readRunId });
+    await this.save({ readAtMs: null, isCopied: true });
     await rm(this.#read, { recursive: true, force: true });
+  }
+
+  get #conflicts(): string {
+    return path.join(this.#directory, "conflicts.txt");
   }
 
   get #adding(): string {
@@ -165,8 +197,10 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
     readAtMs: null,
     skipped: {},
     isCopied: false,
-    runId: "",
-    readRunId: "",
+    marksBefore: [],
+    marksAfter: [],
+    counters: [],
+    mayHaveLost: false,
     nextNumber: 1,
   };
   return earlier ?? first;

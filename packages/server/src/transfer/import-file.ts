@@ -65,7 +65,7 @@ export async function* readRecords(
 }
 
 export interface FileImportOptions extends ReadOptions {
-  readonly target: Pick<Client, "run" | "transaction" | "setRule">;
+  readonly target: Pick<Client, "run" | "setRule">;
   /** Another connection to the same server, for hashes. */
   readonly openLink: () => Promise<BatchLink>;
   /** Between attempts, while the server cannot answer. */
@@ -92,7 +92,9 @@ async function importRecords(options: FileImportOptions, server: ScriptLink): Pr
     const weight = 1 + Math.floor(entry.value.length / 1024);
     if (!window.hasRoom) await window.room();
     window.enter(weight);
-    const creating = isField(entry) ? createField(server, entry, overwrites) : createBounded(target, entry, overwrites);
+    const creating = isField(entry)
+      ? createField(server, entry, overwrites)
+      : createBounded({ target, server }, entry, overwrites);
     creating.then(
       (result) => {
         report.count(result);

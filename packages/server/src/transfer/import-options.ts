@@ -12,6 +12,10 @@ export interface ImportOptions {
   readonly directory: ImportDirectory;
   /** Redis is right where Quipu has another value. */
   readonly overwrites: boolean;
+  /** Patterns of the keys and fields to which only additions are made: see `counter-names.ts`. */
+  readonly counters: readonly string[];
+  /** The user says that the source has the data of earlier runs, although Redis cannot show it. */
+  readonly isSameSource: boolean;
   /** By the clock of Redis, which sets the expiries. */
   readonly nowMs: () => Promise<number>;
   /** Between attempts, while the server cannot answer. */

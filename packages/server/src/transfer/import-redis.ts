@@ -1,5 +1,5 @@
 /**
- * Copies counters, strings and hashes from a running Redis. Later runs add what Redis has counted since, so that an application can move to Quipu
+ * Copies counters, strings and hashes from a running Redis. Later runs add what the named counters have gained since, so that an application can move to Quipu
  * instance by instance: whatever an old instance counts in Redis arrives in Quipu, once.
  *
  * A run first reads all of Redis to disk, which takes a third of the time. Then it makes the changes.
@@ -9,20 +9,38 @@ import { partCount } from "./entry-file.ts";
 import type { ImportOptions } from "./import-options.ts";
 import { makeChanges } from "./make-changes.ts";
 import { Report } from "./report.ts";
+import { isSameSource, lossSince, type ServerMark } from "./source-history.ts";
 
 export async function importRedis(options: ImportOptions): Promise<Report> {
-  const { directory } = options;
+  const report = await run(options);
+  report.conflicts = await options.directory.conflicts();
+  return report;
+}
+
+async function run(options: ImportOptions): Promise<Report> {
+  const { directory, source } = options;
+  const marks = await source.marks();
+  checkSource(options, marks);
   if (directory.progress.isCopied) await checkTarget(options);
-  const report = new Report();
   if (directory.progress.readAtMs !== null) {
     // The changes of an interrupted run are perhaps made, so they come first, and are not worked out from newer values.
-    const earlier = await makeChanges(options, new Report());
+    // Its conflicts are on disk, and the run below meets its other problems again.
+    const earlier = await makeChanges(options, new Report(), true);
     if (earlier.isStopped) return earlier;
-    // The run below meets the other problems again.
-    for (const problem of earlier.problems) if (problem.next === "taken") report.count(problem);
   }
-  await readAll(options, report);
-  return report.isStopped ? report : makeChanges(options, report);
+  const report = new Report();
+  await readAll(options, marks, report);
+  return report.isStopped ? report : makeChanges(options, report, false);
+}
+
+/** The values of another Redis would pass for what this one has counted. */
+function checkSource(options: ImportOptions, marks: readonly ServerMark[]): void {
+  const earlier = options.directory.progress.marksAfter;
+  if (earlier.length === 0 || options.isSameSource || isSameSource(earlier, marks)) return;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `${options.source.name} is neither the Redis process that the last run has read (${earlier[0]?.name}) nor a replica that has taken over from it, so nothing was changed. If it has the same data, for example after a restart, add --same-source. Otherwise choose another directory with --state`,
+  );
 }
 
 /** So many keys of earlier runs are looked up in Quipu. */
@@ -43,7 +61,8 @@ async function checkTarget({ directory, target }: ImportOptions): Promise<void> 
   }
 }
 
-async function readAll({ directory, source, nowMs, onRead, isStopped }: ImportOptions, report: Report): Promise<void> {
+async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[], report: Report): Promise<void> {
+  const { directory, source, counters, nowMs, onRead, isStopped } = options;
   const writer = await directory.newReading();
   try {
     let keys = 0;
@@ -59,5 +78,12 @@ async function readAll({ directory, source, nowMs, onRead, isStopped }: ImportOp
     writer.close();
   }
   const skipped = Object.fromEntries(source.skipped);
-  await directory.save({ readAtMs: await nowMs(), readRunId: source.runId, skipped });
+  const marksAfter = await source.marks();
+  // From the start of the last reading too, because Redis may have lost a key just after it was read.
+  const loss =
+    lossSince(directory.progress.marksAfter, marksAfter) ?? lossSince(directory.progress.marksBefore, marksAfter);
+  if (loss !== undefined)
+    await directory.addConflicts([`${loss}, so Quipu may lack what Redis has counted since the run before`]);
+  const mayHaveLost = loss !== undefined;
+  await directory.save({ readAtMs: await nowMs(), marksBefore, marksAfter, counters, mayHaveLost, skipped });
 }

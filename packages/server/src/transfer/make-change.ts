@@ -1,19 +1,14 @@
 /** Makes one change in Quipu, but for additions: see `additions.ts`. Each can be made twice without harm. */
 import { unreachable } from "@quipu/core";
+import { appendCommand } from "@quipu/protocol";
 import type { Change, Step } from "./change.ts";
-import { create, expiryWords, type Target } from "./create-entry.ts";
+import { create, expiryWords, overwrite, type Targets } from "./create-entry.ts";
 import { createField, isField, replaceField, type ScriptLink } from "./create-field.ts";
-import { type Entry, shownText } from "./entry.ts";
-import { problem, type Problem, refused, type Result } from "./result.ts";
+import { type Entry, isEqual, shownText } from "./entry.ts";
+import { different, problem, type Problem, refused, type Result } from "./result.ts";
 
 export interface OtherChange extends Change {
   readonly step: Exclude<Step, { readonly type: "add" }>;
-}
-
-export interface Targets {
-  readonly target: Target;
-  /** For fields of hashes. */
-  readonly server: ScriptLink;
 }
 
 /** `overwrites`: the entry replaces another value that Quipu has. */
@@ -21,17 +16,19 @@ export function makeChange(targets: Targets, change: OtherChange, overwrites: bo
   // Without async functions in between: most changes of an import are of this kind, and each promise costs memory.
   const { entry, step } = change;
   if (step.type === "create") {
-    return isField(entry) ? createField(targets.server, entry, overwrites) : create(targets.target, entry, overwrites);
+    return isField(entry) ? createField(targets.server, entry, overwrites) : create(targets, entry, overwrites);
   }
-  return changeEntry(targets, change).catch((error: unknown) => refused(entry, error));
+  return changeEntry(targets, change, overwrites).catch((error: unknown) => refused(entry, error));
 }
 
-async function changeEntry({ target, server }: Targets, { entry, step }: OtherChange): Promise<Result> {
+async function changeEntry(targets: Targets, { entry, step }: OtherChange, overwrites: boolean): Promise<Result> {
+  const { target, server } = targets;
   switch (step.type) {
     case "create":
-      return create(target, entry, false);
+      return create(targets, entry, false);
     case "replace":
-      return isField(entry) ? replaceField(server, entry, step.from) : replace(target, entry, step.from);
+      if (overwrites) return isField(entry) ? createField(server, entry, true) : overwrite(target, entry, false);
+      return isField(entry) ? replaceField(server, entry, step.from) : replace(server, entry, step.from);
     case "keep":
       return fallen(entry, step.before);
     case "none":
@@ -42,17 +39,24 @@ async function changeEntry({ target, server }: Targets, { entry, step }: OtherCh
   }
 }
 
-/** Both requests are in the same record of the log, or follow each other, so clients hardly see the key missing. */
-async function replace(target: Target, entry: Entry, from: Uint8Array): Promise<Result> {
-  const [, result] = await Promise.all([
-    target.run(["DELEX", entry.key, "IFEQ", from]),
-    // If Quipu has another value of its own, it stays.
-    create(target, entry, false),
-  ]);
-  return typeof result === "string" ? "replaced" : result;
+/** One step, so that no client finds the key missing, and a value that a rule refuses leaves the old one. Returns the value that the key had. */
+const replacingScript = `
+local present = redis.call('GET', KEYS[1])
+if not present or present == ARGV[1] then redis.call('SET', KEYS[1], unpack(ARGV, 2)) end
+return present`;
+
+/** If Quipu has another value than `from`, this stays. */
+async function replace(server: ScriptLink, entry: Entry, from: Uint8Array): Promise<Result> {
+  const { key, value, expiresAtMs } = entry;
+  const expiry = expiresAtMs === null ? [] : ["PXAT", String(expiresAtMs)];
+  const present = await server.ask((out) =>
+    appendCommand(out, ["EVAL", replacingScript, "1", key, from, value, ...expiry]),
+  );
+  if (!(present instanceof Uint8Array) || isEqual(present, from)) return "replaced";
+  return isEqual(present, value) ? "unchanged" : different(entry, present);
 }
 
 function fallen(entry: Entry, before: bigint): Problem {
-  const why = `fell from ${before} to ${shownText(entry.value)} while Redis was restarted; nothing was subtracted in Quipu`;
+  const why = `fell from ${before} to ${shownText(entry.value)} in Redis, which may have lost it; nothing was changed in Quipu`;
   return problem(entry, why, "taken");
 }

@@ -2,14 +2,16 @@
 import { Window } from "../in-flight-window.ts";
 import { expiryMsMax } from "../resp/limits.ts";
 import { Additions } from "./additions.ts";
-import { type Change, changeFor, hasEnded, type Plan } from "./change.ts";
+import { type Change, changeFor, hasEnded, isLost, type Plan } from "./change.ts";
+import { counterTest } from "./counter-names.ts";
+import type { Targets } from "./create-entry.ts";
 import { creationBytesMax, Creations, creationsPerBatch } from "./creations.ts";
-import { type Entry, isEqual } from "./entry.ts";
+import { type Entry, integerOf, isEqual, shownText } from "./entry.ts";
 import { partCount, type Taken } from "./entry-file.ts";
 import type { Addition, AdditionJob, PartContent } from "./import-directory.ts";
 import type { ImportOptions } from "./import-options.ts";
 import { changesOpenMax } from "./limits.ts";
-import { makeChange, type OtherChange, type Targets } from "./make-change.ts";
+import { makeChange, type OtherChange } from "./make-change.ts";
 import type { Report } from "./report.ts";
 import { problem, type Problem, type Result } from "./result.ts";
 import { SessionLink } from "./session-link.ts";
@@ -19,10 +21,11 @@ const workers = 4;
 
 const kibibyte = 1024;
 
-export async function makeChanges(options: ImportOptions, report: Report): Promise<Report> {
+/** `isResumed`: an interrupted run may have made some of the changes. */
+export async function makeChanges(options: ImportOptions, report: Report, isResumed: boolean): Promise<Report> {
   const { directory, openLink, pause, isStopped, onTaken } = options;
   const server = new SessionLink(openLink, pause);
-  const run = new ChangeRun(options, report, await Additions.open(directory, server), server);
+  const run = new ChangeRun(options, report, await Additions.open(directory, server), server, isResumed);
   let next = 0;
   const worker = async (): Promise<void> => {
     for (let part = next++; part < partCount; part = next++) {
@@ -51,8 +54,13 @@ class ChangeRun {
   readonly #additions: Additions;
   readonly #creations: Creations;
   readonly #targets: Targets;
+  readonly #isResumed: boolean;
+  /** Not on disk yet. */
+  readonly #conflicts: string[] = [];
+  #conflictsSaved: Promise<void> = Promise.resolve();
 
-  constructor(options: ImportOptions, report: Report, additions: Additions, server: SessionLink) {
+  constructor(options: ImportOptions, report: Report, additions: Additions, server: SessionLink, isResumed: boolean) {
+    this.#isResumed = isResumed;
     this.#options = options;
     this.#report = report;
     this.#additions = additions;
@@ -79,7 +87,7 @@ class ChangeRun {
     const additions: Addition[] = [];
     const creations = new Map<string, OtherChange>();
     let creationBytes = 0;
-    let hasOthers = false;
+    let hasOthers = this.#noteLost(content, plan);
     for (const [name, entry] of content.read) {
       this.#report.read += 1;
       const change = changeFor(entry, content.taken.get(name), plan);
@@ -113,13 +121,24 @@ class ChangeRun {
     return additions;
   }
 
+  /** If such a key comes back, it is not compared with its old value. True if there is one. */
+  #noteLost({ read, taken }: PartContent, plan: Plan): boolean {
+    const lost = [...taken].filter(([name, entry]) => !read.has(name) && isLost(entry, plan));
+    for (const [name, entry] of lost) {
+      taken.set(name, { ...entry, isLeftAlone: true });
+      const why = `was ${shownText(entry.value)} and is gone from Redis; it stays in Quipu, without what Redis has counted last`;
+      this.#count(problem(entry, why, "taken"));
+    }
+    return lost.length > 0;
+  }
+
   #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
     const { overwrites } = this.#options;
     const weight = 1 + Math.floor(change.entry.value.length / kibibyte);
     window.enter(weight);
     makeChange(this.#targets, change, overwrites).then(
       (result) => {
-        this.#note(content, name, result);
+        this.#note(content, name, this.#judge(content, name, change, result));
         window.leave(weight);
       },
       (error: unknown) => window.fail(error),
@@ -135,7 +154,7 @@ class ChangeRun {
           const present = replies?.[at++];
           if (present === null) this.#note(content, name, "created");
           else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
-            this.#note(content, name, "unchanged");
+            this.#note(content, name, this.#judge(content, name, change, "unchanged"));
           // It was refused, or Quipu has another value.
           else this.#change(content, name, change, window);
         }
@@ -158,8 +177,28 @@ class ChangeRun {
     await this.#additions.finish(part);
   }
 
-  #note({ read, taken }: PartContent, name: string, result: Result): void {
+  /** After the first copy, a value of Quipu's own means that both sides have changed the key. */
+  #judge({ taken }: PartContent, name: string, { entry }: Change, result: Result): Result {
+    const { isCopied, counters } = this.#options.directory.progress;
+    if (!isCopied || result === "replaced" || taken.get(name)?.isLeftAlone === true) return result;
+    const isInteger = integerOf(entry.value) !== undefined;
+    const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, name it with --counters" : "";
+    if (result === "unchanged" && isInteger && !this.#isResumed && !this.#options.overwrites) {
+      const why = `both sides have changed it to ${shownText(entry.value)}, and Quipu lacks whatever Redis has counted for this`;
+      return problem(entry, why + advice, "taken");
+    }
+    // What was taken over stays known, so that the difference can still be added.
+    if (typeof result === "string" || result.next !== "left alone") return result;
+    return { ...result, why: result.why + advice, next: "again" };
+  }
+
+  #count(result: Result): void {
     this.#report.count(result);
+    if (typeof result !== "string" && result.next === "taken") this.#conflicts.push(`${result.key}: ${result.why}`);
+  }
+
+  #note({ read, taken }: PartContent, name: string, result: Result): void {
+    this.#count(result);
     const entry = read.get(name);
     const next = typeof result === "string" ? "taken" : result.next;
     if (entry === undefined || next === "again") return;
@@ -167,19 +206,24 @@ class ChangeRun {
     taken.set(name, entry.isLeftAlone === isLeftAlone ? entry : { ...entry, isLeftAlone });
   }
 
-  async #save(part: number, { taken }: PartContent): Promise<void> {
-    const nowMs = await this.#options.nowMs();
+  async #save(part: number, { read, taken }: PartContent): Promise<void> {
+    const { directory } = this.#options;
+    // First, because no later run meets them again. Another part may be writing those of this one.
+    const conflicts = this.#conflicts.splice(0);
+    await (this.#conflictsSaved = this.#conflictsSaved.then(() => directory.addConflicts(conflicts)));
+    const readAtMs = directory.progress.readAtMs ?? 0;
     const entries: Taken[] = [];
-    for (const entry of taken.values()) if (!hasEnded(entry, nowMs)) entries.push(entry);
-    await this.#options.directory.replaceTaken(part, entries);
+    for (const [name, entry] of taken) if (read.has(name) || !hasEnded(entry, readAtMs)) entries.push(entry);
+    await directory.replaceTaken(part, entries);
   }
 
   async #plan(): Promise<Plan> {
     const { directory, source, nowMs } = this.#options;
-    const { isCopied, runId, readRunId, readAtMs } = directory.progress;
+    const { isCopied, counters, mayHaveLost, readAtMs } = directory.progress;
     return {
       isCopied,
-      isRestarted: runId !== readRunId,
+      isCounter: counterTest(counters),
+      mayHaveLost,
       readAtMs: readAtMs ?? 0,
       nowMs: await nowMs(),
       expiryToleranceMs: source.expiryToleranceMs,

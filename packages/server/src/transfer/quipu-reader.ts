@@ -1,4 +1,5 @@
 /** Reads counters, strings and fields of hashes from Quipu, many at a time. */
+import { QuipuError } from "@quipu/core";
 import { appendCommand, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import type { Entry, EntryName } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
@@ -32,6 +33,17 @@ export class QuipuReader {
 
   async keyCount(): Promise<number> {
     return Number(await this.#link.run("DBSIZE"));
+  }
+
+  /** True if the database has a key that begins with this. */
+  async hasKeys(prefix: string): Promise<boolean> {
+    // A user with rights for some prefixes may not count keys, and has to search.
+    const count = await this.keyCount().catch((error: unknown) => {
+      if (!(error instanceof QuipuError) || error.code !== "NOT_PERMITTED") throw error;
+    });
+    if (count === 0) return false;
+    for await (const page of this.pages(prefix)) if (page.length > 0) return true;
+    return false;
   }
 
   /** [prefix, properties] of each rule whose prefix begins with this. */

@@ -2,7 +2,8 @@
  * Compares counters with the truth, and mends those that are wrong.
  *
  * While clients count, the truth and the counter change at slightly different times. So what differs is compared twice, some seconds apart:
- * it is wrong only if neither side has changed in between. The difference is added only if the counter still has the value that was compared.
+ * it is wrong only if neither side has changed in between. The difference is added only if the counter still has the value that was compared,
+ * and if no work on it was pending at both times.
  */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
@@ -11,7 +12,7 @@ import { Window } from "../in-flight-window.ts";
 import { integerOf, shownText } from "./entry.ts";
 import type { QuipuReader } from "./quipu-reader.ts";
 import { refused } from "./result.ts";
-import type { TrueCount, Truth } from "./truth.ts";
+import type { Pending, TrueCount, Truth } from "./truth.ts";
 
 export interface Drift {
   readonly key: string;
@@ -57,17 +58,30 @@ const mendsOpenMax = 1024;
 
 export async function recount(options: RecountOptions): Promise<RecountResult> {
   const result: RecountResult = { compared: 0, changing: 0, mended: 0, drifts: [] };
-  const differing = await findDiffering(options, result);
+  const [earlier, lasting] = [new Set<string>(), [] as Pending[]];
+  const rows = (onPending: (pending: Pending) => void): AsyncIterable<TrueCount> =>
+    options.truth.rows(options.target === undefined ? undefined : onPending);
+  const differing = await findDiffering(
+    options,
+    rows(({ id }) => earlier.add(id)),
+    result,
+  );
   if (differing.size === 0) return result;
   await options.settle();
-  await keepUnchanged(options, differing, result);
+  const again = rows((pending) => earlier.has(pending.id) && lasting.push(pending));
+  await keepUnchanged(options, again, differing, result);
+  notePending(differing, lasting);
   await noteHashes(options.reader, result.drifts);
   if (options.target !== undefined) await mend(options.target, options.id, result);
   return result;
 }
 
-async function findDiffering(options: RecountOptions, result: RecountResult): Promise<Map<string, Drift>> {
-  const { truth, reader, prefix, onProgress } = options;
+async function findDiffering(
+  options: RecountOptions,
+  rows: AsyncIterable<TrueCount>,
+  result: RecountResult,
+): Promise<Map<string, Drift>> {
+  const { reader, prefix, onProgress } = options;
   const differing = new Map<string, Drift>();
   const named = new Set<string>();
   const compare = async (page: readonly TrueCount[]): Promise<void> => {
@@ -75,12 +89,14 @@ async function findDiffering(options: RecountOptions, result: RecountResult): Pr
       reader,
       page.map(({ key }) => key),
     );
-    for (const [index, { key, value }] of page.entries())
+    for (const [index, { key, value }] of page.entries()) {
+      if (values[index] === undefined) refusePadded(key, prefix);
       note(differing, { key, truth: value, quipu: values[index] ?? null });
+    }
     result.compared += page.length;
     onProgress?.(result.compared);
   };
-  for await (const page of pagesOf(truth.rows())) {
+  for await (const page of pagesOf(rows)) {
     if (prefix !== undefined) for (const { key } of page) if (key.startsWith(prefix)) named.add(key);
     if (named.size > namesMax) throw unusable(`the truth names more than ${namesMax} counters; use a longer --prefix`);
     await compare(page);
@@ -96,6 +112,24 @@ async function findDiffering(options: RecountOptions, result: RecountResult): Pr
     await compare(missing.map(({ key }) => ({ key: textOf(key), value: 0n })));
   }
   return differing;
+}
+
+/** A column of type `char(n)` fills names up with spaces. The padded counter would be created, and the real one set to 0. */
+function refusePadded(key: string, prefix: string = ""): void {
+  const name = key.startsWith(prefix) ? key.slice(prefix.length) : key;
+  if (name === name.trim()) return;
+  throw unusable(
+    `the name "${name}" is padded with spaces, and Quipu has no such counter. Remove them, in SQL with trim()`,
+  );
+}
+
+function notePending(differing: ReadonlyMap<string, Drift>, lasting: readonly Pending[]): void {
+  const onAll = lasting.find(({ keys }) => keys === undefined);
+  const byKey = new Map(lasting.flatMap((pending) => (pending.keys ?? []).map((key) => [key, pending] as const)));
+  for (const drift of differing.values()) {
+    const pending = byKey.get(drift.key) ?? onAll;
+    if (pending !== undefined) drift.problem = pending.why;
+  }
 }
 
 function note(differing: Map<string, Drift>, drift: Drift): void {
@@ -116,12 +150,13 @@ function unusable(why: string): QuipuError {
 
 /** The second comparison. */
 async function keepUnchanged(
-  { truth, reader }: RecountOptions,
+  { reader }: RecountOptions,
+  rows: AsyncIterable<TrueCount>,
   differing: ReadonlyMap<string, Drift>,
   result: RecountResult,
 ): Promise<void> {
   const now = new Map<string, bigint>();
-  for await (const { key, value } of truth.rows()) {
+  for await (const { key, value } of rows) {
     if (now.has(key)) throw namedTwice(key);
     if (differing.has(key)) now.set(key, value);
   }
@@ -153,7 +188,7 @@ async function noteHashes(reader: Pick<QuipuReader, "areHashes">, drifts: readon
 async function mend(target: Pick<Client, "transaction">, id: string, result: RecountResult): Promise<void> {
   const window = new Window(mendsOpenMax);
   for (const [index, drift] of result.drifts.entries()) {
-    if (drift.isHash === true) continue;
+    if (drift.problem !== undefined) continue;
     if (!window.hasRoom) await window.room();
     window.enter();
     mendOne(target, drift, `${id}:${index}`).then(

@@ -1,14 +1,17 @@
 /**
  * Reads counters, strings and hashes from a running Redis, page by page, without stopping or changing it. `SCAN` returns every key that exists
- * the whole time, some of them twice.
+ * the whole time, some of them twice. A Redis Cluster is read as a whole, so it does not matter on which primary a key is.
  */
 import { QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter } from "@quipu/protocol";
+import { keySlot } from "@quipu/routing";
 import { stringBytesMax, keyBytesMax } from "./limits.ts";
 import type { Entry, EntryName } from "./entry.ts";
 import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
+import { clusterPrimaries, type Primary, slotsMove } from "./redis-primaries.ts";
 import type { RespAddress } from "./resp-address.ts";
 import { refusal, RespLink } from "./resp-link.ts";
+import { infoField, markOf, type ServerMark } from "./source-history.ts";
 
 /** Redis serves nobody else while it reads one page: about a millisecond. */
 const keysPerPage = 1000;
@@ -37,24 +40,135 @@ export interface SourceOptions {
 
 export class RedisSource {
   readonly name: string;
-  /** Another one after a restart of Redis: then its old cursors mean nothing. Empty: the server has none. */
-  readonly runId: string;
-  /** When this page was read, entries with an expiry may differ from earlier readings by this much. */
+  /** Entries with an expiry may differ from earlier readings by this much. */
   readonly expiryToleranceMs: number;
   /** Number of keys that were not read, by reason: `list`, `set` and others. */
-  readonly skipped: Map<string, number> = new Map();
+  readonly skipped: Map<string, number>;
+  readonly #servers: readonly RedisServer[];
+  /** In the order of the servers. Undefined: it is no cluster. */
+  readonly #cluster: readonly Primary[] | undefined;
+
+  private constructor(
+    name: string,
+    servers: readonly RedisServer[],
+    cluster: readonly Primary[] | undefined,
+    skipped: Map<string, number>,
+  ) {
+    this.name = name;
+    this.#servers = servers;
+    this.#cluster = cluster;
+    this.skipped = skipped;
+    this.expiryToleranceMs = Math.max(...servers.map((server) => server.expiryToleranceMs));
+  }
+
+  static async open(address: RespAddress, options: SourceOptions = {}): Promise<RedisSource> {
+    const skipped = new Map<string, number>();
+    const opened: RedisServer[] = [];
+    const open = async (each: RespAddress): Promise<RedisServer> => {
+      const server = await RedisServer.open(each, options, skipped);
+      opened.push(server);
+      return server;
+    };
+    try {
+      const first = await open(address);
+      if (!first.isInCluster) return new RedisSource(first.name, opened, undefined, skipped);
+      const cluster = await first.primaries();
+      if (cluster.length === 0)
+        throw new QuipuError("INVALID_CONFIGURATION", `the Redis Cluster of ${first.name} has no slots`);
+      for (const primary of cluster) await open(primary.address);
+      first.close();
+      return new RedisSource(first.name, opened.slice(1), cluster, skipped);
+    } catch (error) {
+      for (const server of opened) server.close();
+      throw error;
+    }
+  }
+
+  /** Of the whole database, whatever `match` says. */
+  async keyCount(): Promise<number> {
+    const counts = await Promise.all(this.#servers.map((server) => server.keyCount()));
+    return counts.reduce((sum, count) => sum + count, 0);
+  }
+
+  /** The numbers of the databases that have keys. */
+  databases(): Promise<readonly number[]> {
+    return this.#first.databases();
+  }
+
+  /** By the clock of its first server. */
+  nowMs(): Promise<number> {
+    return this.#first.nowMs();
+  }
+
+  /** One for each server. Rejects if one is a replica, or if slots have moved since {@link RedisSource.open}. */
+  marks(): Promise<readonly ServerMark[]> {
+    const slotsOf = (primaries: readonly Primary[]): string => JSON.stringify(primaries.map(({ slots }) => slots));
+    return Promise.all(
+      this.#servers.map(async (server) => {
+        if (this.#cluster !== undefined && slotsOf(await server.primaries()) !== slotsOf(this.#cluster))
+          throw slotsMove(this.name);
+        return server.mark();
+      }),
+    );
+  }
+
+  async *pages(): AsyncGenerator<Page, void, undefined> {
+    this.skipped.clear();
+    for (const server of this.#servers) {
+      for await (const { entries, isLast } of server.pages())
+        yield { entries, isLast: isLast && server === this.#servers.at(-1) };
+    }
+  }
+
+  /** The present entries, undefined for those that do not exist or hold something else. */
+  async read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
+    const places = names.map(({ key }) => {
+      const slot = keySlot(key);
+      return this.#cluster?.findIndex(({ slots }) => slots.some(([first, last]) => slot >= first && slot <= last)) ?? 0;
+    });
+    const found = await Promise.all(
+      this.#servers.map(async (server, place) =>
+        (await server.read(names.filter((_, index) => places[index] === place))).values(),
+      ),
+    );
+    return places.map((place) => found[place]?.next().value);
+  }
+
+  close(): void {
+    for (const server of this.#servers) server.close();
+  }
+
+  get #first(): RedisServer {
+    return this.#servers[0] as RedisServer;
+  }
+}
+
+class RedisServer {
+  readonly name: string;
+  readonly isInCluster: boolean;
+  readonly expiryToleranceMs: number;
+  readonly #address: RespAddress;
+  readonly #skipped: Map<string, number>;
   readonly #link: RespLink;
   readonly #match: readonly string[];
   readonly #hasExpiryTime: boolean;
   readonly #hashes: HashSource;
 
-  private constructor(link: RespLink, info: string, { match }: SourceOptions) {
+  private constructor(
+    link: RespLink,
+    address: RespAddress,
+    info: string,
+    { match }: SourceOptions,
+    skipped: Map<string, number>,
+  ) {
     this.#link = link;
+    this.#address = address;
+    this.#skipped = skipped;
     this.name = link.name;
+    this.isInCluster = infoField(info, "cluster_enabled") === "1";
     this.#match = match === undefined ? [] : ["MATCH", match];
-    this.runId = /^run_id:(\w+)/m.exec(info)?.[1] ?? "";
     // PEXPIRETIME came with Redis 7. Before, only the remaining time is known, which is a little less each time.
-    this.#hasExpiryTime = Number(/^redis_version:(\d+)/m.exec(info)?.[1] ?? 0) >= 7;
+    this.#hasExpiryTime = Number.parseInt(infoField(info, "redis_version")) >= 7;
     this.expiryToleranceMs = this.#hasExpiryTime ? 0 : 1000;
     this.#hashes = {
       link,
@@ -65,14 +179,31 @@ export class RedisSource {
     };
   }
 
-  static async open(address: RespAddress, options: SourceOptions = {}): Promise<RedisSource> {
+  static async open(address: RespAddress, options: SourceOptions, skipped: Map<string, number>): Promise<RedisServer> {
     const link = await RespLink.open(address);
     try {
-      return new RedisSource(link, replyText(await link.run("INFO", "server")) ?? "", options);
+      return new RedisServer(link, address, replyText(await link.run("INFO")) ?? "", options, skipped);
     } catch (error) {
       link.close();
       throw error;
     }
+  }
+
+  primaries(): Promise<readonly Primary[]> {
+    return clusterPrimaries(this.#link, this.#address);
+  }
+
+  async databases(): Promise<readonly number[]> {
+    const info = replyText(await this.#link.run("INFO", "keyspace")) ?? "";
+    return [...info.matchAll(/^db(\d+):keys=[1-9]/gm)].map(([, database]) => Number(database));
+  }
+
+  async mark(): Promise<ServerMark> {
+    const info = replyText(await this.#link.run("INFO", "all")) ?? "";
+    if (infoField(info, "role") !== "slave") return markOf(this.name, info);
+    const primary = `${infoField(info, "master_host")}:${infoField(info, "master_port")}`;
+    const text = `${this.name} is a replica, whose values may be behind: name its primary, ${primary}`;
+    throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
   /** Of the whole database, whatever `match` says. */
@@ -87,7 +218,6 @@ export class RedisSource {
 
   /** Reads one page ahead. */
   async *pages(): AsyncGenerator<Page, void, undefined> {
-    this.skipped.clear();
     let reading = this.#readPage("0");
     for (;;) {
       const page = await reading;
@@ -172,7 +302,7 @@ export class RedisSource {
   }
 
   #skip(what: string, count: number): void {
-    this.skipped.set(what, (this.skipped.get(what) ?? 0) + count);
+    this.#skipped.set(what, (this.#skipped.get(what) ?? 0) + count);
   }
 }
 

@@ -17,6 +17,9 @@ export class Report {
   /** All problems; some of them are in `problems`. */
   problemCount = 0;
   readonly problems: Problem[] = [];
+  /** Of all runs: what only the user can correct, and where it is written down. Undefined: there is nothing. */
+  conflicts: { readonly file: string; readonly count: number; readonly first: readonly string[] } | undefined =
+    undefined;
   /** Keys of Redis that Quipu cannot store, by type. */
   skipped: Readonly<Record<string, number>> = {};
   /** Of a file. */

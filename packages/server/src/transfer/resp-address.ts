@@ -28,6 +28,16 @@ export function splitHosts(text: string): readonly string[] {
   return hosts.split(",").map((host) => `${start}${host}${end}`);
 }
 
+/** The database that the address names, if it names one. */
+export function databaseIn(text: string): number | undefined {
+  const digits = /^[a-z]+:\/\/[^/]*\/(\d+)(?:$|[?#])/.exec(text)?.[1];
+  return digits === undefined ? undefined : Number(digits);
+}
+
+export function withDatabase(text: string, database: number): string {
+  return text.replace(/^([a-z]+:\/\/[^/?#]*)(?:\/\d*)?/, `$1/${database}`);
+}
+
 /** Messages do not contain the address, because it may have a password. */
 export function parseRespAddress(text: string): RespAddress {
   const url = URL.canParse(text) ? new URL(text) : undefined;

@@ -10,7 +10,7 @@ export interface Problem {
   readonly why: string;
   /**
    * What becomes of the entry. `again`: the next run tries the same again. `left alone`: Quipu has a value of its own, which stays. `taken`:
-   * the next run continues from the present value of the source.
+   * the next run continues from the present value of the source, so the problem is a conflict that the import directory keeps.
    */
   readonly next: "again" | "left alone" | "taken";
 }

@@ -10,9 +10,22 @@ export interface TrueCount {
   readonly value: bigint;
 }
 
+/** Work that is in the truth and not yet in the counters, or the other way round. A correction would count it twice. */
+export interface Pending {
+  /** The same in each reading. */
+  readonly id: string;
+  /** The counters that it changes. Undefined: it may be any. */
+  readonly keys: readonly string[] | undefined;
+  /** What it is, and what to do. */
+  readonly why: string;
+}
+
 export interface Truth {
-  /** Each time anew: a database may have changed. Rejects if a row cannot be used, because its counter would seem to be wrong. */
-  readonly rows: () => AsyncIterable<TrueCount>;
+  /**
+   * Each time anew: a database may have changed. Rejects if a row cannot be used, because its counter would seem to be wrong.
+   * With `onPending`, the rows are to correct counters: it also rejects if they may be out of date.
+   */
+  readonly rows: (onPending?: (pending: Pending) => void) => AsyncIterable<TrueCount>;
 }
 
 export function truthOfFile(options: ReadOptions): Truth {
