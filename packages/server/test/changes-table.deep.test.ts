@@ -148,6 +148,8 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
     await pool.query("ALTER TABLE quipu_changes DISABLE TRIGGER quipu_changes_refill");
     await vi.waitFor(() => expect(follower?.stderr).toContain("missing or disabled"), waitMsMax);
     await pool.query("ALTER TABLE quipu_changes ENABLE TRIGGER quipu_changes_refill");
+    await client.counter("stock:c").add(1n);
+    await untilEqual({ "stock:c": "55" });
     await server.stop("SIGKILL");
     await vi.waitFor(() => expect(follower?.stderr).toContain("Quipu sends no changes"), waitMsMax);
     await server.restart();

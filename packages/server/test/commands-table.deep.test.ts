@@ -55,7 +55,8 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   });
 
   afterEach(async () => {
-    await Promise.all([...runners].map((runner) => runner.stop("SIGKILL")));
+    // They release their lock, so that the next test need not wait for it.
+    await Promise.all([...runners].map((runner) => runner.stop("SIGTERM")));
     runners.clear();
   });
 
@@ -348,7 +349,6 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     await client.run(["PEXPIRE", "no:held", "1"]);
     await until(async () => (await client.run(["EXISTS", "no:held"])) === 0);
     await client.run(["SET", "no:empty", "0"]);
-    await client.run(["Q.BOUND", "no:empty", "MIN", "0"]);
     const no = [
       ...[
         "Q.SETTLE no:hold",
@@ -361,11 +361,11 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
       ...[
         "MSETNX no:a 1 no:b 1",
         "HSETNX no:hash field 2",
-        "RENAMENX no:a no:hash",
+        "RENAMENX no:a no:empty",
         "EXPIRE no:none 60",
         "GETEX no:none EX 5",
       ],
-      ...["DELEX no:a IFEQ 4", "Q.HOLD no:nothing 60000 UPTO ADD no:empty -1", "CL.THROTTLE no:bucket 1 1 60 5", "INCREX no:a BYINT 5 UBOUND 6"],
+      ...["DELEX no:a IFEQ 4", "CL.THROTTLE no:bucket 1 1 60 5", "INCREX no:a BYINT 5 UBOUND 6"],
       ...["Q.TRANSACTION INCR no:other CAS no:a 4 6", "Q.TRANSACTION IF no:a EXISTS *4 SET no:a 1 NX"],
     ];
     const yes = [

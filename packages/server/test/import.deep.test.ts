@@ -176,7 +176,11 @@ describe.skipIf(!hasRedis())("with a real Redis", () => {
   async function countOfOthers(keys: number, expected: number): Promise<number> {
     const client = await connect(server.url);
     const names = Array.from({ length: keys }, (_, index) => `n:${index + 1}`);
-    const values = await client.getMany(names);
+    // One command names at most 16,384 keys.
+    const values = [
+      ...(await client.getMany(names.slice(0, keys / 2))),
+      ...(await client.getMany(names.slice(keys / 2))),
+    ];
     await client.close();
     return values.filter((value) => value !== BigInt(expected)).length;
   }

@@ -58,7 +58,7 @@ function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue):
       // The second item is what was added.
       return noIf(isZero(items[1] ?? null), has("SATURATE", 2) ? "unknown" : "yes");
     case "q.hold":
-      return noIf(items.every(isZero), has("UPTO", 3) ? "unknown" : "yes");
+      return has("UPTO", 3) ? "unknown" : "yes";
     case "q.settle":
       return replyText(items[0] ?? null) === "GONE" ? { no: goneText } : "yes";
     case "eval":
