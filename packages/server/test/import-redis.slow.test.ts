@@ -72,6 +72,7 @@ class Move {
         overwrites: false,
         counters: ["*", "* *"],
         isSameSource: false,
+        takesOver: false,
         nowMs: () => this.source.nowMs(),
         ...options,
       });
@@ -331,6 +332,19 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     expect(fields.map((value) => Buffer.from(value).toString())).toEqual(["1798000060", "2"]);
     await move.run({ counters: ["hits"] });
     expect(await move.values("hits")).toEqual(["113"]);
+  });
+
+  test("a second directory adds nothing, unless it takes over from the first", async () => {
+    const move = await Move.open();
+    const second = `${move.state}-second`;
+    await move.redis.run("SET", "hits", "10");
+    await move.run();
+    await move.run({}, second);
+    await move.redis.run("INCR", "hits");
+    await expect(move.run({}, second)).rejects.toThrow("add --take-over");
+    expect(await move.run({ takesOver: true }, second)).toMatchObject({ added: 1 });
+    expect(await move.run({}, second)).toMatchObject({ unchanged: 1 });
+    expect(await move.values("hits")).toEqual(["11"]);
   });
 
   test("a value that a rule refuses leaves the old one", async () => {

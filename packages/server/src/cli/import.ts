@@ -16,6 +16,7 @@ export function importCommand(): Command {
       (pattern: string, earlier: readonly string[] = []) => [...earlier, pattern],
     )
     .option("--same-source", "of Redis: it was restarted or replaced, and has the data that the last run has read")
+    .option("--take-over", "of Redis: an import with another --state has copied these keys, and will never run again")
     .addOption(databaseOption("the database in Quipu; default: the same as in Redis, for a file 0"))
     .option("--state <DIR>", "of Redis: directory that remembers what was copied", "quipu-import")
     .option("--overwrite", "replace other values that Quipu has, instead of leaving them alone")

@@ -30,6 +30,7 @@ export interface ImportCommandOptions {
   readonly state: string;
   readonly counters?: readonly string[];
   readonly sameSource?: boolean;
+  readonly takeOver?: boolean;
   /** In Quipu. */
   readonly database?: number;
   readonly overwrite?: boolean;
@@ -107,6 +108,7 @@ async function copyFrom(
       overwrites: options.overwrite === true,
       counters: options.counters ?? [],
       isSameSource: options.sameSource === true,
+      takesOver: options.takeOver === true,
       nowMs: () => source.nowMs(),
       onRead: (keys) => reading.update(keys),
       onTaken: (keys) => {

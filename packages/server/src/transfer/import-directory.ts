@@ -26,6 +26,8 @@ export interface Progress extends ImportNames {
   readonly skipped: Readonly<Record<string, number>>;
   /** Every key was copied once. */
   readonly isCopied: boolean;
+  /** Quipu had some integers before the first copy, with the same values. Another directory may be importing them. */
+  readonly hasRival: boolean;
   /** The servers when the last reading began, and when it ended. Empty: there was none. */
   readonly marksBefore: readonly ServerMark[];
   readonly marksAfter: readonly ServerMark[];
@@ -197,6 +199,7 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
     readAtMs: null,
     skipped: {},
     isCopied: false,
+    hasRival: false,
     marksBefore: [],
     marksAfter: [],
     counters: [],

@@ -16,6 +16,8 @@ export interface ImportOptions {
   readonly counters: readonly string[];
   /** The user says that the source has the data of earlier runs, although Redis cannot show it. */
   readonly isSameSource: boolean;
+  /** The user says that no other directory imports the same keys any more. */
+  readonly takesOver: boolean;
   /** By the clock of Redis, which sets the expiries. */
   readonly nowMs: () => Promise<number>;
   /** Between attempts, while the server cannot answer. */

@@ -22,6 +22,7 @@ async function run(options: ImportOptions): Promise<Report> {
   const marks = await source.marks();
   checkSource(options, marks);
   if (directory.progress.isCopied) await checkTarget(options);
+  await checkRival(options);
   if (directory.progress.readAtMs !== null) {
     // The changes of an interrupted run are perhaps made, so they come first, and are not worked out from newer values.
     // Its conflicts are on disk, and the run below meets its other problems again.
@@ -40,6 +41,17 @@ function checkSource(options: ImportOptions, marks: readonly ServerMark[]): void
   throw new QuipuError(
     "INVALID_CONFIGURATION",
     `${options.source.name} is neither the Redis process that the last run has read (${earlier[0]?.name}) nor a replica that has taken over from it, so nothing was changed. If it has the same data, for example after a restart, add --same-source. Otherwise choose another directory with --state`,
+  );
+}
+
+/** Two directories would each add what Redis has counted. */
+async function checkRival({ directory, counters, takesOver }: ImportOptions): Promise<void> {
+  if (!directory.progress.hasRival) return;
+  if (takesOver) return await directory.save({ hasRival: false });
+  if (counters.length === 0) return;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    "Quipu had keys of this Redis before the first run with this --state, so another import may be adding the same counts, and nothing was changed. Use the directory of that import; or, if it will never run again, add --take-over",
   );
 }
 

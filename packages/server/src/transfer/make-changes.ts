@@ -57,7 +57,8 @@ class ChangeRun {
   readonly #isResumed: boolean;
   /** Not on disk yet. */
   readonly #conflicts: string[] = [];
-  #conflictsSaved: Promise<void> = Promise.resolve();
+  #hasRival = false;
+  #findingsSaved: Promise<void> = Promise.resolve();
 
   constructor(options: ImportOptions, report: Report, additions: Additions, server: SessionLink, isResumed: boolean) {
     this.#isResumed = isResumed;
@@ -180,10 +181,12 @@ class ChangeRun {
   /** After the first copy, a value of Quipu's own means that both sides have changed the key. */
   #judge({ taken }: PartContent, name: string, { entry }: Change, result: Result): Result {
     const { isCopied, counters } = this.#options.directory.progress;
-    if (!isCopied || result === "replaced" || taken.get(name)?.isLeftAlone === true) return result;
     const isInteger = integerOf(entry.value) !== undefined;
+    const isFound = result === "unchanged" && isInteger && !this.#isResumed;
+    this.#hasRival ||= isFound && !isCopied;
+    if (!isCopied || result === "replaced" || taken.get(name)?.isLeftAlone === true) return result;
     const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, name it with --counters" : "";
-    if (result === "unchanged" && isInteger && !this.#isResumed && !this.#options.overwrites) {
+    if (isFound && !this.#options.overwrites) {
       const why = `both sides have changed it to ${shownText(entry.value)}, and Quipu lacks whatever Redis has counted for this`;
       return problem(entry, why + advice, "taken");
     }
@@ -210,7 +213,10 @@ class ChangeRun {
     const { directory } = this.#options;
     // First, because no later run meets them again. Another part may be writing those of this one.
     const conflicts = this.#conflicts.splice(0);
-    await (this.#conflictsSaved = this.#conflictsSaved.then(() => directory.addConflicts(conflicts)));
+    await (this.#findingsSaved = this.#findingsSaved.then(async () => {
+      await directory.addConflicts(conflicts);
+      if (this.#hasRival && !directory.progress.hasRival) await directory.save({ hasRival: true });
+    }));
     const readAtMs = directory.progress.readAtMs ?? 0;
     const entries: Taken[] = [];
     for (const [name, entry] of taken) if (read.has(name) || !hasEnded(entry, readAtMs)) entries.push(entry);
