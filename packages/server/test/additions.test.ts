@@ -17,7 +17,7 @@ const root = temporaryDirectory();
 let directories = 0;
 
 async function openDirectory(name = `${directories++}`): Promise<ImportDirectory> {
-  const directory = await ImportDirectory.open(path.join(root, name), { source: "redis", match: "" });
+  const directory = await ImportDirectory.open(path.join(root, name), { database: "0 to 0", match: "" });
   afterTest(() => directory.close());
   return directory;
 }

@@ -95,7 +95,9 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
 
   test("what is still on its way to Quipu or to the database is not mended", async () => {
     const problems = async (): Promise<unknown> =>
-      (await mend()).drifts.map(({ key, problem }) => [key, problem]).toSorted();
+      (await mend()).drifts
+        .toSorted((one, other) => one.key.localeCompare(other.key))
+        .map(({ key, problem }) => [key, problem]);
     await database.query(schema);
     onTestFinished(async () => void (await database.query("DROP TABLE quipu_commands")));
     await database.query(

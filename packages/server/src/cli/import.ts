@@ -13,7 +13,7 @@ export function importCommand(): Command {
     .option(
       "--counters <PATTERN>",
       "of Redis: keys that only count up, such as 'hits:*', or fields, such as 'user:* logins'; can be repeated",
-      (pattern: string, earlier: readonly string[] = []) => [...earlier, pattern],
+      (pattern: string, earlier: readonly string[] | undefined) => [...(earlier ?? []), pattern],
     )
     .option("--same-source", "of Redis: it was restarted or replaced, and has the data that the last run has read")
     .option("--take-over", "of Redis: an import with another --state has copied these keys, and will never run again")
