@@ -5,11 +5,12 @@
 import { copyFileSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build, type Plugin } from "esbuild";
+import { licensesOf } from "./packages/licenses.ts";
 
 const server = path.resolve(import.meta.dirname, "../packages/server");
 /** As deep as `dist`, so that paths relative to a module stay correct. */
 const output = path.join(server, "bundle");
-const inputsName = "inputs.json";
+const licensesName = "THIRD-PARTY-LICENSES";
 
 /** Errors of zod in fifty languages would be a tenth of what the server reads at its start. It uses English only. */
 const onlyEnglish: Plugin = {
@@ -67,10 +68,8 @@ copyFileSync(path.join(page, "index.html"), path.join(output, "page/index.html")
 utimesSync(path.join(output, "main.js"), new Date(), new Date());
 // The names of the files change with their content.
 const written = new Set(Object.keys(metafile.outputs).map((file) => path.basename(file)));
-// Lists the packages in the bundle, for the licenses (packages.ts).
-writeFileSync(
-  path.join(output, inputsName),
-  JSON.stringify({ inputs: [metafile, pageMetafile].flatMap(({ inputs }) => Object.keys(inputs)) }),
-);
-written.add(inputsName).add("page");
+// Here, so that every build fails if a new dependency has no license notice.
+const bundled = [metafile, pageMetafile].flatMap(({ inputs }) => Object.keys(inputs));
+writeFileSync(path.join(output, licensesName), licensesOf(bundled, process.cwd()));
+written.add(licensesName).add("page");
 for (const file of readdirSync(output)) if (!written.has(file)) rmSync(path.join(output, file));

@@ -4,12 +4,11 @@
  * as tarballs.
  */
 import { execFileSync } from "node:child_process";
-import { cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build } from "esbuild";
 import { copyDeclarations } from "./packages/declarations.ts";
 import { copyReadme } from "./packages/readme.ts";
-import { licensesOf } from "./packages/licenses.ts";
 
 const root = path.resolve(import.meta.dirname, "..");
 const release = path.resolve(process.argv[2] ?? path.join(root, "release"));
@@ -46,11 +45,7 @@ function makeServer(): string {
   for (const part of ["docs", "deploy", "GLOSSARY.md", "SECURITY.md"])
     cpSync(path.join(root, part), path.join(directory, part), { recursive: true });
   copyReadme(path.join(root, "README.md"), directory);
-  const { inputs } = JSON.parse(readFileSync(path.join(server, "bundle/inputs.json"), "utf8")) as {
-    readonly inputs: readonly string[];
-  };
-  rmSync(path.join(directory, "bundle/inputs.json"));
-  write(directory, "THIRD-PARTY-LICENSES", licensesOf(inputs));
+  renameSync(path.join(directory, "bundle/THIRD-PARTY-LICENSES"), path.join(directory, "THIRD-PARTY-LICENSES"));
   const types = copyDeclarations("server/dist/embedded/mod.d.ts", path.join(directory, "types"));
   write(directory, "package.json", {
     name: "quipudb",

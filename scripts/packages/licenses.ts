@@ -1,31 +1,61 @@
-/** The licenses of the packages whose code is in a bundle. They ask to be named wherever their code goes. */
+/** The license notices of the packages whose code is in a bundle. They ask that the notice goes wherever their code goes. */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 
-const root = path.resolve(import.meta.dirname, "../..");
+const repository = path.resolve(import.meta.dirname, "../..");
 
 interface Manifest {
   readonly name: string;
   readonly version: string;
   readonly license?: string;
+  readonly author?: string | { readonly name: string };
 }
 
-/** `inputs`: the files in a bundle, relative to the repository. */
-export function licensesOf(inputs: readonly string[]): string {
-  const directories = new Set(inputs.map(packageOf).filter((directory) => directory !== undefined));
+/** The words with which the MIT, ISC, BSD and Apache licenses grant their rights. A link to a license has none of them. */
+const grant = /Permission is hereby granted|Permission to use, copy|Redistribution and use in|Apache License/;
+
+/**
+ * `inputs`: the files in a bundle, relative to `root`.
+ * @throws Error if the notice of a package cannot be found
+ */
+export function licensesOf(inputs: readonly string[], root: string): string {
+  const directories = new Set(inputs.flatMap((file) => packageOf(file, root) ?? []));
   const texts = [...directories].toSorted().map((directory) => {
-    const { name, version, license } = JSON.parse(
-      readFileSync(path.join(root, directory, "package.json"), "utf8"),
-    ) as Manifest;
-    const file = readdirSync(path.join(root, directory)).find((entry) => /^licen[cs]e/i.test(entry));
-    const text = file === undefined ? "" : `\n\n${readFileSync(path.join(root, directory, file), "utf8").trim()}`;
-    return `${name} ${version} (${license ?? "see below"})${text}`;
+    const manifest = JSON.parse(readFileSync(path.join(directory, "package.json"), "utf8")) as Manifest;
+    const notice = noticeIn(directory) ?? standardNotice(manifest);
+    return `${manifest.name} ${manifest.version} (${manifest.license ?? "see below"})\n\n${notice}`;
   });
   return `This package contains code of these packages:\n\n${texts.join("\n\n---\n\n")}\n`;
 }
 
+/** The files that a package has for it, or else the section of its README. */
+function noticeIn(directory: string): string | undefined {
+  const textsOf = (names: RegExp): string =>
+    readdirSync(directory, { withFileTypes: true })
+      .filter((entry) => entry.isFile() && names.test(entry.name))
+      .map(({ name }) => readFileSync(path.join(directory, name), "utf8").trim())
+      .join("\n\n");
+  if (textsOf(/^licen[cs]e/i) !== "") return textsOf(/^(licen[cs]e|notice|copyrightnotice)/i);
+  const section = /^#+ *licen[cs]e *\r?\n(.*)/ims.exec(textsOf(/^readme/i))?.[1]?.trim() ?? "";
+  return grant.test(section) ? section : undefined;
+}
+
+/** For a package that only names its license and its author. */
+function standardNotice({ name, license, author }: Manifest): string {
+  const holder = typeof author === "string" ? author.replace(/ *[<(].*/, "") : author?.name;
+  const file = path.join(import.meta.dirname, "licenses", `${license}.txt`);
+  const terms = license === "Apache-2.0" ? path.join(repository, "LICENSE") : file;
+  if (holder !== undefined && existsSync(terms))
+    return `Copyright (c) ${holder}\n\n${readFileSync(terms, "utf8").trim()}`;
+  throw new Error(
+    `the bundled package ${name} has no license notice, and no author or no known license (${license}): ` +
+      "add the text of its license to scripts/packages/licenses/, or do not use the package",
+  );
+}
+
 /** `node_modules/a/lib/x.js` and `node_modules/@b/c/x.js` belong to `node_modules/a` and `node_modules/@b/c`. */
-function packageOf(file: string): string | undefined {
-  const directory = /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file)?.[0];
-  return directory !== undefined && existsSync(path.join(root, directory, "package.json")) ? directory : undefined;
+function packageOf(file: string, root: string): string | undefined {
+  const name = /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file)?.[0];
+  const directory = name === undefined ? undefined : path.resolve(root, name);
+  return directory !== undefined && existsSync(path.join(directory, "package.json")) ? directory : undefined;
 }

@@ -1,23 +1,37 @@
 /**
  * Checks arguments before anything is sent, because one invalid argument would make the server refuse the whole batch.
+ * Types are checked too: JavaScript has no compiler that does it.
  */
 import { type Int64, int64FromBigInt, QuipuError } from "@quipu/core";
 import { utf8Length } from "@quipu/protocol";
 import { keyBytesMax } from "./options.ts";
 
-/** @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (a lone surrogate) */
+/** @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (no string, or a lone surrogate) */
 export function checkKey(key: string): void {
+  checkText(key, "a key");
   if (key.length * 3 > keyBytesMax && utf8Length(key) > keyBytesMax) {
     throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes in UTF-8`);
   }
-  checkText(key, "a key");
 }
 
 /** UTF-8 would turn every lone surrogate into U+FFFD, so that different keys would become the same. */
 export function checkText(text: string, what: string): void {
+  if (typeof text !== "string")
+    throw new QuipuError("INVALID_ARGUMENT", `${what} must be a string, not ${typeof text}`);
   if (/\p{Surrogate}/u.test(text)) {
     throw new QuipuError("INVALID_ARGUMENT", `${what} is Unicode text: no lone surrogates`);
   }
+}
+
+/** A word of a command as text. Numbers are written in decimal digits; an integer that has lost digits is refused. */
+export function wordText(word: string | bigint | number): string {
+  if (typeof word === "bigint") return word.toString();
+  if (typeof word === "number") {
+    if (Math.abs(word) <= Number.MAX_SAFE_INTEGER) return word.toString();
+    throw new QuipuError("INVALID_ARGUMENT", `the number ${word} is not exact: give a bigint or a string`);
+  }
+  checkText(word, "a word of a command");
+  return word;
 }
 
 /** Undefined if the value is not valid: see {@link notInt64}. */

@@ -5,7 +5,7 @@ import { encodeUtf8, prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { checkKey, checkText } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
-import { type ChangeOptions, type CommandWords, runCommand, sendAlone } from "./commands.ts";
+import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone } from "./commands.ts";
 import { Counter } from "./counter.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { type Address, endpointName, parseAddress } from "./endpoints.ts";
@@ -137,24 +137,22 @@ export class Client {
 
   /**
    * Runs any command of the Redis protocol whose first argument is the key, exactly once like every call:
-   * `run(["SET", "name", "Anna", "EX", "60"])`. Keys and values may be bytes that are not text. Resolves to the reply as the server sends
+   * `run(["SET", "name", "Anna", "EX", 60])`. Words may be text, numbers or bytes. Resolves to the reply as the server sends
    * it: a string value as its bytes. A command with several keys needs the same hash tag in all, or an `idempotencyKey`.
    */
-  run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
-    const key = words[1];
-    const slot = this.#dispatchers.length === 1 ? 0 : keySlot(typeof key === "string" ? encodeUtf8(key) : key);
-    return runCommand(this.#dispatcherAt(slot), words, options);
+  async run(words: CommandWords, options: ChangeOptions = {}): Promise<Reply> {
+    return await runCommand((key) => this.#dispatcherOf(key), words, options);
   }
 
   #send(
     { key, words, body }: TransactionWords,
     { commitProtocol, idempotencyKey, fence }: TransactionOptions,
   ): Promise<readonly ReplyValue[]> {
-    const fences = fence === undefined ? [] : ["IF", fence.name, "LOCKED", fence.token.toString()];
-    const before = [...(commitProtocol === undefined ? [] : ["PROTOCOL", commitProtocol]), ...fences];
     return new Promise((resolve, reject) => {
+      const fences = fence === undefined ? [] : ["IF", fence.name, "LOCKED", digitsOf(fence.token)];
+      const before = [...(commitProtocol === undefined ? [] : ["PROTOCOL", commitProtocol]), ...fences];
       const once = idempotencyKey === undefined ? [] : ["Q.ONCE", idempotencyKey, "Q.TRANSACTION"];
-      if (idempotencyKey !== undefined) checkText(idempotencyKey, "an idempotency key");
+      for (const word of [...once, ...before]) checkText(word, "an option of a transaction");
       const isAlone = once.length > 0;
       const count = words + before.length + (isAlone ? once.length : 1);
       const take = resolve as Resolve;
@@ -189,9 +187,9 @@ export class Client {
    * Resolves to null if another process has it. `client.list()` and `client.watch()` show who is there.
    * @throws QuipuError as {@link Counter.set}
    */
-  presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
+  async presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
     const { clock } = this.#options.ports;
-    return makePresence(this.counter(key), (lockOptions) => this.lock(key, lockOptions), clock, options);
+    return await makePresence(this.counter(key), (lockOptions) => this.lock(key, lockOptions), clock, options);
   }
 
   /**
@@ -245,6 +243,7 @@ export class Client {
    */
   async *list({ prefix = "" }: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
     const dispatcher = this.#dispatcherOf("");
+    checkText(prefix, "a prefix");
     const match = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
     let cursor = "0";
     let count = searchedKeysMin;
@@ -341,12 +340,10 @@ export class Client {
   }
 
   /** By slot, so that operations on keys with the same hash tag stay in order. */
-  #dispatcherOf(key: string): Dispatcher {
-    return this.#dispatcherAt(this.#dispatchers.length === 1 ? 0 : keySlot(encodeUtf8(key)));
-  }
-
-  #dispatcherAt(slot: number): Dispatcher {
-    return this.#dispatchers[slot % this.#dispatchers.length] as Dispatcher;
+  #dispatcherOf(key: string | Uint8Array): Dispatcher {
+    const { length } = this.#dispatchers;
+    const slot = length === 1 ? 0 : keySlot(key instanceof Uint8Array ? key : encodeUtf8(String(key)));
+    return this.#dispatchers[slot % length] as Dispatcher;
   }
 }
 

@@ -6,8 +6,8 @@
  */
 import crypto from "node:crypto";
 import { QuipuError } from "@quipu/core";
-import type { RespWriter } from "@quipu/protocol";
-import { checkText, notInt64, toInt64 } from "./arguments.ts";
+import { utf8Length } from "@quipu/protocol";
+import { checkText, notInt64, toInt64, wordText } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
@@ -46,7 +46,7 @@ export function outerWords({ idempotencyKey, fence }: ChangeOptions): readonly s
   const once = ["Q.ONCE", idempotencyKey ?? crypto.randomUUID()];
   if (fence === undefined) return once;
   checkText(fence.name, "the name of a lock");
-  return [...once, "Q.FENCE", fence.name, fence.token.toString()];
+  return [...once, "Q.FENCE", fence.name, digitsOf(fence.token)];
 }
 
 /** When a counter expires: at most one of the two. It is deleted then, with its bounds. */
@@ -73,14 +73,14 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readon
 }
 
 /** A change of the counter `words[1]`. */
-export function sendChange<Result>(
+export async function sendChange<Result>(
   dispatcher: Dispatcher,
   operation: Operation,
   words: readonly [name: string, key: string, ...rest: readonly string[]],
   options: ChangeOptions,
 ): Promise<Result> {
-  if (needsOwnRequest(options)) return sendAlone(dispatcher, operation, [...outerWords(options), ...words]);
-  return send(dispatcher, operation, words[1], [`*${words.length}`, ...words], false);
+  if (needsOwnRequest(options)) return await sendAlone(dispatcher, operation, [...outerWords(options), ...words]);
+  return await send(dispatcher, operation, words[1], [`*${words.length}`, ...words], false);
 }
 
 /** A request of its own. Sending it twice must be harmless: it is a read, or has an idempotency key. */
@@ -92,44 +92,47 @@ export function sendAlone<Result>(
   return send(dispatcher, operation, "", words, true);
 }
 
-/** Text, or bytes that need not be text. */
-export type Word = string | Uint8Array;
+/** Text, a number, or bytes that need not be text. */
+export type Word = string | bigint | number | Uint8Array;
 
 /** A command with the key as its first argument. */
 export type CommandWords = readonly [name: string, key: Word, ...rest: readonly Word[]];
 
 /** See {@link Client.run}. */
-export function runCommand(dispatcher: Dispatcher, words: CommandWords, options: ChangeOptions): Promise<Reply> {
-  return new Promise((resolve, reject) => {
-    for (const word of words) if (typeof word === "string") checkText(word, "a word of a command");
-    if (words[1].length > keyBytesMax) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
-    const isRequest = needsOwnRequest(options);
-    // In a batch, a count in front says where the command ends.
-    const first = isRequest ? outerWords(options) : [`*${words.length}`];
-    const bytes = words.reduce((sum, word) => sum + word.length, 0);
-    const count = first.length + words.length;
-    const out = dispatcher.begin(plainCommand, "", count, resolve as Resolve, reject as Reject, bytes, isRequest);
-    if (out === undefined) return;
-    for (const word of first) out.bulkText(word);
-    for (const word of words) writeWord(out, word);
-  });
-}
-
-function writeWord(out: RespWriter, word: Word): void {
-  if (typeof word === "string") out.bulkText(word);
-  else out.bulk(word);
+export function runCommand(
+  dispatcherOf: (key: string | Uint8Array) => Dispatcher,
+  given: CommandWords,
+  options: ChangeOptions,
+): Promise<Reply> {
+  const list: readonly Word[] = Array.isArray(given) ? given : [];
+  const words = Array.from(list, (word) => (word instanceof Uint8Array ? word : wordText(word)));
+  const [, key] = words;
+  if (key === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", 'give an array with a command and its key, such as ["INCR", "visits"]');
+  }
+  const keyBytes = typeof key === "string" ? utf8Length(key) : key.length;
+  if (keyBytes > keyBytesMax) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
+  const isRequest = needsOwnRequest(options);
+  // In a batch, a count in front says where the command ends.
+  const first = isRequest ? outerWords(options) : [`*${words.length}`];
+  return send(dispatcherOf(key), plainCommand, "", [...first, ...words], isRequest);
 }
 
 function send<Result>(
   dispatcher: Dispatcher,
   operation: Operation,
   key: string,
-  words: readonly string[],
+  words: readonly (string | Uint8Array)[],
   isAlone: boolean,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
+    // Before `begin`: an exception after it would leave half an operation in the batch.
+    for (const word of words) if (!(word instanceof Uint8Array)) checkText(word, "an argument");
     const length = words.reduce((sum, word) => sum + word.length, 0);
     const out = dispatcher.begin(operation, key, words.length, resolve as Resolve, reject as Reject, length, isAlone);
-    for (const word of words) out?.bulkText(word);
+    for (const word of words) {
+      if (typeof word === "string") out?.bulkText(word);
+      else out?.bulk(word);
+    }
   });
 }

@@ -56,14 +56,15 @@ export class Connection {
     this.#events = events;
     this.#name = endpointName(endpoint);
     this.#heardAtMs = ports.clock.monotonicMs();
-    this.#cancelTimer = ports.clock.setTimer(limits.connectTimeoutMs, () =>
-      this.#give(`${this.#name} does not answer`),
-    );
     this.#socket = ports.connectSocket(endpoint, {
       opened: () => this.#greet(address),
       received: (bytes) => this.#receive(bytes),
       closed: (cause) => this.#close(cause),
     });
+    // Only now: `connectSocket` throws if a certificate is invalid, and the timer would then find no socket.
+    this.#cancelTimer = ports.clock.setTimer(limits.connectTimeoutMs, () =>
+      this.#give(`${this.#name} does not answer; if it is still loading, quipu status shows what it waits for`),
+    );
   }
 
   /** Sends commands; their replies go to the registered expectations, in order. */

@@ -113,9 +113,9 @@ export class Counter {
    * `applied` in the result is 0n if it was not added.
    * @throws QuipuError OUT_OF_BOUNDS (of the counter's own bounds), OVERFLOW, NOT_AN_INTEGER: nothing changed
    */
-  addWithin(n: bigint | number, options: AddWithinOptions = {}): Promise<AddWithinResult> {
+  async addWithin(n: bigint | number, options: AddWithinOptions = {}): Promise<AddWithinResult> {
     const { min, max, saturate = false, onlyIfNoExpiry = false } = options;
-    return this.#change(addWithin, options, () => [
+    return await this.#change(addWithin, options, () => [
       "INCREX",
       "BYINT",
       digitsOf(n),
@@ -132,9 +132,9 @@ export class Counter {
    * is no number to count with.
    * @throws QuipuError NOT_AN_INTEGER, OUT_OF_BOUNDS: the key is used for something else
    */
-  throttle(options: ThrottleOptions): Promise<ThrottleResult> {
+  async throttle(options: ThrottleOptions): Promise<ThrottleResult> {
     const { count, periodSeconds, maxBurst, quantity = 1 } = options;
-    return this.#change(throttle, options, () => [
+    return await this.#change(throttle, options, () => [
       "CL.THROTTLE",
       maxBurst === undefined ? String(BigInt(digitsOf(count)) - 1n) : digitsOf(maxBurst),
       digitsOf(count),
@@ -201,9 +201,9 @@ export class Counter {
    * bounds of its rule; others get NOT_PERMITTED.
    * @throws QuipuError BOUND_EXCLUDES_VALUE (the present value is outside, and there is no `force`), NOT_AN_INTEGER
    */
-  setBounds(options: BoundsOptions): Promise<Bounds> {
+  async setBounds(options: BoundsOptions): Promise<Bounds> {
     const { min, max, force = false } = options;
-    return this.#change(setBounds, options, () => [
+    return await this.#change(setBounds, options, () => [
       "Q.BOUND",
       ...(min === undefined ? [] : ["MIN", boundWord(min)]),
       ...(max === undefined ? [] : ["MAX", boundWord(max)]),
@@ -233,10 +233,10 @@ export class Counter {
    * new key and the options have `onlyIfAbsent`.
    * @throws QuipuError NOT_FOUND: there is no counter with this key
    */
-  renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
+  async renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
     // The two keys may be on different shards, so a session cannot recognize a repetition.
     const idempotencyKey = options.idempotencyKey ?? crypto.randomUUID();
-    return this.#change(whether, { ...options, idempotencyKey }, () => {
+    return await this.#change(whether, { ...options, idempotencyKey }, () => {
       checkKey(key);
       return [options.onlyIfAbsent === true ? "RENAMENX" : "RENAME", key];
     });

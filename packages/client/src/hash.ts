@@ -53,8 +53,8 @@ export class Hash {
    * @returns the value afterwards
    * @throws QuipuError OUT_OF_BOUNDS, OVERFLOW, NOT_AN_INTEGER: nothing changed
    */
-  add(field: string, n: bigint | number = 1, options: ChangeOptions = {}): Promise<bigint> {
-    return this.#send(addToField, ["HINCRBY", this.key, field, digitsOf(n)], options);
+  async add(field: string, n: bigint | number = 1, options: ChangeOptions = {}): Promise<bigint> {
+    return await this.#send(addToField, ["HINCRBY", this.key, field, digitsOf(n)], options);
   }
 
   /** The value of a field; 0n if it does not exist. */
@@ -68,8 +68,8 @@ export class Hash {
     return sendAlone(this.#dispatcher, getAllFields, ["HGETALL", this.key]);
   }
 
-  set(field: string, value: bigint | number, options: ChangeOptions = {}): Promise<void> {
-    return this.#send(setField, ["HSET", this.key, field, digitsOf(value)], options);
+  async set(field: string, value: bigint | number, options: ChangeOptions = {}): Promise<void> {
+    await this.#send(setField, ["HSET", this.key, field, digitsOf(value)], options);
   }
 
   /** Deletes a field, and the hash with its last one. False: the field did not exist. */

@@ -9,10 +9,10 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
 import { QuipuError } from "@quipu/core";
-import { encodeUtf8, type ReplyValue } from "@quipu/protocol";
+import { encodeUtf8, type ReplyValue, utf8Length } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { checkKey, checkText } from "./arguments.ts";
-import { digitsOf, type Fence, outerWords, sendAlone, sendChange } from "./commands.ts";
+import { type ChangeOptions, digitsOf, needsOwnRequest, outerWords, sendAlone, sendChange } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import { integersIn, invalidReply, type Operation, operation, readInteger } from "./operations.ts";
 import { SettleResult } from "./results.ts";
@@ -20,20 +20,19 @@ import { SettleResult } from "./results.ts";
 /** What to add to each counter; negative to take from it. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
 
-export interface HoldOptions {
+export interface HoldOptions extends ChangeOptions {
   /** How long the amounts are held, in milliseconds. */
   readonly forMs: number;
   /**
-   * The name of the hold, by which other processes can settle it, and by which this request can be repeated. Default: a
-   * random one.
+   * The name of the hold, by which other processes can settle it, and by which this request can be repeated. Default: the
+   * key of the first counter with a random ending, so that whoever may change that counter may use it. Required with an
+   * `idempotencyKey`.
    */
   readonly id?: string;
   /** Who holds it, for `Q.HOLDS`. */
   readonly owner?: string;
   /** Hold less where a counter has less, but not nothing. {@link Hold.amounts} says how much. */
   readonly upTo?: boolean;
-  /** A lock that has to be held for it, as with other changes. */
-  readonly fence?: Fence;
 }
 
 /** The amounts in the order of the request. */
@@ -75,10 +74,10 @@ export class Hold implements AsyncDisposable {
   /**
    * Books what is held, or `amounts` instead; the rest comes back.
    * @throws QuipuError OUT_OF_BOUNDS (more than was held, or too late, and not available any more): the hold stays.
-   * HOLD_ENDED (settled or released before), NO_HOLD (more than an hour ago)
+   * HOLD_ENDED (settled or released before, and not under this `idempotencyKey`), NO_HOLD (more than an hour ago)
    */
-  async settle(amounts?: Amounts): Promise<SettleResult> {
-    const result = await this.#change<SettleResult>(settleCommand, amountWords(amounts ?? {}), amounts);
+  async settle(amounts?: Amounts, options: ChangeOptions = {}): Promise<SettleResult> {
+    const result = await this.#change<SettleResult>(settleCommand, amountWords(amounts ?? {}), options, amounts ?? {});
     this.#isOver = true;
     return result;
   }
@@ -87,8 +86,8 @@ export class Hold implements AsyncDisposable {
    * Gives back everything.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
-  async release(): Promise<void> {
-    await this.#change<undefined>(releaseCommand, []);
+  async release(options: ChangeOptions = {}): Promise<void> {
+    await this.#change<undefined>(releaseCommand, [], options);
     this.#isOver = true;
   }
 
@@ -97,9 +96,10 @@ export class Hold implements AsyncDisposable {
    * since the Unix epoch.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
-  async extend(forMs: number): Promise<number> {
+  async extend(forMs: number, options: ChangeOptions = {}): Promise<number> {
+    const words = [...givenWords(options), "Q.EXTEND", this.id, digitsOf(forMs)];
     // Sending it twice is harmless.
-    return Number(await sendAlone<bigint>(this.#dispatcher, extendCommand, ["Q.EXTEND", this.id, digitsOf(forMs)]));
+    return Number(await sendAlone<bigint>(this.#dispatcher, extendCommand, words));
   }
 
   /** Releases what is not settled. Never fails: what cannot be released now comes back when the time is over. */
@@ -113,17 +113,28 @@ export class Hold implements AsyncDisposable {
   }
 
   /** `more`: other counters that the command changes. */
-  #change<Result>(command: Operation, words: readonly string[], more: Amounts = {}): Promise<Result> {
+  #change<Result>(
+    command: Operation,
+    words: readonly string[],
+    options: ChangeOptions,
+    more: Amounts = {},
+  ): Promise<Result> {
     const isTogether = this.amounts.size > 0 && areTogether([this.id, ...this.amounts.keys(), ...Object.keys(more)]);
     // A session recognizes a repetition only on one shard.
-    const options = isTogether ? {} : { idempotencyKey: crypto.randomUUID() };
-    return sendChange(this.#dispatcher, command, [command.name, this.id, ...words], options);
+    const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
+    const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
+    return sendChange(this.#dispatcher, command, [command.name, this.id, ...words], terms);
   }
 }
 
 /** True if the keys are surely on the same shard. */
 function areTogether(keys: readonly string[]): boolean {
   return new Set(keys.map((key) => keySlot(encodeUtf8(key)))).size === 1;
+}
+
+/** For commands that can be repeated without an idempotency key. */
+function givenWords(options: ChangeOptions): readonly string[] {
+  return needsOwnRequest(options) ? outerWords(options) : [];
 }
 
 function amountWords(amounts: Amounts): readonly string[] {
@@ -136,27 +147,38 @@ function amountWords(amounts: Amounts): readonly string[] {
 export async function openHold(
   dispatcherOf: (key: string) => Dispatcher,
   amounts: Amounts,
-  { forMs, id: given, owner, upTo = false, fence }: HoldOptions,
+  { forMs, id: given, owner, upTo = false, ...terms }: HoldOptions,
 ): Promise<Hold> {
+  if (terms.idempotencyKey !== undefined && given === undefined) {
+    const text =
+      "a hold with an idempotencyKey needs an id too: with a random one, a repetition would be another request";
+    throw new QuipuError("INVALID_ARGUMENT", text);
+  }
   const keys = Object.keys(amounts);
   const id = given ?? newId(keys[0] ?? "");
   checkText(id, "the id of a hold");
   if (owner !== undefined) checkText(owner, "the owner of a hold");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
-  const outer = fence === undefined ? [] : outerWords({ fence });
-  const words = [...outer, "Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)];
+  const words = [...givenWords(terms), "Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)];
   // While the hold is open, a repetition gets the same reply.
   const held = await sendAlone<readonly bigint[]>(dispatcherOf(id), holdCommand, words);
   return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), dispatcherOf(id));
 }
 
-/** With the hash tag of the first counter, so that a hold on one counter needs only one shard. */
+/** An id has at most 255 bytes, and the random ending takes 37. */
+const idStartBytesMax = 218;
+
+/**
+ * Begins with the key, so that the rights of a user and the rules of a prefix apply to it. If possible it has the slot of the
+ * key too, so that a hold on one counter needs only one shard.
+ */
 function newId(key: string): string {
-  const tag = /\{([^}]+)\}/.exec(key)?.[1] ?? key;
-  return tag === "" || tag.includes("}") || tag.length > tagMax
-    ? crypto.randomUUID()
-    : `{${tag}}:${crypto.randomUUID()}`;
+  const fitting = [key, `${key}:{${key}}`].filter((start) => utf8Length(start) <= idStartBytesMax);
+  const ids = fitting.map((start) => `${start}:${crypto.randomUUID()}`);
+  return ids.find((id) => areTogether([id, key])) ?? `${startOf(key)}:${crypto.randomUUID()}`;
 }
 
-/** An id has at most 255 bytes. */
-const tagMax = 60;
+/** As many whole characters as fit. */
+function startOf(key: string): string {
+  return key.slice(0, new TextEncoder().encodeInto(key, new Uint8Array(idStartBytesMax)).read);
+}

@@ -189,7 +189,8 @@ function unlock({ dispatcher }: LockPorts, { name, token }: Fence): Promise<bigi
 
 /** Resolves to null if others have the lock, and it does not come free in time. */
 export async function takeLock(ports: LockPorts, name: string, options: LockOptions): Promise<Lock | null> {
-  const { forMs = forMsDefault, waitMs = 0, signal } = options;
+  const { signal } = options;
+  const [forMs, waitMs] = [Number(digitsOf(options.forMs ?? forMsDefault)), Number(options.waitMs ?? 0)];
   const { clock, dispatcher } = ports;
   checkText(name, "the name of a lock");
   signal?.throwIfAborted();

@@ -8,6 +8,8 @@ import { type Clock, SeededRandom } from "@quipu/core";
 import type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents, TlsSettings } from "./ports.ts";
 
 const seedLimit = 2 ** 32;
+/** 25 days. With a longer delay, setTimeout fires at once. */
+const timerMsMax = 2 ** 31 - 1;
 
 // Without noDelay a small batch would wait for the acknowledgement of the previous one (Nagle's algorithm, 40 ms).
 const socketOptions = { noDelay: true, keepAlive: true };
@@ -57,7 +59,11 @@ const nodeClock: Clock = {
   monotonicMs: () => performance.now(),
   wallMs: () => Date.now(),
   setTimer: (delayMs, callback) => {
-    const timer = setTimeout(callback, delayMs);
+    let timer: ReturnType<typeof setTimeout>;
+    const wait = (leftMs: number): void => {
+      timer = leftMs > timerMsMax ? setTimeout(wait, timerMsMax, leftMs - timerMsMax) : setTimeout(callback, leftMs);
+    };
+    wait(delayMs);
     return () => clearTimeout(timer);
   },
   // Runs after the poll phase, when all received replies are processed and callers have made their next calls.

@@ -89,31 +89,42 @@ export interface ResolvedOptions extends Required<Omit<ClientOptions, "ports" | 
   readonly ports: ClientPorts;
 }
 
+const numberDefaults = {
+  sessions: 1,
+  hedgeMinMs: 250,
+  requestTimeoutMs: 30_000,
+  connectTimeoutMs: 10_000,
+  refusedTimeoutMs: 3_000,
+  silenceTimeoutMs: 10_000,
+  sessionTtlMs: 600_000,
+  backoffFirstMs: 10,
+  backoffMaxMs: 1000,
+  operationsOpenMax: 65_536,
+};
+
 export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Address): ResolvedOptions {
   if (options.tls !== undefined && !isTls) {
     throw new QuipuError("INVALID_CONFIGURATION", "the option tls needs an address with quipus://");
   }
-  const resolved: ResolvedOptions = {
+  const resolved = {
+    ...numberDefaults,
     balancer: options.balancer ?? "power-of-two-choices",
-    sessions: options.sessions ?? 1,
     weights: options.weights ?? {},
     zone: options.zone,
     zones: options.zones ?? {},
-    hedgeMinMs: options.hedgeMinMs ?? 250,
     discover: options.discover ?? endpoints.length > 1,
-    requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
-    connectTimeoutMs: options.connectTimeoutMs ?? 10_000,
-    refusedTimeoutMs: options.refusedTimeoutMs ?? 3_000,
-    silenceTimeoutMs: options.silenceTimeoutMs ?? 10_000,
-    sessionTtlMs: options.sessionTtlMs ?? 600_000,
-    backoffFirstMs: options.backoffFirstMs ?? 10,
-    backoffMaxMs: options.backoffMaxMs ?? 1000,
-    operationsOpenMax: options.operationsOpenMax ?? 65_536,
     ports: { ...nodePorts(isTls ? (options.tls ?? {}) : undefined), ...options.ports },
   };
-  for (const [name, value] of Object.entries(resolved)) {
-    if (typeof value === "number" && !(Number.isSafeInteger(value) && value >= 0)) {
-      throw new QuipuError("INVALID_CONFIGURATION", `${name} must be an integer >= 0: ${value}`);
+  for (const name of Object.keys(numberDefaults) as (keyof typeof numberDefaults)[]) {
+    const value = options[name] ?? numberDefaults[name];
+    if (!Number.isSafeInteger(value) || value < 0) {
+      throw new QuipuError("INVALID_CONFIGURATION", `${name} must be an integer >= 0: ${String(value)}`);
+    }
+    resolved[name] = value;
+  }
+  for (const [name, value] of Object.entries(options.tls ?? {})) {
+    if (value !== undefined && typeof value !== "string" && (name === "serverName" || !(value instanceof Uint8Array))) {
+      throw new QuipuError("INVALID_CONFIGURATION", `tls.${name} must be a string`);
     }
   }
   if (resolved.sessions < 1 || resolved.sessions > sessionsMax) {

@@ -89,5 +89,5 @@ export async function makePresence(
     await lock[Symbol.asyncDispose]();
     throw error;
   }
-  return new Presence(counter, lock, forMs, clock);
+  return new Presence(counter, lock, Number(forMs), clock);
 }

@@ -9,7 +9,7 @@
 import { Buffer } from "node:buffer";
 import { type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
-import { checkKey, notInt64, toInt64 } from "./arguments.ts";
+import { checkKey, notInt64, toInt64, wordText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf } from "./commands.ts";
 import {
   add,
@@ -70,24 +70,10 @@ export class TransactionBuilder {
    * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT
    */
   require(key: string, requirement: Requirement): void {
+    const words = ["IF", key, ...conditionWords(requirement)];
     this.#begin(key);
-    const words = this.#requirements;
-    words.bulkText("IF");
-    words.bulkText(key);
-    this.#words += 3;
-    if ("exists" in requirement) {
-      words.bulkText(requirement.exists ? "EXISTS" : "ABSENT");
-      return;
-    }
-    const [relation, value] =
-      "equals" in requirement
-        ? (["EQUALS", requirement.equals] as const)
-        : "atLeast" in requirement
-          ? (["ATLEAST", requirement.atLeast] as const)
-          : (["ATMOST", requirement.atMost] as const);
-    words.bulkText(relation);
-    words.bulkInteger(exactInt64(value));
-    this.#words += 1;
+    for (const word of words) this.#requirements.bulkText(word);
+    this.#words += words.length;
   }
 
   /** Adds `n`, which may be negative. A counter that does not exist counts as 0. Resolves to the value afterwards. */
@@ -115,7 +101,7 @@ export class TransactionBuilder {
    * its reply.
    */
   run(name: string, key: string, ...rest: readonly (string | bigint | number)[]): Step<CommandReply> {
-    return this.#command(command, [name, key, ...rest.map(String)]);
+    return this.#command(command, [wordText(name), key, ...rest.map(wordText)]);
   }
 
   /** Undefined if the transaction is empty. */
@@ -185,6 +171,14 @@ export function transactionResults(
     }
     return result;
   });
+}
+
+function conditionWords(requirement: Requirement): readonly string[] {
+  if ("exists" in requirement) return [requirement.exists ? "EXISTS" : "ABSENT"];
+  if ("equals" in requirement) return ["EQUALS", digitsOf(requirement.equals)];
+  return "atLeast" in requirement
+    ? ["ATLEAST", digitsOf(requirement.atLeast)]
+    : ["ATMOST", digitsOf(requirement.atMost)];
 }
 
 function exactInt64(value: bigint | number): Int64 {

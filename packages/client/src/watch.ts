@@ -115,6 +115,7 @@ export async function* watch(
     throw new QuipuError("INVALID_ARGUMENT", "watch a key or a prefix");
   if (key !== undefined) checkKey(key);
   else checkText(prefix ?? "", "a prefix");
+  if (options.after !== undefined) checkText(options.after, "the position after which to watch");
   const words = key === undefined ? ["Q.EVENTS", prefix ?? "", "PREFIX"] : ["Q.EVENTS", key];
   if (options.only !== undefined) words.push("WARNINGS");
   let position = options.after;

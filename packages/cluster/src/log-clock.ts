@@ -38,6 +38,10 @@ const evenDivisor = 10;
 /** A clock that is ahead of the log by less is believed at once: by so much things may end early if it is wrong. */
 const aheadAtStartMsMax = 60_000;
 
+/** Half of the shortest retention of idempotency keys, which a smaller step does not disturb; and how long it must last. */
+const setBackMsMin = 300_000;
+const setBackForMs = 10_000;
+
 /** 2020-01-01: a clock that shows less was not set since the machine was switched on. */
 const earliestMs = 1_577_836_800_000;
 
@@ -183,11 +187,19 @@ export class LogClock {
 
   /** What the wall clock shows, or where it is outvoted the others, as long as log time may still be put right by that; else 0. */
   clockMs(): number {
-    if (this.#hasSettled) return 0;
+    if (this.#hasSettled) return this.#clockIfSetBack();
     const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
     const presentMs = this.#isOutvoted ? (this.#cell?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
     const isTogether = Math.abs(shownMs - presentMs) <= disagreementMsMax;
     return isTogether ? 0 : Math.max(0, Math.floor(shownMs + this.#clock.monotonicMs()));
+  }
+
+  /** A clock that was set far back, and stays there, may have been wrong at the start. Records then say so (decision 0075). */
+  #clockIfSetBack(): number {
+    if (this.#offsetMs - this.#wallOffsetMs <= setBackMsMin) return 0;
+    const monotonicMs = this.#clock.monotonicMs();
+    const staysThere = monotonicMs - this.#evenSinceMs >= setBackForMs;
+    return staysThere ? Math.max(0, Math.floor(this.#wallOffsetMs + monotonicMs)) : 0;
   }
 
   /** {@link LogClock.clockMs} tells what others show: no word of this node's own. */

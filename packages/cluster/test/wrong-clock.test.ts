@@ -1,6 +1,6 @@
 /** The clock of one node is wrong by hours: keys of the cell must not expire by it. */
 import { CounterMachine } from "@quipu/counters";
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { Replica } from "../src/mod.ts";
 import { text } from "./busy-machine.ts";
 import { CellLog, CommonLog } from "./cell-log.ts";
@@ -205,4 +205,62 @@ test("after a weekend, a lease and an idempotency key set through a node with a 
   sell();
   await world.run(20);
   expect(caller.replies).toEqual(["1:ok", "2:1", "2:1"]);
+});
+
+describe("a clock that was two days ahead at the very first start", () => {
+  const dayMs = 24 * hourMs;
+
+  /** Adds 1 under an idempotency key with a time. Returns the reply. */
+  async function sell(world: World, replica: Replica, id: string, bornAtMs: number): Promise<string | undefined> {
+    const caller = new RecordingCaller();
+    const command = { type: "add", database: 0, key: text("sold"), delta: 1 } as const;
+    const once = { type: "once", id: text(id), retentionMs: dayMs, bornAtMs, forgetsRefusals: true, command } as const;
+    replica.submit(caller, 1, { type: "write", command: once });
+    await world.run(20);
+    return caller.replies[0];
+  }
+
+  test.each([
+    ["within seconds", 2_000, false],
+    ["after an hour", hourMs, false],
+    ["with a restart", 2_000, true],
+  ])("is corrected %s: fresh keys work, and old ones stay refused", async (_, wrongForMs, restarts) => {
+    const world = new World();
+    const { clock } = world;
+    clock.wallOffsetMs += 2 * dayMs;
+    let replica = await world.start(1);
+    clock.advance(wrongForMs);
+    await world.add(replica, "a");
+    clock.wallOffsetMs -= 2 * dayMs;
+    if (restarts) {
+      replica.close();
+      replica = await world.start(2);
+    }
+    for (const ms of [2_000, 10_000]) {
+      clock.advance(ms);
+      await world.add(replica, "a");
+    }
+    expect(world.aheadMs(replica)).toBeGreaterThan(1.9 * dayMs);
+    const bornAtMs = clock.wallMs();
+    expect(await sell(world, replica, "too old", bornAtMs - dayMs)).toMatch(/IDEMPOTENCY_EXPIRED/);
+    expect(await sell(world, replica, "first", bornAtMs)).toBe("1:1");
+    for (let day = 1; day <= 25; day++) {
+      clock.advance(dayMs);
+      expect(await sell(world, replica, `day ${day}`, clock.wallMs())).toBe(`1:${day + 1}`);
+      expect(await sell(world, replica, "first", bornAtMs)).toMatch(/^1:1$|IDEMPOTENCY_EXPIRED/);
+    }
+  });
+
+  test("is not confused with a clock that falls behind later: a forgotten key is not applied again", async () => {
+    const world = new World();
+    const one = await world.start(1);
+    const bornAtMs = world.clock.wallMs();
+    expect(await sell(world, one, "sale", bornAtMs)).toBe("1:1");
+    world.clock.advance(2 * dayMs);
+    await world.add(one, "a");
+    one.close();
+    const two = await world.start(2, -2 * dayMs);
+    await world.run(2_000);
+    expect(await sell(world, two, "sale", bornAtMs)).toMatch(/IDEMPOTENCY_EXPIRED/);
+  });
 });

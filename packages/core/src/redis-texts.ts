@@ -8,7 +8,6 @@ const redisTexts: Partial<Record<ErrorCode, string>> = {
   NOT_FINITE: "ERR increment would produce NaN or Infinity",
   OVERFLOW: "ERR increment or decrement would overflow",
   NOT_FOUND: "ERR no such key",
-  NOT_PERMITTED: "NOPERM No permissions to access a key",
 };
 
 /** `words`: what to say if Redis has no such error. */

@@ -176,10 +176,11 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     return idempotency.matches(found, fingerprint) ? idempotency.outcome(found) : failure("IDEMPOTENCY_MISMATCH");
   }
   if (bornAtMs >= 0) {
-    // `<=`: the entry of a request of exactly this age has just expired.
     const isRuled = (head.terms & termForgetsRefusals) !== 0;
-    const isForgotten = isRuled && state.counters.rules.mayBeForgotten(bornAtMs, logTimeMs, head.givenMs);
-    if (bornAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
+    const madeAtMs = isRuled ? bornAtMs + lagOfClients(state) : bornAtMs;
+    const isForgotten = isRuled && state.counters.rules.mayBeForgotten(madeAtMs, logTimeMs, head.givenMs);
+    // `<=`: the entry of a request of exactly this age has just expired.
+    if (madeAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
     if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
   }
   const full =
@@ -187,6 +188,19 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
     idempotency.outcomeBytes >= limits.idempotencyOutcomeBytesMax ||
     !state.hasRoomFor(length);
   return full ? failure("OVERLOADED") : null;
+}
+
+/** Clocks that differ by less are right, and the time of a key counts as it is. */
+const lagMsMin = 60_000;
+
+/**
+ * How much later the time in a client's key is in log time, if that began with a clock that was ahead (decision 0075).
+ * The writer's clock alone may be wrong too. But every stored key was at least `keyLagMs` behind the log time at which it was
+ * stored, so with no more than that added, a key whose entry has expired is still too old.
+ */
+function lagOfClients({ clockLagMs, keyLagMs }: State): number {
+  const lagMs = Math.min(clockLagMs, keyLagMs);
+  return lagMs < lagMsMin ? 0 : lagMs;
 }
 
 function storeOutcome(
@@ -201,6 +215,10 @@ function storeOutcome(
   // If one of these were stored, every retry would get it, also that of the next holder of the lock, or one that brings its script.
   if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
   const { idStart, idEnd, found, retentionMs, bornAtMs } = head;
+  // The times of sessions come from the log, not from clients.
+  if (bornAtMs >= 0 && (head.terms & termForgetsRefusals) !== 0) {
+    state.keyLagMs = Math.min(state.keyLagMs, Math.max(0, state.logTimeMs - bornAtMs));
+  }
   const isForgotten =
     (isRefused || state.mutation === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
   const expiresAtMs = isForgotten

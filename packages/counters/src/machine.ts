@@ -214,6 +214,7 @@ export class CounterMachine extends MachineView {
     if (this.#header.featureLevel > state.featureLevel) state.featureLevel = this.#header.featureLevel;
     if (this.#header.stampMs > state.logTimeMs) state.logTimeMs = this.#header.stampMs;
     state.clockMs = Math.max(state.logTimeMs, this.#header.clockMs);
+    state.clockLagMs = this.#header.clockMs === 0 ? 0 : state.clockMs - this.#header.clockMs;
     if (state.line.ended.length > 0) state.line.ended = [];
     endDue(state);
     state.noteOverdue();

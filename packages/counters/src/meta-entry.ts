@@ -12,6 +12,8 @@ import { makeStoreKey } from "./store-key.ts";
 
 export interface Meta {
   logTimeMs: number;
+  /** See `State.keyLagMs`. */
+  keyLagMs: number;
   expiredKeys: number;
   featureLevel: number;
   /** Since when the shard has its slots. Records that were sent to it before are void (decision 0041). */
@@ -26,13 +28,15 @@ const featureLevelEnd = 0xffff;
 /** First byte of the key. */
 export const metaPrefix = 0x6d; // m
 /** First byte of the value. */
-const storeFormat = 3;
+const storeFormat = 4;
 
 export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Array; readonly value: Uint8Array } {
   const writer = new ByteWriter(64);
   writer.u8(storeFormat);
   writer.varint(position);
   writer.varint(meta.logTimeMs);
+  writeFlag(writer, meta.keyLagMs !== Infinity);
+  if (meta.keyLagMs !== Infinity) writer.varint(meta.keyLagMs);
   writer.varint(meta.expiredKeys);
   writer.varint(meta.featureLevel);
   writer.varint(meta.epoch);
@@ -48,6 +52,7 @@ export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   if (format !== storeFormat) throw new DecodeError(`format ${format}, ours is ${storeFormat}`);
   const position = reader.varint() as Lsn; // A varint is a safe integer >= 0: all that an Lsn asks for.
   meta.logTimeMs = reader.varint();
+  meta.keyLagMs = readFlag(reader) ? reader.varint() : Infinity;
   meta.expiredKeys = reader.varint();
   meta.featureLevel = readLevel(reader);
   meta.epoch = reader.varint();
@@ -74,8 +79,9 @@ function checkOf(meta: Meta, position: number): number {
 }
 
 /** Adds what replicas compare. */
-export function hashMeta(hash: ContentHash, { logTimeMs, featureLevel, epoch, slots }: Meta): void {
+export function hashMeta(hash: ContentHash, { logTimeMs, keyLagMs, featureLevel, epoch, slots }: Meta): void {
   hash.double(logTimeMs);
+  if (keyLagMs !== Infinity) hash.double(keyLagMs);
   hash.word(featureLevel);
   hash.double(epoch);
   for (const [first, last] of slots?.ranges ?? []) hash.word((first << 16) | last);

@@ -68,6 +68,13 @@ export class State implements EndContext, Meta {
    * So if that clock is right, nothing ends too early.
    */
   clockMs = 0;
+  /** How far the clock of the record's writer is behind log time; 0 if it is not, or the record does not say. */
+  clockLagMs = 0;
+  /**
+   * No idempotency key with a time was stored that was less than this behind log time. Never increases. It stays large if
+   * log time has been ahead of all clients from the start, and then tells their fresh keys from forgotten ones (apply-once.ts).
+   */
+  keyLagMs: number = Infinity;
   /** True while expired keys are still in the tables, or keys that have not got their window: see overdue.ts. */
   hasOverdue = false;
   /** The highest level of all applied records. It decides the meaning of commands on every replica. Never decreases. */

@@ -52,6 +52,9 @@ export async function request(method: string, path: string, body?: unknown, sign
   throw new RequestFailed({ code, detail });
 }
 
+/** Longer than the slowest request, which reads a history for up to a minute. */
+const answerMsMax = 90_000;
+
 export async function ask<Reply>(method: string, path: string, body?: unknown): Promise<Reply> {
-  return (await (await request(method, path, body)).json()) as Reply;
+  return (await (await request(method, path, body, AbortSignal.timeout(answerMsMax))).json()) as Reply;
 }

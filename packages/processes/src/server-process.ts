@@ -113,12 +113,15 @@ export class ServerProcess {
   async untilReady(isReady: () => boolean | Promise<boolean>, timeoutMs: number): Promise<void> {
     const deadlineMs = performance.now() + timeoutMs;
     while (this.isRunning && performance.now() < deadlineMs) {
-      if (
-        await Promise.resolve()
-          .then(isReady)
-          .catch(() => false)
-      )
-        return;
+      // A server may accept the connection of a probe and never answer.
+      let timer: NodeJS.Timeout | undefined;
+      const late = new Promise<false>(
+        (resolve) => (timer = setTimeout(resolve, deadlineMs - performance.now(), false)),
+      );
+      const asked = Promise.resolve().then(isReady);
+      const isAnswered = await Promise.race([asked, late]).catch(() => false);
+      clearTimeout(timer);
+      if (isAnswered) return;
       await pause(readyPollMs);
     }
     const isLate = this.isRunning;

@@ -116,7 +116,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
     withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, archiver);
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(core.dataDirectory, ports.clock));
-  const clients = shareClients(configuration, log, ports.clock);
+  const clients = shareClients(configuration, log, ports.clock, () => phase === "starting");
   const shared = { replica: core.door, users: new Users(configuration.adminSecrets), log };
   const doors: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.

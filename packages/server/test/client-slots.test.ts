@@ -1,5 +1,6 @@
 /** The limit on clients, over all ports, reduced if descriptors are scarce. Refused clients get a reason. */
 import { connect } from "node:net";
+import { PassThrough } from "node:stream";
 import { QuipuError } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import { Users } from "../src/users/users.ts";
@@ -33,13 +34,21 @@ describe("number of clients", () => {
 
   test("Redis clients leave some connections to HTTP, so that health checks work", () => {
     const slots = new ClientSlots(80);
+    const sockets: PassThrough[] = [];
+    const admit = (protocol: "admitResp" | "admitHttp"): boolean => {
+      const socket = new PassThrough();
+      const isAdmitted = slots[protocol](socket);
+      slots.unauthenticated.loggedIn(socket);
+      if (isAdmitted) sockets.push(socket);
+      return isAdmitted;
+    };
     let resp = 0;
-    while (slots.takeResp()) resp++;
+    while (admit("admitResp")) resp++;
     let http = 0;
-    while (slots.takeHttp()) http++;
+    while (admit("admitHttp")) http++;
     expect([resp, http]).toEqual([70, 10]);
-    slots.releaseHttp();
-    expect([slots.takeResp(), slots.takeHttp()]).toEqual([false, true]);
+    sockets.at(-1)?.emit("close");
+    expect([admit("admitResp"), admit("admitHttp")]).toEqual([false, true]);
   });
 });
 

@@ -39,13 +39,19 @@ test("the status shows that the clock is not trusted yet; with --trust-clock it 
 });
 
 test("`quipu status` explains the clock difference and what to do", () => {
-  expect(clockText({ clockAheadMs: 0, clockBelievedInMs: null })).toBeUndefined();
-  expect(clockText({ clockAheadMs: nightMs, clockBelievedInMs: 41_200 })).toBe(
+  expect(clockText({ clockOffsetMs: 0, clockAheadMs: 0, clockBelievedInMs: null })).toBeUndefined();
+  expect(clockText({ clockOffsetMs: nightMs, clockAheadMs: nightMs, clockBelievedInMs: 41_200 })).toBe(
     "this machine's clock is 8 h 0 min ahead of the time by which keys expire; " +
       "it is believed in 42 s if it runs evenly, or at once after a start with --trust-clock",
   );
-  expect(clockText({ clockAheadMs: 90_000, clockBelievedInMs: null })).toBe(
+  expect(clockText({ clockOffsetMs: 90_000, clockAheadMs: 90_000, clockBelievedInMs: null })).toBe(
     "this machine's clock is 1 min 30 s ahead of the time by which keys expire: " +
       "it was set while the server ran, and is followed slowly, in a cell only if most clocks say the same",
+  );
+});
+
+test("the status says if log time is ahead of the clock", () => {
+  expect(clockText({ clockOffsetMs: -2 * 86_400_000, clockAheadMs: 0, clockBelievedInMs: null })).toMatch(
+    /^this machine's clock is 2 days behind the time by which keys expire: correct it/,
   );
 });

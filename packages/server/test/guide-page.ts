@@ -18,3 +18,13 @@ export function turnsIn(page: string): readonly Turn[] {
       }),
   );
 }
+
+/** The prefixes that the page says a user needs. */
+export function prefixesIn(page: string): readonly string[] {
+  return /yours needs `--write (\S+)`/.exec(page)?.[1]?.split(",") ?? [];
+}
+
+/** Only admins may do this. */
+export function isForAdmins(command: string): boolean {
+  return /^(redis Q\.RULE (SET|DEL)|quipu rules) /.test(command);
+}

@@ -2,7 +2,7 @@
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, expect, test, vi } from "vitest";
-import { openStream } from "../src/cli/endpoint.ts";
+import { openStream, requestDocument } from "../src/cli/endpoint.ts";
 
 afterEach(() => void vi.useRealTimers());
 
@@ -28,6 +28,19 @@ test("only the time in which the client waits counts as silence", async () => {
     const silent = expect(next()).rejects.toMatchObject({ code: "CONNECTION_LOST" });
     await vi.advanceTimersByTimeAsync(20_000);
     await silent;
+  } finally {
+    server.closeAllConnections();
+    await new Promise((resolve) => server.close(resolve));
+  }
+});
+
+test("a document that breaks off is an error, and leaves a change in doubt", async () => {
+  const server = createServer((_, answer) => void answer.write('{"users":', () => answer.socket?.end()));
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  try {
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    await expect(requestDocument(url, "GET", "/", {})).rejects.toMatchObject({ code: "CONNECTION_LOST" });
+    await expect(requestDocument(url, "PUT", "/", {}, {})).rejects.toMatchObject({ code: "INDOUBT" });
   } finally {
     server.closeAllConnections();
     await new Promise((resolve) => server.close(resolve));

@@ -2,9 +2,10 @@
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import path from "node:path";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { addressOf, introduce, startNode, type TestNode } from "./peer-nodes.ts";
 import type { PeerTlsSettings } from "../src/peers/peer-transport.ts";
+import { RawClient } from "./resp-client.ts";
 import { temporaryDirectory } from "./temporary.ts";
 import { until } from "./until.ts";
 
@@ -44,6 +45,20 @@ function certificates(directory: string, name: string): PeerTlsSettings {
 
 describe.skipIf(!hasOpenssl())("TLS between nodes", () => {
   const directory = temporaryDirectory();
+
+  test("unfinished handshakes make room for a node, and are closed when their time is over", async () => {
+    const tls = certificates(directory, "crowded");
+    const patient = await startNode("n1", { tls, member: 1, settings: { unauthenticatedMax: 4, handshakeMs: 60_000 } });
+    const strangers = await Promise.all(Array.from({ length: 10 }, () => RawClient.open(patient.transport.port)));
+    onTestFinished(() => strangers.forEach((client) => client.destroy()));
+    await until(() => strangers.filter(({ isClosed }) => isClosed).length === 6);
+    const n2 = await startNode("n2", { tls, member: 2 });
+    introduce({ n1: patient, n2 });
+    await until(() => n2.transport.network.peers().includes(1));
+    const hasty = await startNode("n3", { tls, settings: { handshakeMs: 20 } });
+    strangers.push(await RawClient.open(hasty.transport.port));
+    expect(await strangers.at(-1)?.closed()).toBe("");
+  });
 
   test("frames pass in both directions; other authorities and connections without TLS are refused", async () => {
     const tls = certificates(directory, "cell");

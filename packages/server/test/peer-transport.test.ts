@@ -2,6 +2,10 @@
 import net from "node:net";
 import { describe, expect, test } from "vitest";
 import { addressOf, introduce, secret, someBytes, startNode, type TestNode } from "./peer-nodes.ts";
+import { silentLog } from "../src/log.ts";
+import { refusalsRememberedMax } from "../src/peers/limits.ts";
+import { RefusalLog } from "../src/peers/refusal-log.ts";
+import { NodeClock } from "../src/ports/node-clock.ts";
 import { until } from "./until.ts";
 
 async function pair(): Promise<{ readonly n1: TestNode; readonly n2: TestNode }> {
@@ -163,8 +167,16 @@ describe("bad input closes one connection", () => {
     const n1 = await startNode("n1", { settings });
     const sockets = Array.from({ length: 3 }, () => net.connect(n1.transport.port, "127.0.0.1"));
     const texts = await Promise.all(sockets.map(firstBytes));
-    expect(texts.filter((text) => text.includes("too many unauthenticated connections"))).toHaveLength(1);
+    expect(texts.filter((text) => text === "")).toHaveLength(1);
+    expect(reasons(n1)).toContain("too many unauthenticated connections");
     expect(texts.filter((text) => text.includes("within 50 ms"))).toHaveLength(2);
+  });
+
+  test("a stranger that sends a new name each time cannot flood the log", () => {
+    let lines = 0;
+    const refusals = new RefusalLog({ ...silentLog, warn: () => void lines++ }, new NodeClock());
+    for (let name = 0; name < 1_000; name++) refusals.warn("refused", { address: "a", name: `n${name}`, reason: "" });
+    expect(lines).toBe(refusalsRememberedMax);
   });
 
   test("a damaged datagram closes the connection, and a new one is opened", async () => {

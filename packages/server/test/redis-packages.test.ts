@@ -11,18 +11,23 @@ import { createClient } from "redis";
 import Redlock from "redlock";
 import { Mutex } from "redis-semaphore";
 import { expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
+import { afterTest } from "./resp-door.ts";
+import { openSecuredShards } from "./sharded-door.ts";
+
+/** Of the keys that the packages use. They run as a user that has no others, on several shards. */
+const prefixes = ["rlflx:", "rl:", "fastify-rate-limit-", "{customer:", "{job}", "mutex:", "sess:", "cache:"];
 
 /** Several connections, as of several servers of an application. */
-async function open(count: number = 3): Promise<{ readonly port: number; readonly clients: readonly Redis[] }> {
-  const { port } = await openTestDoor();
-  const clients = Array.from({ length: count }, () => new Redis({ port }));
+async function open(count: number = 3): Promise<{ readonly url: string; readonly clients: readonly Redis[] }> {
+  const { port, token } = await openSecuredShards(prefixes);
+  const url = `redis://shop:${token}@127.0.0.1:${port}`;
+  const clients = Array.from({ length: count }, () => new Redis(url));
   afterTest(() => clients.forEach((client) => client.disconnect()));
-  return { port, clients };
+  return { url, clients };
 }
 
-async function openNodeRedis(port: number) {
-  const client = createClient({ socket: { port } });
+async function openNodeRedis(url: string) {
+  const client = createClient({ url });
   await client.connect();
   afterTest(() => client.destroy());
   return client;
@@ -37,10 +42,10 @@ const upTo = (count: number): readonly number[] => Array.from({ length: count },
 const ascending = (numbers: readonly number[]): readonly number[] => numbers.toSorted((left, right) => left - right);
 
 test("rate-limiter-flexible: of 100 requests at once, 30 pass", async () => {
-  const { port, clients } = await open();
+  const { url, clients } = await open();
   const options = { points: 30, duration: 60 };
   const limiters = clients.map((storeClient) => new RateLimiterRedis({ ...options, storeClient }));
-  limiters.push(new RateLimiterRedis({ ...options, storeClient: await openNodeRedis(port), useRedisPackage: true }));
+  limiters.push(new RateLimiterRedis({ ...options, storeClient: await openNodeRedis(url), useRedisPackage: true }));
   const consume = async (index: number): Promise<number> => {
     const result = await limiters[index % limiters.length]
       ?.consume("customer")
@@ -141,8 +146,8 @@ test("redis-semaphore: its Mutex has one owner at a time", async () => {
 });
 
 test("connect-redis keeps sessions", async () => {
-  const { port } = await open(0);
-  const store = new SessionStore({ client: await openNodeRedis(port) });
+  const { url } = await open(0);
+  const store = new SessionStore({ client: await openNodeRedis(url) });
   const session = { cookie: { originalMaxAge: 60_000 }, user: "ada" } as unknown as Parameters<typeof store.set>[1];
   await atOnce(20, (index) => store.set(`id${index}`, session) as Promise<void>);
   expect(await store.get("id7")).toMatchObject({ user: "ada" });
@@ -156,8 +161,8 @@ test("connect-redis keeps sessions", async () => {
 });
 
 test("@keyv/redis keeps values", async () => {
-  const { port } = await open(0);
-  const store = new KeyvRedis({ socket: { port } }, { namespace: "cache" });
+  const { url } = await open(0);
+  const store = new KeyvRedis({ url }, { namespace: "cache" });
   afterTest(() => store.disconnect());
   await atOnce(20, (index) => store.set(`key${index}`, `{"value":${index}}`, 60_000));
   expect(await store.get("key7")).toBe('{"value":7}');

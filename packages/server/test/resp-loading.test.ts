@@ -6,6 +6,7 @@ import { connect } from "quipudb-client";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { expect, test } from "vitest";
+import { until } from "./until.ts";
 import { afterTest, openTestDoor, type TestDoor } from "./resp-door.ts";
 
 async function loadingDoor(): Promise<TestDoor> {
@@ -17,8 +18,8 @@ const refusal = "-LOADING Quipu is loading; it waits for its state: 7 entries ar
 test("commands get LOADING; commands that need no state are answered", async () => {
   const { client } = await loadingDoor();
   const raw = await client();
-  raw.lines("INCR a", "PING", "HELLO 3", "SELECT 1");
-  expect(await raw.take(`${refusal.repeat(3)}+OK\r\n`)).toBe(`${refusal.repeat(3)}+OK\r\n`);
+  raw.lines("INCR a", "PING", "SELECT 1");
+  expect(await raw.take(`${refusal.repeat(2)}+OK\r\n`)).toBe(`${refusal.repeat(2)}+OK\r\n`);
   raw.lines("INFO persistence");
   expect(await raw.take("$1\r\n# Persistence\r\nloading:1\r\nloading_eta_seconds:1\r\n")).toMatch(/loading:1\r\n/);
 });
@@ -62,7 +63,27 @@ test("ioredis, node-redis and the SDK wait, and then count", async () => {
     }),
   ];
   await asked;
-  while (door.statistics.errorReplies < 2) await new Promise(setImmediate);
+  while (door.statistics.commands < 3) await new Promise(setImmediate);
+  expect(door.statistics.errorReplies).toBe(0);
   door.serve(replica);
   expect(await Promise.all(counts)).toEqual([1, 1, 1n]);
+  // None of them had to connect again; ioredis gives up after twenty times.
+  expect(door.statistics.connectionsReceived).toBe(3);
+});
+
+test("a login waits until the users are loaded, except that of the admin; a client that gives up leaves nothing open", async () => {
+  const { client, door, replica, users } = await openTestDoor(
+    { loading: () => "its state" },
+    { adminSecret: "secret" },
+  );
+  const token = await users.put("shop", { read: [], write: ["a"], isAdmin: false });
+  const [admin, shop, impatient] = [await client(), await client(), await client()];
+  shop.lines(`AUTH shop ${token}`, "INCR a");
+  impatient.lines("HELLO 3");
+  expect(await admin.ask("AUTH secret")).toBe("+OK\r\n");
+  await until(() => door.statistics.commands === 4);
+  impatient.end();
+  expect(await impatient.closed()).toBe("");
+  door.serve(replica);
+  expect(await shop.take("+OK\r\n:1\r\n")).toBe("+OK\r\n:1\r\n");
 });

@@ -5,7 +5,7 @@ import { silentLog } from "../src/log.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { startRespDoor } from "../src/resp/door.ts";
 import { RawClient } from "./resp-client.ts";
-import { afterTest } from "./resp-door.ts";
+import { afterTest, knownUsers } from "./resp-door.ts";
 import { type ShardedReplica, shardedReplica } from "./sharded-replica.ts";
 
 export interface ShardedDoor extends Pick<ShardedReplica, "protocols"> {
@@ -32,4 +32,29 @@ export async function openShardedDoor(clock: Clock = new NodeClock()): Promise<S
     close();
   });
   return { port: door.port, client, protocols };
+}
+
+export interface SecuredDoor extends Pick<ShardedReplica, "router"> {
+  readonly port: number;
+  readonly adminToken: string;
+  /** Of the user `shop`. */
+  readonly token: string;
+}
+
+/** As in production: clients have to log in, and the user `shop` may only use keys with these prefixes. */
+export async function openSecuredShards(
+  write: readonly string[],
+  clock: Clock = new NodeClock(),
+): Promise<SecuredDoor> {
+  const { router, events, close } = await shardedReplica(clock);
+  afterTest(close);
+  const adminToken = "the-token-of-the-admin";
+  const users = knownUsers(router, adminToken);
+  const token = (await users.put("shop", { read: [], write, isAdmin: false })) ?? "";
+  const door = await startRespDoor({
+    ...{ replica: router, users, clock, random: new SeededRandom(1), bind: "127.0.0.1", port: 0, log: silentLog },
+    options: { events, limits: { closeWaitMs: 100 } },
+  });
+  afterTest(() => door.close());
+  return { router, port: door.port, adminToken, token };
 }

@@ -1,5 +1,5 @@
 /** The replicas of a cell with several shards, in memory, behind one router. */
-import { Coordinator, type Replica, Router, type ShardSet, type TransactionRunner } from "@quipu/cluster";
+import { Coordinator, KeyEvents, type Replica, Router, type ShardSet, type TransactionRunner } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { type CommitProtocol, featureLevelMax } from "@quipu/counters";
 import { ShardMap } from "@quipu/routing";
@@ -11,6 +11,7 @@ const shardCount = 5;
 export interface ShardedReplica {
   readonly router: Router;
   readonly clock: Clock;
+  readonly events: KeyEvents;
   /** The requests of all transactions over several shards so far. */
   readonly protocols: (CommitProtocol | undefined)[];
   close(): void;
@@ -31,9 +32,12 @@ export async function shardedReplica(clock: Clock = new NodeClock()): Promise<Sh
       transactions.run(command, answer, fail);
     },
   };
+  const machineOf = (shard: number) => (replicas[shard] as Replica).machine;
+  const watched = { map: shards.map, cell: "7c1f09aa2be4", machineOf };
   return {
     router: new Router({ shards, transactions: runner, clock }),
     clock,
+    events: new KeyEvents({ shards: () => watched, clock }),
     protocols,
     close() {
       transactions.close();

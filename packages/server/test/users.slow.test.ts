@@ -24,11 +24,11 @@ test("a list needs a prefix of the user, also if that has characters with a mean
   const client = await server.client(token);
   expect(await client("SCAN", "0", "MATCH", String.raw`tenant\[1]\*:*`)).toEqual(["0", ["tenant[1]*:a"]]);
   for (const pattern of ["tenant[1]*:*", String.raw`tenant\[1]*:*`, "*"]) {
-    expect(await client("SCAN", "0", "MATCH", pattern), pattern).toBe(noKey);
+    expect(await client("SCAN", "0", "MATCH", pattern), pattern).toMatch(/^-NOPERM user \S+ may only list keys/);
   }
 });
 
-const noKey = "-NOPERM No permissions to access a key";
+const noKey = /^-NOPERM user \S+ may (not|only list) /;
 
 test.each([1, 3])("who is no admin cannot lift a rule, with %d shards", async (shards) => {
   const server = await openSecured({ shards });
@@ -105,7 +105,11 @@ test.each([1, 3])("a user reaches the keys with its prefixes, by every command, 
     ["FLUSHDB"],
     ["FLUSHALL"],
   ];
-  for (const words of refused) expect(await shop(...words), words.join(" ")).toBe(noKey);
+  for (const words of refused) expect(await shop(...words), words.join(" ")).toMatch(noKey);
+  expect(await shop("MSET", "stock:a", "1", "price:a", "1")).toBe("-NOPERM user shop may not change price:a");
+  for (const words of ["Q.EVENTS other", "Q.TRANSACTION IF other EXISTS ADD stock:a 1", "GET other"]) {
+    expect(await shop(...words.split(" ")), words).toBe("-NOPERM user shop may not read other");
+  }
   expect(await shop("CONFIG", "GET", "*")).toMatch(/^-NOPERM User shop has no permissions to run the 'config\|get'/);
   await shop("MULTI");
   await shop("INCR", "stock:a");
@@ -197,7 +201,7 @@ test("each command on a key needs the right to read or to write that key", async
       const words = [...name.split("|"), ...(sample ?? argumentsFor(readSyntax(syntax), prefix))];
       const reply = String(await user(...words));
       if (isAllowed) expect(reply, words.join(" ")).not.toMatch(/^-NOPERM/);
-      else expect(reply, words.join(" ")).toBe(noKey);
+      else expect(reply, words.join(" ")).toMatch(noKey);
     }
   }
 });
@@ -282,7 +286,7 @@ test("changes reach open connections, and a MULTI that was begun before", async 
   await queued("MULTI");
   await queued("INCR", "stock:a");
   expect(await server.add("shop", { write: ["cart:"] }), "the token stays").toBeNull();
-  await expect.poll(() => idle("INCR", "stock:b"), { interval: 20 }).toBe(noKey);
+  await expect.poll(() => idle("INCR", "stock:b"), { interval: 20 }).toMatch(noKey);
   expect(await queued("EXEC")).toMatch(/^-EXECABORT/);
   expect(await idle("INCR", "cart:a")).toBe(1);
 
@@ -360,8 +364,8 @@ test.each([1, 3])(
       "PING",
       "INCR stock:1",
     );
-    const refusal = `${noKey}\r\n`;
-    const expected = `:1\r\n:2\r\n${refusal}:3\r\n${refusal}${refusal}+PONG\r\n:4\r\n`;
+    const [read, change] = ["read", "change"].map((need) => `-NOPERM user shop may not ${need} user:1\r\n`);
+    const expected = `:1\r\n:2\r\n${read}:3\r\n${change}${change}+PONG\r\n:4\r\n`;
     expect(await client.take(expected)).toBe(expected);
   },
 );

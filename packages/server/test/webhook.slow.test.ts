@@ -21,6 +21,7 @@ import { memoryReplica } from "./memory-replica.ts";
 import { openNodeIn } from "./opened-node.ts";
 import { afterTest } from "./resp-door.ts";
 import { temporaryDirectory } from "./temporary.ts";
+import { TimerClock } from "./timer-clock.ts";
 import { until } from "./until.ts";
 
 const secrets = [Buffer.alloc(32, 7), Buffer.alloc(24, 9)];
@@ -231,6 +232,31 @@ test("closing does not wait for a log without a majority", async () => {
   closers.add("the webhook", () => webhook.close());
   await closers.closeAll();
   expect(noted).toMatchObject([{ type: "deliverWarnings", upTo: warning.position }]);
+});
+
+test("a request that gets no answer is given up, and the warning is sent again", async () => {
+  let requests = 0;
+  const server = createServer((_, response) => void (++requests > 1 && response.writeHead(204).end()));
+  await new Promise<void>((resolve) => void server.listen(0, "127.0.0.1", resolve));
+  afterTest(() => server.close().closeAllConnections());
+  const warning: Warning = {
+    ...{ position: { lsn: lsn(1), index: 0 }, database: 0, key: Buffer.from("stock:1") },
+    ...{ atMs: 0, end: "below", limit: 10, value: 9 },
+  };
+  const after = (): readonly Warning[] => [warning];
+  const warnings = { after, afterRecord: after, size: 1, deliveredUpTo: { lsn: lsn(0), index: 0 } };
+  const clock = new TimerClock();
+  const webhook = new Webhook({
+    ...{ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/`, secrets, clock, log: silentLog },
+    led: () => new Map([[0, { logTimeMs: 0, warnings }]]),
+    submit: () => new Promise(() => undefined),
+  });
+  afterTest(() => webhook.close());
+  await until(() => requests === 1);
+  // A timer of the clock, which the garbage collector cannot take.
+  expect(clock.runOut(15_000)).toBe(1);
+  await until(() => webhook.delivered === 1);
+  expect(webhook.failed).toBe(1);
 });
 
 test("the signature is that of Standard Webhooks", () => {

@@ -106,8 +106,8 @@ export class Division<Child extends NewShard> {
     const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
     while (prepared.next(this.#left)) yield;
     prepared.close();
-    const { logTimeMs, featureLevel, epoch, counters } = state;
-    const meta = metaEntry({ logTimeMs, featureLevel, epoch, expiredKeys: 0, slots: leaving }, base);
+    const { logTimeMs, keyLagMs, featureLevel, epoch, counters } = state;
+    const meta = metaEntry({ logTimeMs, keyLagMs, featureLevel, epoch, expiredKeys: 0, slots: leaving }, base);
     prepared.put(meta.key, meta.value);
     const dividers = dividersOf(state, new Half(leaving), prepared.counters.late);
     invariant(

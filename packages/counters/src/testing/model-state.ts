@@ -79,6 +79,9 @@ export class ModelState {
   logTimeMs = 0;
   /** From here lifetimes count: log time, or the writer's clock if it was ahead. */
   clockMs = 0;
+  /** How far the clock of the record's writer is behind log time, and how far all keys with a time were at least. */
+  clockLagMs = 0;
+  keyLagMs: number = Infinity;
   /** `lsn-index` of the operation being applied. */
   position = "0-0";
 
@@ -244,8 +247,8 @@ export class ModelState {
   /** Moves the slots that `leaves` names from another shard here. Both know what belongs to no slot. */
   take(from: ModelState, leaves: (slot: number) => boolean): void {
     for (const [hash, source] of from.scripts) this.scripts.set(hash, source);
-    const { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, position } = from;
-    Object.assign(this, { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, position });
+    const { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position } = from;
+    Object.assign(this, { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position });
     this.#born = from.#born;
     for (const [place, version] of from.removals) this.removals.set(place, version);
     for (const [name, hold] of [...from.holds]) {

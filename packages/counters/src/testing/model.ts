@@ -93,6 +93,7 @@ export class Model {
     state.position = `${lsn}-0`;
     state.logTimeMs = Math.max(state.logTimeMs, stampMs);
     state.clockMs = Math.max(state.logTimeMs, clockMs);
+    state.clockLagMs = clockMs > 0 && clockMs < state.logTimeMs ? state.logTimeMs - clockMs : 0;
     this.#removeExpired();
   }
 
@@ -215,11 +216,16 @@ export class Model {
     if (bornAtMs !== null) {
       // Under earlier rules its reply may have been forgotten sooner.
       const { untilMs, shortestMs } = this.state.earlierRetention;
-      const earlierMs = isRuled && bornAtMs < untilMs ? Math.min(shortestMs, command.retentionMs) : Infinity;
-      if (bornAtMs + Math.min(retentionMs, earlierMs) <= logTimeMs) return error("IDEMPOTENCY_EXPIRED");
+      const lagMs = Math.min(this.state.clockLagMs, this.state.keyLagMs);
+      const madeAtMs = bornAtMs + (isRuled && lagMs >= 60_000 ? lagMs : 0);
+      const earlierMs = isRuled && madeAtMs < untilMs ? Math.min(shortestMs, command.retentionMs) : Infinity;
+      if (madeAtMs + Math.min(retentionMs, earlierMs) <= logTimeMs) return error("IDEMPOTENCY_EXPIRED");
     }
     const reply = this.#command(command.command);
     if (reply.type === "error" && (reply.code === "FENCED" || reply.code === "NO_SCRIPT")) return reply;
+    if (isRuled && bornAtMs !== null) {
+      this.state.keyLagMs = Math.min(this.state.keyLagMs, Math.max(0, logTimeMs - bornAtMs));
+    }
     // An id born ahead of log time is remembered from its birth on. Otherwise it could be forgotten before it is too old, and
     // then it would apply again.
     const lastMs = Math.max(clockMs, bornAtMs ?? 0) + retentionMs;

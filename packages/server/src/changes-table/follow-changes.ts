@@ -86,6 +86,7 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
     cancelLook = clock.setTimer(lookMs, look);
   };
   let cancelLook = clock.setTimer(lookMs, look);
+  // oxlint-disable-next-line no-restricted-properties -- Neither is a timeout, and their controllers live as long.
   const ends = AbortSignal.any([signal, failing.signal]);
   try {
     for await (const event of watch({ prefix, signal: ends, ...(position === null ? {} : { after: position }) })) {

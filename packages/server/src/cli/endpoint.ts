@@ -68,7 +68,14 @@ export async function requestDocument(
 ): Promise<unknown> {
   const signal = AbortSignal.timeout(method === "GET" ? requestTimeoutMs : changeTimeoutMs);
   const response = await request(endpoint, path, environment, { method, signal }, body);
-  return (await response.json().catch(() => undefined)) as unknown;
+  try {
+    const text = await response.text();
+    return text === "" ? undefined : (JSON.parse(text) as unknown);
+  } catch (cause) {
+    const text = `the answer of ${endpoint} is incomplete, or no JSON`;
+    if (method === "GET") throw new QuipuError("CONNECTION_LOST", `${text}; try again`, { outcome: "definite", cause });
+    throw new QuipuError("INDOUBT", `${text}; the change may have been made: check with quipu status`, { cause });
+  }
 }
 
 /**

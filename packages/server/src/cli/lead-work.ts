@@ -81,6 +81,7 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
         await name(),
         async (leadership) => {
           log.info({ token: String(leadership.token) }, "this process does the work");
+          // oxlint-disable-next-line no-restricted-properties -- Neither is a timeout, and their controllers live as long.
           await work(leadership, AbortSignal.any([signal, leadership.signal]));
         },
         { forMs: leaseMs, delayMs, signal },

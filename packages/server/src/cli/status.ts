@@ -74,11 +74,19 @@ function describe(status: NodeStatus, endpoint: string): string {
   return [describeCell(cell), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join("\n\n");
 }
 
+/** Smaller differences disappear within ten minutes. */
+const behindMsMax = 60_000;
+
 /** Explains why log time differs from this machine's clock; undefined if it does not. */
 export function clockText({
   clockAheadMs,
   clockBelievedInMs,
-}: Pick<NodeStatus["shards"][number], "clockAheadMs" | "clockBelievedInMs">): string | undefined {
+  clockOffsetMs,
+}: Pick<NodeStatus["shards"][number], "clockAheadMs" | "clockBelievedInMs" | "clockOffsetMs">): string | undefined {
+  if (clockOffsetMs < -behindMsMax) {
+    const behind = `this machine's clock is ${duration(-clockOffsetMs / 1000)} behind the time by which keys expire`;
+    return `${behind}: correct it; if it is right, a clock was ahead before, and EXAT and the windows of rules are early until that time has slowed down to it`;
+  }
   if (clockAheadMs === 0) return undefined;
   const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of the time by which keys expire`;
   if (clockBelievedInMs === null) {

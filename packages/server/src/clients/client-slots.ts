@@ -4,6 +4,8 @@
  * Redis does with `maxclients`.
  */
 import { readFileSync } from "node:fs";
+import type { Duplex } from "node:stream";
+import { UnauthenticatedConnections } from "./unauthenticated.ts";
 
 /** Descriptors reserved for the log, the store, the listeners, standard streams, and connections that are being refused. */
 const ownDescriptors = 96;
@@ -18,12 +20,16 @@ export const clientsMaxDefault = 10_000;
 export class ClientSlots {
   /** Maximum for all ports together. */
   readonly max: number;
+  /** The ports report here which of their connections log in. */
+  readonly unauthenticated: UnauthenticatedConnections;
   readonly #httpOnly: number;
+  readonly #httpSockets = new WeakSet<Duplex>();
   #resp = 0;
   #http = 0;
 
-  constructor(max: number) {
+  constructor(max: number, unauthenticated: UnauthenticatedConnections = new UnauthenticatedConnections()) {
     this.max = max;
+    this.unauthenticated = unauthenticated;
     this.#httpOnly = Math.min(httpOnlyMax, Math.floor(max / 8));
   }
 
@@ -41,25 +47,26 @@ export class ClientSlots {
     return this.#resp + this.#http;
   }
 
-  /** Returns false if no slot is free. Return each slot with {@link ClientSlots.releaseResp}. */
-  takeResp(): boolean {
-    if (this.#resp >= this.respMax) return false;
+  /**
+   * Gives a new connection a slot until it closes; if none is free, that of a connection that has not logged in. False: all
+   * slots belong to clients that have.
+   */
+  admitResp(socket: Duplex): boolean {
+    // The slots that are reserved for HTTP would not help.
+    const helps = (other: Duplex): boolean => this.#http > this.#httpOnly || !this.#httpSockets.has(other);
+    if (this.#resp >= this.respMax && !this.unauthenticated.evictOldest(helps)) return false;
     this.#resp += 1;
+    this.unauthenticated.add(socket, () => (this.#resp -= 1));
     return true;
   }
 
-  releaseResp(): void {
-    this.#resp -= 1;
-  }
-
-  takeHttp(): boolean {
-    if (this.used >= this.max) return false;
+  /** As {@link ClientSlots.admitResp}. */
+  admitHttp(socket: Duplex): boolean {
+    if (this.used >= this.max && !this.unauthenticated.evictOldest()) return false;
     this.#http += 1;
+    this.#httpSockets.add(socket);
+    this.unauthenticated.add(socket, () => (this.#http -= 1));
     return true;
-  }
-
-  releaseHttp(): void {
-    this.#http -= 1;
   }
 }
 

@@ -2,9 +2,11 @@
 import type { Clock } from "@quipu/core";
 import type { Configuration } from "../config/settings.ts";
 import type { Log } from "../log.ts";
+import { RareWarning } from "../rare-warning.ts";
 import { Turns } from "../resp/turns.ts";
 import { ClientMemory } from "./client-memory.ts";
 import { ClientSlots, clientsMaxWithin, descriptorLimit } from "./client-slots.ts";
+import { UnauthenticatedConnections } from "./unauthenticated.ts";
 
 export interface SharedClients {
   readonly memory: ClientMemory;
@@ -12,10 +14,13 @@ export interface SharedClients {
   readonly turns: Turns;
 }
 
-/** Minimum time between two log lines about disconnected clients. */
-const evictionLogMs = 10_000;
-
-export function shareClients(configuration: Configuration, log: Log, clock: Clock): SharedClients {
+/** `isLoading`: true while the node cannot check logins, so that clients have to wait. */
+export function shareClients(
+  configuration: Configuration,
+  log: Log,
+  clock: Clock,
+  isLoading: () => boolean = () => false,
+): SharedClients {
   const { clientsMax: wanted, clientMemoryBytes, cell } = configuration;
   const descriptors = descriptorLimit();
   const clientsMax = clientsMaxWithin(wanted, descriptors, cell !== undefined);
@@ -26,15 +31,10 @@ export function shareClients(configuration: Configuration, log: Log, clock: Cloc
     );
   }
   const memory = new ClientMemory(clientMemoryBytes);
-  let lastLogMs = -Infinity;
-  memory.onEviction = (heldBytes) => {
-    if (clock.monotonicMs() - lastLogMs < evictionLogMs) return;
-    lastLogMs = clock.monotonicMs();
-    const { bytesMax, evictions } = memory;
-    log.warn(
-      { heldBytes, bytesMax, evictions },
-      "clients used too much memory (--client-memory-mebibytes): disconnected the one that used most",
-    );
-  };
-  return { memory, slots: new ClientSlots(clientsMax), turns: new Turns(clock) };
+  const text = "clients used too much memory (--client-memory-mebibytes): disconnected the one that used most";
+  const eviction = new RareWarning(log, clock, text);
+  memory.onEviction = (heldBytes) =>
+    eviction.warn({ heldBytes, bytesMax: memory.bytesMax, evictions: memory.evictions });
+  const unauthenticated = new UnauthenticatedConnections({ clock, isSuspended: isLoading });
+  return { memory, slots: new ClientSlots(clientsMax, unauthenticated), turns: new Turns(clock) };
 }

@@ -13,10 +13,13 @@ import {
   type ServerResponse,
 } from "node:http";
 import { Agent as TlsAgent, createServer as createTlsServer, request as sendTlsRequest } from "node:https";
+import type { Socket } from "node:net";
 import { type Clock, QuipuError } from "@quipu/core";
+import { refuseConnection } from "../clients/refuse-connection.ts";
+import { UnauthenticatedConnections } from "../clients/unauthenticated.ts";
 import { plainTextRefusal } from "../http/client-connections.ts";
 import { problemMediaType, problemOf, withError } from "../http/problem.ts";
-import { inTurn, refuseMalformed } from "../http/turns.ts";
+import { inTurn, refuseMalformed, wholeResponse } from "../http/turns.ts";
 import type { Log } from "../log.ts";
 import { type ClientTls, guardTlsServer, tlsOptions } from "../tls/tls-listener.ts";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
@@ -74,28 +77,43 @@ export class HttpFront {
   readonly #options: HttpFrontOptions;
   readonly #agents = { plain: new Agent(agentOptions), tls: new TlsAgent(agentOptions) };
   readonly #underWay = new Set<UnderWay>();
+  readonly #unauthenticated: UnauthenticatedConnections;
+  #connections = 0;
   #isClosed = false;
 
   constructor(options: HttpFrontOptions) {
     this.#options = options;
+    this.#unauthenticated = new UnauthenticatedConnections({ clock: options.clock });
+    const shared = { agents: this.#agents, underWay: this.#underWay, unauthenticated: this.#unauthenticated };
     const answer = (request: IncomingMessage, response: ServerResponse): void => {
-      inTurn(request, response, () => new Forwarding(options, this.#agents, this.#underWay, request, response).next());
+      inTurn(request, response, () => new Forwarding(options, shared, request, response).next());
     };
     if (options.tls === undefined) {
-      this.server = createServer(answer);
+      this.server = createServer(answer).prependListener("connection", (socket: Socket) => this.#admit(socket));
     } else {
       const server = createTlsServer(tlsOptions(options.tls), answer);
-      guardTlsServer(server, options.tls, plainTextRefusal, () => true);
+      guardTlsServer(server, options.tls, plainTextRefusal, (socket) => this.#admit(socket));
       this.server = server;
     }
     this.server.on("clientError", refuseMalformed);
-    this.server.maxConnections = options.connectionsMax ?? connectionsMax;
     this.server.on("request", (_request, response: ServerResponse) => {
       response.on("close", () => {
         if (this.#isClosed) this.server.closeIdleConnections();
       });
     });
     this.server.on("error", (error) => options.log.error({ error: error.message }, "the HTTP listener failed"));
+  }
+
+  #admit(socket: Socket): boolean {
+    const max = this.#options.connectionsMax ?? connectionsMax;
+    if (this.#connections >= max && !this.#unauthenticated.evictOldest()) {
+      const error = new QuipuError("OVERLOADED", `the gateway has ${max} clients, which is the limit`);
+      refuseConnection(socket, wholeResponse(problemOf(error)));
+      return false;
+    }
+    this.#connections += 1;
+    this.#unauthenticated.add(socket, () => (this.#connections -= 1));
+    return true;
   }
 
   /**
@@ -122,30 +140,24 @@ export class HttpFront {
   }
 }
 
-interface Agents {
-  readonly plain: Agent;
-  readonly tls: TlsAgent;
+/** What all requests share. */
+interface Shared {
+  readonly agents: { readonly plain: Agent; readonly tls: TlsAgent };
+  readonly underWay: Set<UnderWay>;
+  readonly unauthenticated: UnauthenticatedConnections;
 }
 
 /** One request, which may try several nodes one after another. */
 class Forwarding {
   readonly #options: HttpFrontOptions;
-  readonly #agents: Agents;
-  readonly #underWay: Set<UnderWay>;
+  readonly #shared: Shared;
   readonly #request: IncomingMessage;
   readonly #response: ServerResponse;
   readonly #tried = new Set<GatewayNode>();
 
-  constructor(
-    options: HttpFrontOptions,
-    agents: Agents,
-    underWay: Set<UnderWay>,
-    request: IncomingMessage,
-    response: ServerResponse,
-  ) {
+  constructor(options: HttpFrontOptions, shared: Shared, request: IncomingMessage, response: ServerResponse) {
     this.#options = options;
-    this.#agents = agents;
-    this.#underWay = underWay;
+    this.#shared = shared;
     this.#request = request;
     this.#response = response;
   }
@@ -179,23 +191,24 @@ class Forwarding {
     const { http, isTls } = node.addresses;
     const { method, url: path, rawHeaders } = request;
     const options = { ...http, method, path, headers: passedOn(rawHeaders) };
+    const { agents, unauthenticated } = this.#shared;
     const upstream = isTls
-      ? sendTlsRequest({ ...options, agent: this.#agents.tls })
-      : sendRequest({ ...options, agent: this.#agents.plain });
+      ? sendTlsRequest({ ...options, agent: agents.tls })
+      : sendRequest({ ...options, agent: agents.plain });
     const underWay: UnderWay = { node, upstream };
-    this.#underWay.add(underWay);
-    upstream.on("close", () => this.#underWay.delete(underWay));
+    this.#shared.underWay.add(underWay);
+    upstream.on("close", () => this.#shared.underWay.delete(underWay));
     let isSent = false;
-    const send = (): void => {
-      isSent = true;
-      upstream.setTimeout(0);
-      request.pipe(upstream);
-    };
-    upstream.setTimeout(connectTimeoutMs, () => upstream.destroy(new Error("it accepts no connections")));
     // Read the body only when there is a connection: until then, another node can still take the request.
-    upstream.on("socket", (socket) => {
-      if (socket.connecting) socket.once(isTls ? "secureConnect" : "connect", send);
-      else send();
+    whenConnected(upstream, isTls, this.#options.clock, () => {
+      isSent = true;
+      // The node checks the token without waiting for the body.
+      if (!request.complete) upstream.flushHeaders();
+      request.pipe(upstream);
+    });
+    // A node answers a request without a valid token at once. So one that is still open waits for a lock, or for events.
+    upstream.on("finish", () => {
+      if (!response.headersSent) unauthenticated.loggedIn(request.socket);
     });
     const leave = (): void => {
       if (!response.writableFinished) upstream.destroy();
@@ -203,6 +216,12 @@ class Forwarding {
     response.once("close", leave);
     upstream.on("response", (answer) => {
       tell("answered", "");
+      if (answer.headers.connection === "close") this.#closeAfterResponse();
+      else unauthenticated.loggedIn(request.socket);
+      // The rest of the body is of no use, and would occupy the connection to the node.
+      answer.on("end", () => {
+        if (!request.complete) upstream.destroy();
+      });
       response.writeHead(answer.statusCode ?? 502, answer.statusMessage, passedOn(answer.rawHeaders));
       // The response is incomplete: reset the connection, so that the client does not take it for complete.
       answer.on("error", () => response.destroy());
@@ -210,6 +229,7 @@ class Forwarding {
     });
     upstream.on("error", (error) => {
       response.off("close", leave);
+      if (response.writableEnded) return;
       // `tell` was already called, and the response is incomplete.
       if (response.headersSent) return void response.destroy();
       if (response.destroyed) return tell("left", "");
@@ -217,7 +237,14 @@ class Forwarding {
     });
   }
 
+  /** No node has accepted a token with this request. */
+  #closeAfterResponse(): void {
+    this.#response.shouldKeepAlive = false;
+    this.#shared.unauthenticated.loggedOut(this.#request.socket);
+  }
+
   #refuse(error: QuipuError): void {
+    this.#closeAfterResponse();
     const problem = problemOf(error);
     const body = JSON.stringify(isCommand(this.#request) ? withError(problem) : problem);
     this.#request.unpipe();
@@ -225,6 +252,19 @@ class Forwarding {
     this.#response.writeHead(problem.status, { "content-type": problemMediaType, "retry-after": "1" });
     this.#response.end(body);
   }
+}
+
+/** Fails the request if that takes too long. `ClientRequest.setTimeout` cannot do this: it begins only when the socket is connected. */
+function whenConnected(upstream: ClientRequest, isTls: boolean, clock: Clock, connected: () => void): void {
+  upstream.on("socket", (socket) => {
+    if (!socket.connecting) return connected();
+    const cancel = clock.setTimer(connectTimeoutMs, () => upstream.destroy(new Error("it accepts no connections")));
+    upstream.once("close", cancel);
+    socket.once(isTls ? "secureConnect" : "connect", () => {
+      cancel();
+      connected();
+    });
+  });
 }
 
 function passedOn(rawHeaders: readonly string[]): string[] {

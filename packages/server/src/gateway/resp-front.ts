@@ -5,6 +5,7 @@
 import { connect, isIP, type Server, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import type { Clock } from "@quipu/core";
+import { UnauthenticatedConnections } from "../clients/unauthenticated.ts";
 import type { Log } from "../log.ts";
 import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
@@ -26,10 +27,15 @@ interface Joined {
   isEnding: boolean;
 }
 
+/** Before the login, a node replies only with errors, and to RESET. To QUIT too, but then it closes the connection. */
+const replyToUser = /^(?!\+RESET)[+:$*%_]/m;
+
 export class RespFront {
   readonly #options: RespFrontOptions;
   readonly #server: Server;
   readonly #clients = new Set<Socket>();
+  /** The node closes those that do not log in in time. */
+  readonly #unauthenticated = new UnauthenticatedConnections();
   readonly #joined = new Set<Joined>();
   #onEmpty: (() => void) | undefined;
   #isClosed = false;
@@ -85,12 +91,13 @@ export class RespFront {
 
   #admit(client: Socket): boolean {
     client.on("error", () => client.destroy());
-    if (this.#clients.size >= (this.#options.connectionsMax ?? connectionsMax)) {
+    const isFull = this.#clients.size >= (this.#options.connectionsMax ?? connectionsMax);
+    if (isFull && !this.#unauthenticated.evictOldest()) {
       refuse(client, "ERR max number of clients reached");
       return false;
     }
     this.#clients.add(client);
-    client.on("close", () => {
+    this.#unauthenticated.add(client, () => {
       this.#clients.delete(client);
       if (this.#clients.size === 0) this.#onEmpty?.();
     });
@@ -134,7 +141,12 @@ export class RespFront {
       upstream.destroy();
       return;
     }
-    upstream.pipe(client);
+    const noticeLogin = (replies: Buffer): void => {
+      if (!replyToUser.test(replies.toString("latin1"))) return;
+      upstream.off("data", noticeLogin);
+      this.#unauthenticated.loggedIn(client);
+    };
+    upstream.on("data", noticeLogin).pipe(client);
     client.pipe(upstream);
     if (this.#isClosed) this.#end(joined);
   }

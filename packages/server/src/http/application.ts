@@ -14,13 +14,15 @@ import { ClientMemory } from "../clients/client-memory.ts";
 import { ClientSlots, clientsMaxDefault } from "../clients/client-slots.ts";
 import type { Log } from "../log.ts";
 import { type ClientTls, tlsOptions } from "../tls/tls-listener.ts";
-import type { Users } from "../users/users.ts";
+import { NodeClock } from "../ports/node-clock.ts";
+import { RareWarning } from "../rare-warning.ts";
+import { failedLoginWarning, type Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
 import { docsPage, type OpenApiDocument } from "./docs-page.ts";
 import { problemOf, problemOfFailure, sendProblem } from "./problem.ts";
 import { refusalOfHeaders } from "./relied-headers.ts";
-import { identify, openPaths } from "./request-user.ts";
+import { hasUser, identify, openPaths } from "./request-user.ts";
 import { inTurn, refuseMalformed } from "./turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
 import { logInternalError } from "../internal-error.ts";
@@ -64,13 +66,12 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
       : // The application is the same; only the type of its server differs.
         { https: { maxHeaderSize: headerBytesMax, ...tlsOptions(options.tls) } as unknown as null }),
     clientErrorHandler: refuseMalformed,
-    frameworkErrors: (error, _request, reply) => void sendProblem(reply, problemOfFailure(error)),
+    // These come before the token is checked.
+    frameworkErrors: (error, _request, reply) =>
+      void sendProblem(reply.header("connection", "close"), problemOfFailure(error)),
   }).withTypeProvider<ZodTypeProvider>();
-  admitClients(
-    application.server,
-    options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) },
-    options.tls,
-  );
+  const clients = options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) };
+  admitClients(application.server, clients, options.tls);
   application.setValidatorCompiler(validatorCompiler);
   application.setSerializerCompiler(serializerCompiler);
   application.setErrorHandler((error: FastifyError, _request, reply) => {
@@ -85,13 +86,28 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   ignoreTypeOfNothing(application);
   readStrictly(application);
   if (!options.users.areRequired) refuseForeignPages(application, new Set(options.allowedHosts));
+  authenticate(application, options, clients);
+  await registerOpenApi(application, options.users);
+  return application;
+}
+
+/**
+ * A connection has logged in with its first request that has a valid token. The reply to a request without one closes the
+ * connection, so that its body is not awaited. The gateway relies on that too.
+ */
+function authenticate(application: HttpApplication, { users, log }: ApplicationOptions, { slots }: HttpClients): void {
+  const failedLogins = new RareWarning(log, new NodeClock(), failedLoginWarning);
   application.addHook("onRequest", (request, reply, done) => {
-    const refusal = identify(request, options.users) ?? refusalOfHeaders(request);
+    const refusal = identify(request, users) ?? refusalOfHeaders(request);
+    const { socket, headers } = request.raw;
+    if (hasUser(request) || !users.areRequired) slots.unauthenticated.loggedIn(socket);
+    else void reply.header("connection", "close");
+    if (refusal?.code === "UNAUTHENTICATED" && headers.authorization !== undefined) {
+      failedLogins.warn({ protocol: "http", address: `${socket.remoteAddress}:${socket.remotePort}` });
+    }
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });
-  await registerOpenApi(application, options.users);
-  return application;
 }
 
 /** Many clients always send the content type of JSON, also without a body. */

@@ -35,11 +35,10 @@ export function admitClients(server: Server, { memory, slots }: HttpClients, tls
     problemOf(new QuipuError("OVERLOADED", `there are ${slots.max} clients, which is the limit`)),
   );
   const admit = (socket: Socket): boolean => {
-    if (!slots.takeHttp()) {
+    if (!slots.admitHttp(socket)) {
       refuseConnection(socket, refusal);
       return false;
     }
-    socket.once("close", () => slots.releaseHttp());
     return true;
   };
   const hold = (socket: Socket): void => {

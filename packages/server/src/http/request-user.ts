@@ -42,6 +42,11 @@ export function userOf(request: FastifyRequest): User {
   return user;
 }
 
+/** False: the request has no valid token, or asks for a path that needs none. */
+export function hasUser(request: FastifyRequest): boolean {
+  return usersOfRequests.has(request);
+}
+
 /** The door through which the user of `request` reaches the counters. */
 export function doorOf(request: FastifyRequest, door: CounterDoor): CounterDoor {
   const user = userOf(request);

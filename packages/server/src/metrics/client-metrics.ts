@@ -19,7 +19,7 @@ export interface ClientFigures {
   readonly resp: readonly RespFigures[];
   /** By the code of the error. */
   readonly httpErrors: ReadonlyMap<string, number>;
-  readonly slots: Pick<ClientSlots, "http" | "respMax">;
+  readonly slots: Pick<ClientSlots, "http" | "respMax" | "unauthenticated">;
   readonly memory: Pick<ClientMemory, "evictions" | "bytesMax">;
   readonly users: Pick<Users, "loginsRefused">;
   /** By their use: `clients`, `nodes`, `engine`. */
@@ -91,6 +91,12 @@ export const clientMetrics: readonly Family<ClientFigures>[] = [
     "quipu_logins_refused_total",
     "Logins with an unknown user or a wrong token, over all protocols.",
     ({ users }) => users.loginsRefused,
+  ),
+  single(
+    "counter",
+    "quipu_unauthenticated_closed_total",
+    "Connections that were closed because they did not log in in time, or to make room for others.",
+    ({ slots }) => slots.unauthenticated.closed,
   ),
   single(
     "counter",

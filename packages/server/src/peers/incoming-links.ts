@@ -6,12 +6,11 @@ import { linkKind } from "@quipu/protocol";
 
 export class IncomingLinks {
   readonly #owner: IncomingOwner;
-  readonly #onAdmitted: (name: string) => void;
-  /** In the order in which they connected. */
+  readonly #onAdmitted: (name: string, socket: Socket) => void;
   readonly #unauthenticated = new Set<IncomingLink>();
   readonly #byName = new Map<string, IncomingLink>();
 
-  constructor(context: LinkContext, onAdmitted: (name: string) => void) {
+  constructor(context: LinkContext, onAdmitted: (name: string, socket: Socket) => void) {
     this.#onAdmitted = onAdmitted;
     this.#owner = {
       ...context,
@@ -29,12 +28,6 @@ export class IncomingLinks {
   }
 
   take(socket: Socket): void {
-    if (this.#unauthenticated.size >= this.#owner.settings.unauthenticatedMax) {
-      // Refuse the oldest one: a real handshake takes milliseconds, so the oldest connection is the least likely to finish
-      // one.
-      const [oldest] = this.#unauthenticated;
-      oldest?.refuse("too many unauthenticated connections");
-    }
     this.#unauthenticated.add(new IncomingLink(socket, this.#owner));
   }
 
@@ -72,7 +65,7 @@ export class IncomingLinks {
     this.#byName.set(hello.name, link);
     this.#unauthenticated.delete(link);
     present?.connection.end("the same node has connected again");
-    this.#onAdmitted(hello.name);
+    this.#onAdmitted(hello.name, link.connection.socket);
     return undefined;
   }
 

@@ -42,8 +42,10 @@ export const defaultPeerSettings: PeerSettings = {
   unauthenticatedMax: 256,
 };
 
-/** Beyond this number, the operating system drops connections. TLS handshakes in progress count too. */
-export const connectionsMax = 1024;
+/** Fewer if the process may open few files: strangers must not take the descriptors that the log needs. */
+export function unauthenticatedMaxWithin(descriptors: number): number {
+  return Math.min(defaultPeerSettings.unauthenticatedMax, Math.max(16, Math.floor(descriptors / 64)));
+}
 
 /** Control messages may exceed the limit for datagrams by this much, so that they get through when the queue is full. */
 export const controlHeadroomBytes: number = 64 * controlBytesMax;
@@ -56,5 +58,5 @@ export const secretBytesMin = 16;
 
 /** Minimum time between two log lines about the same refusal. */
 export const refusalLogMs = 10_000;
-/** Number of refusals remembered for that purpose. Beyond it, all are forgotten, and logged again. */
-export const refusalsRememberedMax = 256;
+/** Different refusals that are logged in that time. A stranger can make each one different, by the name that it sends. */
+export const refusalsRememberedMax = 32;

@@ -16,13 +16,15 @@ import {
   linkVersionMax,
   linkVersionMin,
 } from "@quipu/protocol";
+import { descriptorLimit } from "../clients/client-slots.ts";
+import { UnauthenticatedConnections } from "../clients/unauthenticated.ts";
 import { listenFailure } from "../listen-failure.ts";
 import type { Log } from "../log.ts";
 import { Flusher } from "./flusher.ts";
 import { mismatchOf } from "./handshake.ts";
 import { IncomingLinks } from "./incoming-links.ts";
 import {
-  connectionsMax,
+  unauthenticatedMaxWithin,
   controlHeadroomBytes,
   defaultPeerSettings,
   goodbyeMs,
@@ -82,6 +84,8 @@ export class PeerTransport {
   readonly #settings: PeerSettings;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
+  /** Also those in a TLS handshake, and those that were refused and are closing. */
+  readonly #unauthenticated = new UnauthenticatedConnections();
   readonly #process: number;
   readonly #context: OutgoingOwner;
   readonly #incoming: IncomingLinks;
@@ -105,25 +109,30 @@ export class PeerTransport {
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     if (!isNodeName(self.name)) throw new QuipuError("INVALID_CONFIGURATION", `invalid node name: ${self.name}`);
-    this.#settings = { ...defaultPeerSettings, ...options.settings };
+    this.#settings = {
+      ...defaultPeerSettings,
+      unauthenticatedMax: unauthenticatedMaxWithin(descriptorLimit()),
+      ...options.settings,
+    };
     this.#process = random.uint32() + random.below(0x1_0000) * 0x1_0000_0000;
     this.#context = this.#newContext();
-    this.#incoming = new IncomingLinks(this.#context, (name) => this.#outgoing.get(name)?.nudge());
+    this.#incoming = new IncomingLinks(this.#context, (name, socket) => {
+      this.#unauthenticated.loggedIn(socket);
+      this.#outgoing.get(name)?.nudge();
+    });
     this.#server = createPeerServer(options.tls, this.#settings.handshakeMs, {
       onSocket: (socket) => this.#incoming.take(socket),
       onTlsFailure: (error, socket) => {
+        const address = socket.remoteAddress ?? "unknown address";
+        // Node.js only reports a handshake that takes too long, and leaves its connection open.
+        socket.destroy();
         // Ended by the other side: it has restarted, or connects again.
         if ((error as NodeJS.ErrnoException).code === "ECONNRESET") return;
-        const address = socket.remoteAddress ?? "unknown address";
         const reason = `TLS: ${describeFailure(error)}`;
         this.#context.refusals.warn("refused a node", { address, name: undefined, reason });
       },
     });
-    this.#server.maxConnections = connectionsMax;
-    this.#server.on("connection", (socket) => {
-      this.#sockets.add(socket);
-      socket.on("close", () => this.#sockets.delete(socket));
-    });
+    this.#server.on("connection", (socket) => this.#accept(socket));
     this.network = {
       listen: (member, onFrame) => this.#listenAs(member, onFrame),
       send: (to, frame) => {
@@ -211,6 +220,17 @@ export class PeerTransport {
         resolve();
       });
     });
+  }
+
+  #accept(socket: Socket): void {
+    if (this.#unauthenticated.size >= this.#settings.unauthenticatedMax) {
+      this.#unauthenticated.evictOldest();
+      const refusal = { address: socket.remoteAddress ?? "unknown address", name: undefined };
+      const reason = "too many unauthenticated connections";
+      this.#context.refusals.warn("closed the oldest connection to make room", { ...refusal, reason });
+    }
+    this.#sockets.add(socket);
+    this.#unauthenticated.add(socket, () => this.#sockets.delete(socket));
   }
 
   async #open(): Promise<void> {

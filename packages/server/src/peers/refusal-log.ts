@@ -29,7 +29,11 @@ export class RefusalLog {
       known.repeats++;
       return;
     }
-    if (this.#remembered.size >= refusalsRememberedMax) this.#remembered.clear();
+    if (this.#remembered.size >= refusalsRememberedMax) {
+      for (const [other, { atMs }] of this.#remembered)
+        if (nowMs - atMs >= refusalLogMs) this.#remembered.delete(other);
+      if (this.#remembered.size >= refusalsRememberedMax) return;
+    }
     this.#remembered.set(key, { atMs: nowMs, repeats: 0 });
     const repeats = known === undefined || known.repeats === 0 ? {} : { repeats: known.repeats };
     this.#log.warn({ address, ...(name === undefined ? {} : { peer: name }), reason, ...repeats }, what);

@@ -10,7 +10,7 @@ import type { ClientSlots } from "../clients/client-slots.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { ClusterPort } from "./cluster/cluster-port.ts";
 import type { Plan, ReplyContext } from "./plan.ts";
-import type { CrossProtocolWarning } from "./cross-protocol.ts";
+import type { RareWarning } from "../rare-warning.ts";
 import type { CommandRow } from "./command-statistics.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
 import type { LatencyEvents } from "./latency-events.ts";
@@ -91,6 +91,8 @@ export interface RespConnection {
   submitRead(plan: Plan, context: ReplyContext): void;
   /** The present command waits, and is tried again after the turns of other connections. */
   waitForTurn(): void;
+  /** The present command waits, and is tried again when the node serves. */
+  waitUntilLoaded(): void;
   /** Call this after MULTI, EXEC and DISCARD, because the fast path does not know transactions. */
   transactionChanged(): void;
   /** Sends the replies, and goes on with commands that wait. */
@@ -116,7 +118,8 @@ export interface DoorServices {
   readonly random: Random;
   readonly limits: RespDoorLimits;
   readonly statistics: DoorStatistics;
-  readonly crossProtocol: CrossProtocolWarning;
+  readonly crossProtocol: RareWarning;
+  readonly failedLogins: RareWarning;
   readonly settings: DoorSettings;
   readonly slowLog: SlowLog;
   readonly latencyEvents: LatencyEvents;

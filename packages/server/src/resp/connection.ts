@@ -19,7 +19,7 @@ import type { Plan, ReplyContext } from "./plan.ts";
 import { dispatch } from "./dispatch.ts";
 import { Fifo } from "./fifo.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
-import { bytesPerCommand, connectionBytes } from "./limits.ts";
+import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "./limits.ts";
 import { newClient } from "./new-client.ts";
 import { Reading } from "./reading.ts";
 import { evictedText, failureText } from "./refusal.ts";
@@ -91,6 +91,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #isResumeScheduled = false;
   /** The next turn comes with {@link Connection.takeTurn}, not before. */
   #waitsForTurn = false;
+  /** The handshake waits until the node serves. The socket is read meanwhile, to notice if the client gives up. */
+  #waitsUntilLoaded = false;
+  /** Received since the connection has no user. */
+  #unauthenticatedBytes = 0;
   countedPending = 0;
   /** When the replica first refused this connection, in monotonic ms. 0: it did not. */
   stalledSinceMs = 0;
@@ -145,6 +149,11 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     // AUTH and HELLO wait for earlier commands. A removed user may have some in progress, and they keep the name.
     if (user !== undefined) this.user = user.loggedName;
     this.#parser.authenticated = user !== undefined;
+    if (user === undefined) this.door.slots.unauthenticated.loggedOut(this.#socket);
+    else {
+      this.door.slots.unauthenticated.loggedIn(this.#socket);
+      this.#unauthenticatedBytes = 0;
+    }
     this.replicaChanged();
   }
 
@@ -263,6 +272,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   waitForTurn(): void {
     this.#waitsForTurn = true;
+  }
+
+  waitUntilLoaded(): void {
+    this.#waitsUntilLoaded = true;
   }
 
   onLeave(left: () => void): () => void {
@@ -401,10 +414,21 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.door.memory.grew(chunk.length);
     if (!this.#isBlocked) this.#run();
     else if (this.#backlogBytes > this.door.limits.outputPauseBytes) this.#socket.pause();
+    if (this.client.user === undefined) this.#countUnauthenticated(chunk.length);
+  }
+
+  /** After the commands have run, because a client may send many right behind its login. */
+  #countUnauthenticated(bytes: number): void {
+    this.#unauthenticatedBytes += bytes;
+    if (this.#unauthenticatedBytes <= unauthenticatedBytesMax) return;
+    // Its login may be among the commands that wait.
+    if (this.#waitsForTurn || this.#waitsUntilLoaded) this.#socket.pause();
+    else this.evict("-NOAUTH Authentication required.\r\n");
   }
 
   #ended(): void {
     this.#hasEnded = true;
+    if (this.#waitsUntilLoaded) this.#isClosing = true;
     this.#closeIfAnswered();
   }
 
@@ -426,6 +450,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #run(): void {
     if (this.#isRunning || this.#socket.destroyed) return;
     this.#isRunning = true;
+    this.#waitsUntilLoaded = false;
     this.#reading.beginTurn();
     const { cluster, settings } = this.door;
     this.#isWatchful = (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands;
@@ -442,7 +467,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     }
     if (isBlocked !== this.#isBlocked) {
       this.#isBlocked = isBlocked;
-      if (isBlocked && !this.transaction.isListening) this.#socket.pause();
+      if (isBlocked && !this.transaction.isListening && !this.#waitsUntilLoaded) this.#socket.pause();
       else this.#socket.resume();
     }
     if (this.#waitsForTurn) this.door.turns.wait(this);

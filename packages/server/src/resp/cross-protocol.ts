@@ -3,10 +3,9 @@
  * port, and its body would be executed as commands. As in Redis, the connection closes before that: at the request line, or
  * at the latest at the header `Host` (securityWarningCommand in server.c).
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import { problemOf } from "../http/problem.ts";
 import { wholeResponse } from "../http/turns.ts";
-import type { Log } from "../log.ts";
 import type { CommandArguments } from "./command-arguments.ts";
 
 const firstWordBytesMax = 5;
@@ -30,32 +29,5 @@ export const httpRefusal: string = wholeResponse(
   ),
 );
 
-/** One warning in this time, as in Redis, because an attack may send thousands of requests. */
-const warningMs = 60_000;
-
-export class CrossProtocolWarning {
-  readonly #log: Log;
-  readonly #clock: Clock;
-  #lastMs = -Infinity;
-  #unsaid = 0;
-
-  constructor(log: Log, clock: Clock) {
-    this.#log = log;
-    this.#clock = clock;
-  }
-
-  warn(address: string): void {
-    const nowMs = this.#clock.monotonicMs();
-    if (nowMs - this.#lastMs < warningMs) {
-      this.#unsaid += 1;
-      return;
-    }
-    const repeats = this.#unsaid === 0 ? {} : { repeats: this.#unsaid };
-    this.#log.warn(
-      { address, ...repeats },
-      "a Redis port received an HTTP request, and closed the connection: a client uses the wrong port, or a web page or a tricked server attacks",
-    );
-    this.#lastMs = nowMs;
-    this.#unsaid = 0;
-  }
-}
+export const crossProtocolWarning =
+  "a Redis port received an HTTP request, and closed the connection: a client uses the wrong port, or a web page or a tricked server attacks";

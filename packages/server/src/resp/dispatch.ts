@@ -4,7 +4,7 @@
  */
 import { redirectWhereNotServed } from "./cluster/redirection.ts";
 import { suggestion } from "../config/suggest.ts";
-import { type CommandArguments, nameAt } from "./command-arguments.ts";
+import { type CommandArguments, nameAt, textAt } from "./command-arguments.ts";
 import type { CommandRow } from "./command-statistics.ts";
 import { hasArity, hasFlag, keyIndexes } from "./command.ts";
 import { repeatedKeyBytes } from "./commands/hashes.ts";
@@ -22,7 +22,7 @@ export function dispatch(connection: RespConnection, args: CommandArguments): bo
   const { byCommand } = connection.door.statistics;
   const found = findCommand(args);
   if ((found.entry === undefined || !hasArity(found.entry, args.length)) && isHttpRequest(args)) {
-    connection.door.crossProtocol.warn(connection.client.address);
+    connection.door.crossProtocol.warn({ address: connection.client.address });
     // The rest of the input is not executed.
     connection.evict(httpRefusal);
     return true;
@@ -32,6 +32,10 @@ export function dispatch(connection: RespConnection, args: CommandArguments): bo
   try {
     const entry = check(connection, found, args);
     connection.client.lastCommand = entry.name;
+    if (waitsUntilLoaded(connection, entry, args)) {
+      connection.waitUntilLoaded();
+      return false;
+    }
     if (connection.transaction.isOpen && !runsInsideMulti(entry)) return enqueue(connection, entry, args);
     hasBegun = true;
     return runTimed(connection, entry, args, byCommand.row(entry.name));
@@ -152,12 +156,19 @@ function refuseAmongMessages({ transaction, protocol }: RespConnection, entry: C
 }
 
 /**
- * LOADING is the first word that Redis uses, so clients know how to wait for it. Unlike in Redis, HELLO is refused too:
- * clients with several addresses use any server that replies to it.
+ * A handshake gets its reply when the node serves. An error would make clients connect again, and ioredis fails its
+ * commands after twenty attempts. Success, as in Redis, is no option: the users are not loaded yet, and clients with several
+ * addresses use any server that replies to HELLO.
  */
+function waitsUntilLoaded({ door }: RespConnection, { name }: CommandEntry, args: CommandArguments): boolean {
+  if ((name !== "hello" && name !== "auth") || door.loading === undefined) return false;
+  return name === "hello" || (door.users.areRequired && !door.users.isAdminToken(textAt(args, args.length - 1)));
+}
+
+/** LOADING is the first word that Redis uses, so clients know how to wait for it. */
 function refuseWhileLoading({ door }: RespConnection, entry: CommandEntry): void {
   const { loading } = door;
-  if (loading === undefined || (hasFlag(entry, "loading") && entry.name !== "hello")) return;
+  if (loading === undefined || hasFlag(entry, "loading")) return;
   throw new Refusal(`LOADING Quipu is loading; it waits for ${loading}`);
 }
 

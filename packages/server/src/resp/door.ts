@@ -11,7 +11,7 @@ import type { HistoryReader } from "../history/history-reader.ts";
 import type { DoorAddress } from "./connection-face.ts";
 import type { ClientStream } from "../clients/client-stream.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
-import { CrossProtocolWarning } from "./cross-protocol.ts";
+import { crossProtocolWarning } from "./cross-protocol.ts";
 import { LatencyEvents } from "./latency-events.ts";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
@@ -23,7 +23,8 @@ import { ScriptLine } from "./script-line.ts";
 import { Turns } from "./turns.ts";
 import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { User } from "../users/rights.ts";
-import type { Users } from "../users/users.ts";
+import { failedLoginWarning, type Users } from "../users/users.ts";
+import { RareWarning } from "../rare-warning.ts";
 import { logInternalError } from "../internal-error.ts";
 
 export interface RespDoorOptions {
@@ -96,7 +97,8 @@ class Door implements RespDoor, ConnectionOwner {
   readonly random: Random;
   readonly bind: string;
   readonly limits: RespDoorLimits;
-  readonly crossProtocol: CrossProtocolWarning;
+  readonly crossProtocol: RareWarning;
+  readonly failedLogins: RareWarning;
   readonly statistics: DoorStatistics;
   readonly settings: DoorSettings = new DoorSettings();
   readonly slowLog: SlowLog = new SlowLog();
@@ -133,7 +135,8 @@ class Door implements RespDoor, ConnectionOwner {
     this.#port = setup.port;
     this.#loading = options.loading;
     this.limits = { ...respDoorLimits, ...options.limits };
-    this.crossProtocol = new CrossProtocolWarning(setup.log, clock);
+    this.crossProtocol = new RareWarning(setup.log, clock, crossProtocolWarning);
+    this.failedLogins = new RareWarning(setup.log, clock, failedLoginWarning);
     this.memory = options.clients?.memory ?? new ClientMemory();
     this.slots = options.clients?.slots ?? new ClientSlots(clientsMaxDefault);
     this.turns = options.clients?.turns ?? new Turns(clock);
@@ -180,6 +183,7 @@ class Door implements RespDoor, ConnectionOwner {
     this.replica = replica;
     this.#loading = undefined;
     for (const connection of this.#connections.values()) connection.replicaChanged();
+    for (const connection of this.#connections.values()) connection.resume();
   }
 
   get users(): Users {
@@ -245,12 +249,11 @@ class Door implements RespDoor, ConnectionOwner {
       socket.destroy();
       return false;
     }
-    if (!this.slots.takeResp()) {
+    if (!this.slots.admitResp(socket)) {
       this.statistics.connectionsRefused += 1;
       refuseConnection(socket, "-ERR max number of clients reached\r\n");
       return false;
     }
-    socket.once("close", () => this.slots.releaseResp());
     return true;
   }
 

@@ -110,6 +110,12 @@ export const clocksDifferMsMax = 60_000;
 /** Number of databases, as in Redis by default. */
 export const databaseCount = 16;
 
+/**
+ * Bytes that a connection may send until it has logged in: a handshake has some hundred. This also limits its unread replies,
+ * and how many tokens it can try.
+ */
+export const unauthenticatedBytesMax: number = 64 * kibibyte;
+
 /** Memory of an idle connection: its objects and first buffers. */
 export const connectionBytes: number = 16 * 1024;
 

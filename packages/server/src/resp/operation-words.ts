@@ -6,7 +6,7 @@
  * Each is a command of the tables in `commands/`, whose row says how it is read and answered, so a new row is known here at once. It
  * takes as many words as the command needs at least. With options, `*n` in front says how many words there are.
  */
-import { int64Parse, invariant, SeededRandom } from "@quipu/core";
+import { type Int64, int64Parse, invariant, SeededRandom } from "@quipu/core";
 import type { Operation } from "@quipu/counters";
 import { type CommandArguments, nameAt } from "./command-arguments.ts";
 import { hasArity, hasFlag, keyIndexes } from "./command.ts";
@@ -74,9 +74,14 @@ interface FoundOperation {
   readonly end: number;
 }
 
+/** The `n` of a word `*n`. Undefined: the word is no count. */
+export function countAt(args: CommandArguments, at: number): Int64 | undefined {
+  return args[at]?.[0] === asterisk ? int64Parse(args[at] as Uint8Array, 1) : undefined;
+}
+
 /** Undefined: no operation begins at `at`, or words are missing. */
 function findOperation(args: CommandArguments, at: number): FoundOperation | undefined {
-  const counted = args[at]?.[0] === asterisk ? int64Parse(args[at] as Uint8Array, 1) : undefined;
+  const counted = countAt(args, at);
   const start = counted === undefined ? at : at + 1;
   const entry = entryAt(args, start);
   if (entry === undefined) return undefined;

@@ -41,7 +41,6 @@ export class CertificateFiles {
   /** The other side may also connect without TLS. */
   readonly isOptional: boolean;
   readonly #setting: string;
-  readonly #required: Required;
   readonly #listeners = new Set<() => void>();
   #pems: Pems;
 
@@ -53,8 +52,7 @@ export class CertificateFiles {
     this.directory = directory;
     this.isOptional = isOptional;
     this.#setting = setting;
-    this.#required = required;
-    this.#pems = this.#read();
+    this.#pems = this.#read(required);
   }
 
   get certificate(): string | undefined {
@@ -88,7 +86,7 @@ export class CertificateFiles {
     const look = (): void => {
       cancel = clock.setTimer(renewalCheckMs, look);
       try {
-        if (this.#renew()) log.info({ directory: this.directory }, "the renewed certificate is in use");
+        if (this.#renew(clock.wallMs())) log.info({ directory: this.directory }, "the renewed certificate is in use");
         lastProblem = undefined;
       } catch (error) {
         // Renewed one file after the other: certificate and key may not match for a moment.
@@ -109,17 +107,20 @@ export class CertificateFiles {
     return () => cancel();
   }
 
-  #renew(): boolean {
-    const pems = this.#read();
+  #renew(nowMs: number): boolean {
     const { certificate, key, ca } = this.#pems;
+    // A file that is in use and has gone is being replaced.
+    const pems = this.#read({ certificate: certificate !== undefined, ca: ca !== undefined });
     if (pems.certificate === certificate && pems.key === key && pems.ca === ca) return false;
+    if (isValidAt(certificate, nowMs) && !isValidAt(pems.certificate, nowMs)) {
+      throw this.#refuse(`${path.join(this.directory, certificateName)} has expired, or is not valid yet`, undefined);
+    }
     this.#pems = pems;
     for (const listener of this.#listeners) listener();
     return true;
   }
 
-  #read(): Pems {
-    const { certificate: needsCertificate, ca: needsCa } = this.#required;
+  #read({ certificate: needsCertificate, ca: needsCa }: Required): Pems {
     const certificate = this.#readFile(certificateName, needsCertificate);
     const key = this.#readFile(keyName, needsCertificate || certificate !== undefined);
     const ca = this.#readFile(authorityName, needsCa);
@@ -137,15 +138,42 @@ export class CertificateFiles {
 
   #readFile(name: string, isRequired: boolean): string | undefined {
     const file = path.join(this.directory, name);
+    let text: string;
     try {
-      return readFileSync(file, "utf8");
+      text = readFileSync(file, "utf8");
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === "ENOENT" && !isRequired) return undefined;
       throw this.#refuse(`cannot read ${file}: ${fileProblem(error)}`, error);
     }
+    if (isComplete(text, name === keyName ? "PRIVATE KEY" : "CERTIFICATE")) return text;
+    throw this.#refuse(`${file} is empty, cut off, or not in PEM format: write it again`, undefined);
   }
 
   #refuse(text: string, cause: unknown): QuipuError {
     return new QuipuError("INVALID_CONFIGURATION", `${this.#setting}: ${text}`, { cause });
   }
+}
+
+/** A block of a PEM file (RFC 7468 §2), and its label. */
+const pemBlock = /-----BEGIN ([A-Z0-9 ]+)-----(?:(?!-----).)*-----END \1-----/gs;
+
+/**
+ * True if the text has a block whose label ends with `wanted`, and no broken one. Node.js does not check this: it takes an
+ * empty file for none, and ignores everything in `ca.crt` from the first broken certificate on.
+ */
+function isComplete(text: string, wanted: string): boolean {
+  const blocks = [...text.matchAll(pemBlock)].filter(([, label = ""]) => label.endsWith(wanted));
+  if (blocks.length === 0 || /^-/m.test(text.replace(pemBlock, ""))) return false;
+  try {
+    for (const [block, label] of blocks) if (label === "CERTIFICATE") void new X509Certificate(block);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function isValidAt(certificate: string | undefined, nowMs: number): boolean {
+  if (certificate === undefined) return false;
+  const { validFrom, validTo } = new X509Certificate(certificate);
+  return Date.parse(validFrom) <= nowMs && nowMs <= Date.parse(validTo);
 }

@@ -21,6 +21,9 @@ async function* rowsOf(address: string, query: string, prefix: string): AsyncGen
     connectionString: address,
     application_name: "quipu recount",
     connectionTimeoutMillis: connectTimeoutMs,
+    // The query may take any time, so only TCP can tell that the server is gone.
+    keepAlive: true,
+    keepAliveInitialDelayMillis: connectTimeoutMs,
     // All values as text: `sum` returns a numeric, and JavaScript numbers are not exact.
     types: { getTypeParser: () => (text: unknown) => text },
   });

@@ -72,7 +72,10 @@ class GuardedDoor extends RuledDoor {
       case "onceAdd":
         return this.#mayAdd(request.add);
       case "write":
-        return operationsOf(request.command).every((each) => this.#mayRun(each)) && this.#mayTest(request.command);
+        return (
+          operationsOf(request.command).every((each) => this.#mayRun(each)) &&
+          this.#forbiddenTest(request.command) === undefined
+        );
       default:
         return this.#mayRun(request.operation);
     }
@@ -108,7 +111,8 @@ class GuardedDoor extends RuledDoor {
         if (need === "read" ? !this.#user.mayRead(key) : !this.#user.mayWrite(key)) keys.push({ need, key });
       });
     }
-    return keys[0];
+    const tested = request.type === "write" ? this.#forbiddenTest(request.command) : undefined;
+    return keys[0] ?? (tested === undefined ? undefined : { need: "read", key: tested });
   }
 
   /** Who may change a hash may change its fields. */
@@ -133,11 +137,11 @@ class GuardedDoor extends RuledDoor {
     return user.mayRead("pattern" in operation ? literalStart(operation.pattern) : none);
   }
 
-  /** Conditions and watches of a transaction tell something about their keys. */
-  #mayTest(command: Command): boolean {
-    if (command.type === "once") return this.#mayTest(command.command);
-    if (command.type !== "transaction") return true;
-    return [...command.conditions, ...command.watches].every(({ key }) => this.#user.mayRead(key));
+  /** Conditions and watches of a transaction tell something about their keys. Returns the first that the user may not read. */
+  #forbiddenTest(command: Command): Uint8Array | undefined {
+    if (command.type === "once") return this.#forbiddenTest(command.command);
+    if (command.type !== "transaction") return undefined;
+    return [...command.conditions, ...command.watches].find(({ key }) => !this.#user.mayRead(key))?.key;
   }
 }
 
@@ -160,7 +164,8 @@ function bringsScript(operation: Operation): boolean {
 
 const shownBytesMax = 100;
 
-function keyText(key: Uint8Array): string {
+/** A key for an error message: escaped, and cut if it is long. */
+export function keyText(key: Uint8Array): string {
   const text = JSON.stringify(new TextDecoder().decode(key.subarray(0, shownBytesMax))).slice(1, -1);
   return key.length > shownBytesMax ? `${text}…` : text;
 }

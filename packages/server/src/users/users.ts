@@ -17,6 +17,9 @@ export interface ListedUser extends Rights {
   readonly tokens: number;
 }
 
+/** The log line about a wrong token. It never has the name that the client sent, which may be a token in the wrong place. */
+export const failedLoginWarning = "refused a login: the user or the token is wrong";
+
 export const adminName = "admin";
 /** What Redis clients send if they only have a password. */
 const unnamed = "default";
@@ -106,6 +109,11 @@ export class Users {
     const user = this.#withHash(name === unnamed ? undefined : name, hashOf(token));
     if (user === undefined && this.areKnown) this.loginsRefused += 1;
     return user;
+  }
+
+  /** True if the token belongs to the admin, who can log in before the other users are known. */
+  isAdminToken(token: string): boolean {
+    return hasHash(this.#adminHashes, hashOf(token));
   }
 
   /** The user as it is now. Undefined: it was removed, or its token was replaced. */

@@ -43,9 +43,10 @@ export class Webhook {
   readonly #deliveries = new Map<number, ShardDelivery>();
   /** Of shards whose position is being written to the log. */
   readonly #confirming = new Set<number>();
-  readonly #stop = new AbortController();
+  /** One for each request in progress. */
+  readonly #requests = new Set<AbortController>();
+  #isClosed = false;
   #cancelLook: () => void;
-  #requests = 0;
   /** Since the last delivery. */
   #failures = 0;
   #pausedUntilMs = 0;
@@ -76,7 +77,8 @@ export class Webhook {
    */
   close(): void {
     this.#cancelLook();
-    this.#stop.abort();
+    this.#isClosed = true;
+    for (const request of this.#requests) request.abort();
   }
 
   #tick(): void {
@@ -99,7 +101,7 @@ export class Webhook {
     });
     const nowMs = clock.monotonicMs();
     // A receiver that does not answer gets one request at a time.
-    const room = this.#failures === 0 ? requestsMax - this.#requests : this.#requests === 0 ? 1 : 0;
+    const room = this.#failures === 0 ? requestsMax - this.#requests.size : this.#requests.size === 0 ? 1 : 0;
     if (this.#isOurTurn(shards) && room > 0 && nowMs >= this.#pausedUntilMs) {
       for (const taken of takeNext(shards, nowMs, room)) void this.#deliver(taken);
     }
@@ -115,10 +117,8 @@ export class Webhook {
   }
 
   async #deliver({ shard, delivery, warning }: Taken): Promise<void> {
-    this.#requests++;
     const problem = await this.#send(shard, warning);
-    this.#requests--;
-    if (this.#stop.signal.aborted) return;
+    if (this.#isClosed) return;
     const nowMs = this.#options.clock.monotonicMs();
     delivery.ended(warning, problem === undefined, nowMs);
     if (problem === undefined) this.#succeeded();
@@ -130,6 +130,10 @@ export class Webhook {
   async #send(shard: number, warning: Warning): Promise<string | undefined> {
     const { url, secrets, clock } = this.#options;
     const message = messageOf(shard, warning);
+    // Not AbortSignal.any with AbortSignal.timeout: Node.js 20 collects such a timeout as garbage.
+    const request = new AbortController();
+    const cancelTimer = clock.setTimer(answerMsMax, () => request.abort(`no answer within ${answerMsMax / 1000} s`));
+    this.#requests.add(request);
     try {
       const response = await fetch(url, {
         method: "POST",
@@ -137,7 +141,7 @@ export class Webhook {
         body: message.body,
         // The URL is to be corrected in the settings: a redirection could lead the warning anywhere.
         redirect: "manual",
-        signal: AbortSignal.any([this.#stop.signal, AbortSignal.timeout(answerMsMax)]),
+        signal: request.signal,
       });
       await response.body?.cancel();
       return response.ok ? undefined : `it answers with status ${response.status}`;
@@ -145,6 +149,9 @@ export class Webhook {
       // fetch hides the reason in the cause.
       const { cause } = error as Error;
       return String(cause instanceof Error ? cause.message || (cause as NodeJS.ErrnoException).code : error);
+    } finally {
+      cancelTimer();
+      this.#requests.delete(request);
     }
   }
 

@@ -13,7 +13,7 @@ import { viewOf } from "../byte-slices.ts";
 import { type CommandArguments, isWord } from "../command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMax } from "../limits.ts";
-import { keysOfOperations, OperationList } from "../operation-words.ts";
+import { countAt, keysOfOperations, OperationList } from "../operation-words.ts";
 import type { ReplyContext } from "../plan.ts";
 import { type PlannedReply, writeReplies } from "../planned-reply.ts";
 import { failureText, notAnIntegerText, Refusal, wrongArity } from "../refusal.ts";
@@ -45,21 +45,39 @@ function decode(words: Words, database: number): OperationList {
       list.push({ type: "add", database, key: wordAt(words, at + 1), delta: numberAt(words, at + 2) }, formatInteger);
       at += 3;
     } else {
-      at = list.read((args ??= viewsOf(words)), at);
-      refuseSeveralSlots(list);
+      at = readOrRefuse(list, (args ??= viewsOf(words)), at, database);
     }
   }
   if (list.operations.length === 0) throw new Refusal("ERR the batch is empty");
   return list;
 }
 
-const severalSlots: ReplyContext = {
-  write: (reply) =>
-    reply.error(
-      "CROSSSLOT in a batch, the keys of one command need the same {hash tag}; use a transaction or an idempotency key",
-    ),
-  fail: (reply, error) => reply.error(failureText(error)),
-};
+/**
+ * Returns where the next operation begins. A batch has the calls of many parts of an application, so a wrong command fails
+ * alone if its count says where it ends: a read of its key takes its place.
+ */
+function readOrRefuse(list: OperationList, args: CommandArguments, at: number, database: number): number {
+  try {
+    const end = list.read(args, at);
+    refuseSeveralSlots(list);
+    return end;
+  } catch (error) {
+    const count = Number(countAt(args, at) ?? 0);
+    const key = args[at + 2];
+    const isDelimited = count >= 2 && at + count < args.length && key !== undefined && key.length <= keyBytesMax;
+    if (!(error instanceof Refusal) || !isDelimited) throw error;
+    list.push({ type: "typeOf", database, key }, refusedWith(error.text));
+    return at + 1 + count;
+  }
+}
+
+function refusedWith(text: string): ReplyContext {
+  return { write: (reply) => reply.error(text), fail: (reply, error) => reply.error(failureText(error)) };
+}
+
+const severalSlots = refusedWith(
+  "CROSSSLOT in a batch, the keys of one command need the same {hash tag}; use a transaction or an idempotency key",
+);
 
 /**
  * Refuses the last operation if its keys are in several slots, also on one shard: after a split, no shard could take its repetition. A read

@@ -26,7 +26,10 @@ function authenticate(connection: RespConnection, name: string, token: string): 
   if (user === undefined && users.areRequired && !users.areKnown) {
     throw new Refusal("LOADING Quipu is loading, and does not know its users yet");
   }
-  if (user === undefined) throw new Refusal(wrongPassText);
+  if (user === undefined) {
+    connection.door.failedLogins.warn({ protocol: "resp", address: connection.client.address });
+    throw new Refusal(wrongPassText);
+  }
   connection.login(user);
 }
 

@@ -9,6 +9,7 @@ import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import { replyAfter } from "../deferred-reply.ts";
+import { keyText } from "../../users/guarded-door.ts";
 import { Refusal, syntaxError } from "../refusal.ts";
 
 const countUsual = 100;
@@ -70,7 +71,9 @@ function questionOf(args: CommandArguments): Question {
 function readEvents(connection: RespConnection, args: CommandArguments): void {
   const question = questionOf(args);
   const { user } = connection.client;
-  if (user?.mayRead(question.key) !== true) throw new Refusal("NOPERM No permissions to access a key");
+  if (user?.mayRead(question.key) !== true) {
+    throw new Refusal(`NOPERM user ${user?.name} may not read ${keyText(question.key)}`);
+  }
   const { transaction } = connection;
   transaction.isListening = true;
   const answered = answer(connection, question).finally(() => {

@@ -1,0 +1,153 @@
+/** The SDK as a user with prefixes on several shards: wrong arguments fail their own call, and holds work with their defaults. */
+import { keySlot } from "@quipu/routing";
+import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { expect, test } from "vitest";
+import { afterTest } from "./resp-door.ts";
+import { openSecuredShards } from "./sharded-door.ts";
+
+async function open(write: readonly string[] = ["stock:", "cart:"], options: ClientOptions = {}): Promise<Client> {
+  const { port, token } = await openSecuredShards(write);
+  const client = await connect(`quipu://shop:${token}@127.0.0.1:${port}`, options);
+  afterTest(() => client.close());
+  return client;
+}
+
+test("numbers are words of a command", async () => {
+  const client = await open();
+  expect(await client.run(["INCRBY", "stock:a", 5])).toBe(5);
+  expect(await client.run(["INCRBY", "stock:a", 2n ** 60n])).toBe(2n ** 60n + 5n);
+  await expect(client.run(["SET", "stock:a", 2 ** 60])).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+});
+
+/** What JavaScript can pass where the types forbid it. */
+const values = [
+  undefined,
+  null,
+  5,
+  1.5,
+  NaN,
+  5n,
+  true,
+  "",
+  "x",
+  "\ud800",
+  {},
+  [],
+  [5],
+  { length: 2 },
+  Symbol("s"),
+  () => 1,
+];
+
+/** Each has one place for such a value. */
+const calls: readonly ((client: Client, value: never) => Promise<unknown>)[] = [
+  (client, value) => client.run(value),
+  (client, value) => client.run([value, "a"]),
+  (client, value) => client.run(["INCR", value]),
+  (client, value) => client.run(["INCRBY", "a", value]),
+  (client, value) => client.run(["INCR", "a"], value),
+  (client, value) => client.run(["INCR", "a"], { idempotencyKey: value }),
+  async (client, value) => await client.counter(value).add(),
+  (client, value) => client.counter("a").add(value),
+  (client, value) => client.counter("a").add(1, { fence: value }),
+  (client, value) => client.counter("a").add(1, { fence: { name: value, token: value } }),
+  (client, value) => client.counter("a").addWithin(1, value),
+  (client, value) => client.counter("a").set(1, { expiresInMs: value }),
+  (client, value) => client.counter("a").expire({ expiresInMs: 60_000, onlyIf: value }),
+  (client, value) => client.counter("a").renameTo(value),
+  (client, value) => client.hash("h").add(value, value),
+  (client, value) => client.hash("h").get(value),
+  (client, value) => client.getMany([value]),
+  (client, value) => client.rules(value),
+  (client, value) => client.setRule("a", { every: value }),
+  (client, value) => client.list({ prefix: value }).next(),
+  (client, value) => client.hold(value, { forMs: 1 }),
+  (client, value) => client.hold({ a: -1 }, { forMs: 1, id: value, owner: value }),
+  async (client, value) => await client.heldAs(value).settle(value, value),
+  (client, value) => client.lock(value, { owner: value }).then((lock) => lock?.release()),
+  (client, value) => client.transaction((t) => [t.run(value, "a", value)]),
+  (client, value) => client.transaction((t) => [t.add("a")], { commitProtocol: value, idempotencyKey: value }),
+  (client, value) => client.transaction((t) => [t.add("a")], { fence: { name: value, token: 1n } }),
+];
+
+test("no argument throws outside its promise, or disturbs the calls beside it", async () => {
+  const client = await open([""], { requestTimeoutMs: 10_000 });
+  const beside = client.counter("beside");
+  let count = 0n;
+  for (const call of calls) {
+    const before = beside.add();
+    const asked = values.map((value) => call(client, value as never));
+    const [sums] = await Promise.all([Promise.all([before, beside.add()]), Promise.allSettled(asked)]);
+    expect(sums, String(call)).toEqual([++count, ++count]);
+  }
+});
+
+test("a command that the server refuses fails alone, with the server's reason", async () => {
+  const client = await open();
+  const asked = [
+    client.run(["INCRBY", "stock:a", "many"]),
+    client.counter("stock:a").add(),
+    client.run(["INRC", "stock:a"]),
+  ];
+  expect(await Promise.allSettled(asked)).toMatchObject([
+    { reason: { code: "NOT_AN_INTEGER" } },
+    { value: 1n },
+    { reason: { code: "INVALID_ARGUMENT", outcome: "definite" } },
+  ]);
+});
+
+test("wrong options are refused by connect, and a timeout may be longer than a timer of Node.js", async () => {
+  for (const options of [{ requestTimeoutMs: "5000" }, { tls: { ca: 5 } }, { tls: { serverName: 5 } }]) {
+    const connected = connect("quipus://127.0.0.1:1", options as unknown as ClientOptions);
+    await expect(connected).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
+  }
+  const timers: unknown[] = [];
+  const clock = { setTimer: () => timers.push(1) } as never;
+  await expect(connect("quipus://127.0.0.1:1", { tls: { key: "no key" }, ports: { clock } })).rejects.toThrow();
+  // It would have fired ten seconds later, outside any promise.
+  expect(timers).toEqual([]);
+  const client = await open(["a"], { connectTimeoutMs: 2 ** 40, requestTimeoutMs: 2 ** 40 });
+  expect(await client.counter("a").add()).toBe(1n);
+});
+
+test.each([
+  ["stock:shirt", true],
+  ["stock:{hall:7}:A1", true],
+  ["stock:}", false],
+  [`stock:${"ä".repeat(200)}`, false],
+])(
+  "the default id of a hold is within the user's prefixes, and on the shard of its counter if possible: %#",
+  async (key, isTogether) => {
+    const client = await open(["stock:"]);
+    const hold = await client.hold({ [key]: -1n }, { forMs: 60_000 });
+    if (isTogether) expect(keySlot(Buffer.from(hold.id))).toBe(keySlot(Buffer.from(key)));
+    expect((await hold.settle()).values).toEqual([-1n]);
+  },
+);
+
+test("every call on a hold takes an idempotency key and a fence", async () => {
+  const client = await open();
+  const amounts = { "stock:a": -1n, "stock:b": -2n };
+  const hold = (id: string) => client.hold(amounts, { id, forMs: 60_000, idempotencyKey: `open-${id}` });
+  const [paid, dropped] = [await hold("cart:1"), await hold("cart:2")];
+  const fence = { name: "cart:lock", token: 99n };
+  const fenced = [paid.settle(undefined, { fence }), paid.release({ fence }), paid.extend(1, { fence })];
+  for (const result of await Promise.allSettled(fenced)) expect(result).toMatchObject({ reason: { code: "FENCED" } });
+  const endsAtMs = await paid.extend(90_000, { idempotencyKey: "longer" });
+  for (let attempt = 0; attempt < 2; attempt++) {
+    const { values: left } = await client.heldAs("cart:1").settle(undefined, { idempotencyKey: "payment" });
+    expect(left).toEqual([-1n, -2n]);
+    await dropped.release({ idempotencyKey: "cancel" });
+  }
+  expect(await paid.extend(90_000, { idempotencyKey: "longer" })).toBe(endsAtMs);
+  expect((await hold("cart:1")).amounts).toEqual(paid.amounts);
+  await expect(client.hold(amounts, { forMs: 1, idempotencyKey: "k" })).rejects.toThrow(/needs an id too/);
+});
+
+test("a refusal names the key", async () => {
+  const client = await open();
+  await expect(client.hold({ "stock:a": -1n }, { id: "order:1", forMs: 1 })).rejects.toMatchObject({
+    code: "NOT_PERMITTED",
+    message: "NOPERM user shop may not change order:1",
+  });
+});
