@@ -191,12 +191,13 @@ export class LogClock {
     const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
     const presentMs = this.#isOutvoted ? (this.#cell?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
     const isTogether = Math.abs(shownMs - presentMs) <= disagreementMsMax;
-    return isTogether ? 0 : Math.max(0, Math.floor(shownMs + this.#clock.monotonicMs()));
+    if (isTogether) return this.#isOutvoted ? 0 : this.#clockIfSetBack();
+    return Math.max(0, Math.floor(shownMs + this.#clock.monotonicMs()));
   }
 
   /** A clock that was set far back, and stays there, may have been wrong at the start. Records then say so (decision 0075). */
   #clockIfSetBack(): number {
-    if (this.#offsetMs - this.#wallOffsetMs <= setBackMsMin) return 0;
+    if ((this.#cell?.offsetMs ?? this.#offsetMs) - this.#wallOffsetMs <= setBackMsMin) return 0;
     const monotonicMs = this.#clock.monotonicMs();
     const staysThere = monotonicMs - this.#evenSinceMs >= setBackForMs;
     return staysThere ? Math.max(0, Math.floor(this.#wallOffsetMs + monotonicMs)) : 0;

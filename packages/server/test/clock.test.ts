@@ -52,6 +52,6 @@ test("`quipu status` explains the clock difference and what to do", () => {
 
 test("the status says if log time is ahead of the clock", () => {
   expect(clockText({ clockOffsetMs: -2 * 86_400_000, clockAheadMs: 0, clockBelievedInMs: null })).toMatch(
-    /^this machine's clock is 2 days behind the time by which keys expire: correct it/,
+    /^this machine's clock is 2 d 0 h behind the time by which keys expire: correct it/,
   );
 });

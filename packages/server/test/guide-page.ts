@@ -24,7 +24,7 @@ export function prefixesIn(page: string): readonly string[] {
   return /yours needs `--write (\S+)`/.exec(page)?.[1]?.split(",") ?? [];
 }
 
-/** Only admins may do this. */
+/** Only admins may set rules, and exceptions from them. An export reads all keys. */
 export function isForAdmins(command: string): boolean {
-  return /^(redis Q\.RULE (SET|DEL)|quipu rules) /.test(command);
+  return /^(redis Q\.RULE (SET|DEL)|redis Q\.BOUND|quipu (rules|export)) /.test(command);
 }

@@ -25,7 +25,8 @@ async function open(name: string, functions: readonly string[]) {
   const own = [`redis() { redis-cli --no-raw -p ${server.respPort} "$@"; }`, `quipu() { ${program} "$@"; }`];
   const ask = async (command: string): Promise<string> => {
     const script = [...own, ...functions, command].join("\n");
-    const env = { ...process.env, ...environment, REDISCLI_AUTH: isForAdmins(command) ? adminSecret : token };
+    const used = isForAdmins(command) ? adminSecret : token;
+    const env = { ...process.env, ...environment, REDISCLI_AUTH: used, QUIPU_TOKEN: used };
     return (await promisify(execFile)("bash", ["-c", script], { cwd: directory, env })).stdout.trimEnd();
   };
   const turns = turnsIn(page);

@@ -3,9 +3,9 @@ import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import type { CounterDoor } from "@quipu/cluster";
 import { type ReplyValue, ReplyError, RespReplyParser } from "@quipu/protocol";
-import { transform } from "esbuild";
+import { stop, transform } from "esbuild";
 import { type Client, connect } from "quipudb-client";
-import { describe, expect, test } from "vitest";
+import { afterAll, describe, expect, test } from "vitest";
 import { describeChanges, readRules } from "../src/cli/rules.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { applyRules } from "../src/rules/apply-rules.ts";
@@ -110,6 +110,8 @@ describe.each(guides)("%s", (name) => {
 });
 
 describe("the SDK's examples, as a user with prefixes on five shards", () => {
+  afterAll(stop);
+
   /** Runs the first example of the page that uses the client; `globals`: what it takes for given. Returns a client of the user. */
   async function run(name: string, globals: object, prepare: (client: Client) => Promise<unknown>): Promise<Client> {
     const page = readFileSync(path.join(directory, name), "utf8");

@@ -18,12 +18,16 @@ import { openSecuredShards } from "./sharded-door.ts";
 const prefixes = ["rlflx:", "rl:", "fastify-rate-limit-", "{customer:", "{job}", "mutex:", "sess:", "cache:"];
 
 /** Several connections, as of several servers of an application. */
-async function open(count: number = 3): Promise<{ readonly url: string; readonly clients: readonly Redis[] }> {
-  const { port, token } = await openSecuredShards(prefixes);
+async function open(
+  count: number = 3,
+): Promise<{ readonly url: string; readonly admin: Redis; readonly clients: readonly Redis[] }> {
+  const { port, token, adminToken } = await openSecuredShards(prefixes);
   const url = `redis://shop:${token}@127.0.0.1:${port}`;
   const clients = Array.from({ length: count }, () => new Redis(url));
   afterTest(() => clients.forEach((client) => client.disconnect()));
-  return { url, clients };
+  const admin = new Redis({ port, password: adminToken, lazyConnect: true });
+  afterTest(() => admin.disconnect());
+  return { url, admin, clients };
 }
 
 async function openNodeRedis(url: string) {
@@ -63,7 +67,7 @@ test("rate-limiter-flexible: of 100 requests at once, 30 pass", async () => {
 });
 
 test("rate-limit-redis (express-rate-limit): each of 100 requests at once has its own number", async () => {
-  const { clients } = await open();
+  const { clients, admin } = await open();
   const stores = clients.map(
     (client) =>
       new RateLimitStore({
@@ -76,7 +80,7 @@ test("rate-limit-redis (express-rate-limit): each of 100 requests at once has it
   expect(ascending(hits)).toEqual(upTo(100));
   await stores[0]?.decrement("customer");
   expect((await stores[1]?.get("customer"))?.totalHits).toBe(99);
-  await clients[0]?.script("FLUSH");
+  await admin.script("FLUSH");
   expect((await stores[2]?.increment("customer"))?.totalHits).toBe(100);
 });
 

@@ -125,7 +125,8 @@ test("failed logins are logged with their address and without their token, one l
   const { resp, http } = await open({}, { ...silentLog, warn: (fields, text) => lines.push({ ...fields, text }) });
   const guesser = await visit(resp);
   for (let attempt = 0; attempt < 5; attempt++) {
-    expect(await guesser.ask("AUTH shop a-guess")).toMatch(/^-WRONGPASS/);
+    guesser.lines("AUTH shop a-guess");
+    expect(await guesser.takeThrough("\r\n")).toMatch(/^-WRONGPASS/);
     expect(await (await visit(http, get("/v1/users", "a-guess"))).closed()).toMatch(/^HTTP\/1.1 401/);
   }
   const line = {

@@ -101,13 +101,19 @@ test.each([1, 3])("a user reaches the keys with its prefixes, by every command, 
     ["SCAN", "0", "MATCH", "*stock:*"],
     ["KEYS", "*"],
     ["RANDOMKEY"],
+    ["Q.HOLDS"],
     ["DBSIZE"],
     ["FLUSHDB"],
     ["FLUSHALL"],
   ];
   for (const words of refused) expect(await shop(...words), words.join(" ")).toMatch(noKey);
   expect(await shop("MSET", "stock:a", "1", "price:a", "1")).toBe("-NOPERM user shop may not change price:a");
-  for (const words of ["Q.EVENTS other", "Q.TRANSACTION IF other EXISTS ADD stock:a 1", "GET other"]) {
+  for (const words of [
+    "Q.EVENTS other",
+    "Q.HOLDS KEY other",
+    "Q.TRANSACTION IF other EXISTS ADD stock:a 1",
+    "GET other",
+  ]) {
     expect(await shop(...words.split(" ")), words).toBe("-NOPERM user shop may not read other");
   }
   expect(await shop("CONFIG", "GET", "*")).toMatch(/^-NOPERM User shop has no permissions to run the 'config\|get'/);

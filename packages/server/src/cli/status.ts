@@ -85,7 +85,7 @@ export function clockText({
 }: Pick<NodeStatus["shards"][number], "clockAheadMs" | "clockBelievedInMs" | "clockOffsetMs">): string | undefined {
   if (clockOffsetMs < -behindMsMax) {
     const behind = `this machine's clock is ${duration(-clockOffsetMs / 1000)} behind the time by which keys expire`;
-    return `${behind}: correct it; if it is right, a clock was ahead before, and EXAT and the windows of rules are early until that time has slowed down to it`;
+    return `${behind}: correct it; if it is right, a clock was ahead before: then EXAT and the windows of rules come early until the difference is gone, which takes ten times as long`;
   }
   if (clockAheadMs === 0) return undefined;
   const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of the time by which keys expire`;

@@ -111,6 +111,9 @@ class GuardedDoor extends RuledDoor {
         if (need === "read" ? !this.#user.mayRead(key) : !this.#user.mayWrite(key)) keys.push({ need, key });
       });
     }
+    if ("operation" in request && request.operation.type === "holdsList" && request.operation.counter !== null) {
+      return { need: "read", key: request.operation.counter };
+    }
     const tested = request.type === "write" ? this.#forbiddenTest(request.command) : undefined;
     return keys[0] ?? (tested === undefined ? undefined : { need: "read", key: tested });
   }
@@ -134,6 +137,8 @@ class GuardedDoor extends RuledDoor {
     if (operation.type === "knownScripts") return true;
     if (!isReading) return user.mayWrite(none);
     if (operation.type === "listRules") return user.mayRead(operation.prefix);
+    // With a counter, the list shows no amounts of others.
+    if (operation.type === "holdsList") return user.mayRead(operation.counter ?? none);
     return user.mayRead("pattern" in operation ? literalStart(operation.pattern) : none);
   }
 
