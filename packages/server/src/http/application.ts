@@ -22,7 +22,7 @@ import { admitClients, type HttpClients } from "./client-connections.ts";
 import { docsPage, type OpenApiDocument } from "./docs-page.ts";
 import { problemOf, problemOfFailure, sendProblem } from "./problem.ts";
 import { refusalOfHeaders } from "./relied-headers.ts";
-import { hasUser, identify, openPaths } from "./request-user.ts";
+import { countConnection, hasUser, identify, openPaths } from "./request-user.ts";
 import { inTurn, refuseMalformed } from "./turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
 import { logInternalError } from "../internal-error.ts";
@@ -98,7 +98,8 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
 function authenticate(application: HttpApplication, { users, log }: ApplicationOptions, { slots }: HttpClients): void {
   const failedLogins = new RareWarning(log, new NodeClock(), failedLoginWarning);
   application.addHook("onRequest", (request, reply, done) => {
-    const refusal = identify(request, users) ?? refusalOfHeaders(request);
+    const refusal =
+      identify(request, users) ?? countConnection(request, reply, users, slots.max) ?? refusalOfHeaders(request);
     const { socket, headers } = request.raw;
     if (hasUser(request) || !users.areRequired) slots.unauthenticated.loggedIn(socket);
     else void reply.header("connection", "close");
