@@ -11,18 +11,27 @@ import { createClient } from "redis";
 import Redlock from "redlock";
 import { Mutex } from "redis-semaphore";
 import { expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
+import { afterTest } from "./resp-door.ts";
+import { openSecuredShards } from "./sharded-door.ts";
+
+/** Of the keys that the packages use. They run as a user that has no others, on several shards. */
+const prefixes = ["rlflx:", "rl:", "fastify-rate-limit-", "{customer:", "{job}", "mutex:", "sess:", "cache:"];
 
 /** Several connections, as of several servers of an application. */
-async function open(count: number = 3): Promise<{ readonly port: number; readonly clients: readonly Redis[] }> {
-  const { port } = await openTestDoor();
-  const clients = Array.from({ length: count }, () => new Redis({ port }));
+async function open(
+  count: number = 3,
+): Promise<{ readonly url: string; readonly admin: Redis; readonly clients: readonly Redis[] }> {
+  const { port, token, adminToken } = await openSecuredShards(prefixes);
+  const url = `redis://shop:${token}@127.0.0.1:${port}`;
+  const clients = Array.from({ length: count }, () => new Redis(url));
   afterTest(() => clients.forEach((client) => client.disconnect()));
-  return { port, clients };
+  const admin = new Redis({ port, password: adminToken, lazyConnect: true });
+  afterTest(() => admin.disconnect());
+  return { url, admin, clients };
 }
 
-async function openNodeRedis(port: number) {
-  const client = createClient({ socket: { port } });
+async function openNodeRedis(url: string) {
+  const client = createClient({ url });
   await client.connect();
   afterTest(() => client.destroy());
   return client;
@@ -37,10 +46,10 @@ const upTo = (count: number): readonly number[] => Array.from({ length: count },
 const ascending = (numbers: readonly number[]): readonly number[] => numbers.toSorted((left, right) => left - right);
 
 test("rate-limiter-flexible: of 100 requests at once, 30 pass", async () => {
-  const { port, clients } = await open();
+  const { url, clients } = await open();
   const options = { points: 30, duration: 60 };
   const limiters = clients.map((storeClient) => new RateLimiterRedis({ ...options, storeClient }));
-  limiters.push(new RateLimiterRedis({ ...options, storeClient: await openNodeRedis(port), useRedisPackage: true }));
+  limiters.push(new RateLimiterRedis({ ...options, storeClient: await openNodeRedis(url), useRedisPackage: true }));
   const consume = async (index: number): Promise<number> => {
     const result = await limiters[index % limiters.length]
       ?.consume("customer")
@@ -58,7 +67,7 @@ test("rate-limiter-flexible: of 100 requests at once, 30 pass", async () => {
 });
 
 test("rate-limit-redis (express-rate-limit): each of 100 requests at once has its own number", async () => {
-  const { clients } = await open();
+  const { clients, admin } = await open();
   const stores = clients.map(
     (client) =>
       new RateLimitStore({
@@ -71,7 +80,7 @@ test("rate-limit-redis (express-rate-limit): each of 100 requests at once has it
   expect(ascending(hits)).toEqual(upTo(100));
   await stores[0]?.decrement("customer");
   expect((await stores[1]?.get("customer"))?.totalHits).toBe(99);
-  await clients[0]?.script("FLUSH");
+  await admin.script("FLUSH");
   expect((await stores[2]?.increment("customer"))?.totalHits).toBe(100);
 });
 
@@ -141,8 +150,8 @@ test("redis-semaphore: its Mutex has one owner at a time", async () => {
 });
 
 test("connect-redis keeps sessions", async () => {
-  const { port } = await open(0);
-  const store = new SessionStore({ client: await openNodeRedis(port) });
+  const { url } = await open(0);
+  const store = new SessionStore({ client: await openNodeRedis(url) });
   const session = { cookie: { originalMaxAge: 60_000 }, user: "ada" } as unknown as Parameters<typeof store.set>[1];
   await atOnce(20, (index) => store.set(`id${index}`, session) as Promise<void>);
   expect(await store.get("id7")).toMatchObject({ user: "ada" });
@@ -156,8 +165,8 @@ test("connect-redis keeps sessions", async () => {
 });
 
 test("@keyv/redis keeps values", async () => {
-  const { port } = await open(0);
-  const store = new KeyvRedis({ socket: { port } }, { namespace: "cache" });
+  const { url } = await open(0);
+  const store = new KeyvRedis({ url }, { namespace: "cache" });
   afterTest(() => store.disconnect());
   await atOnce(20, (index) => store.set(`key${index}`, `{"value":${index}}`, 60_000));
   expect(await store.get("key7")).toBe('{"value":7}');
