@@ -43,6 +43,8 @@ export interface EtcdOptions {
    * operator compacts the cluster.
    */
   readonly compactAfterMs?: number;
+  /** Asked at each check, for limits that change while the service is open. Undefined: those above hold. */
+  readonly presentLimits?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
   /**
    * How often to check the size of the database and to compact it. Default: 5 s, in which a busy log writes some
    * megabytes.
@@ -66,6 +68,7 @@ const defaults = {
   valueBytesMax: mebibyte,
   compactAfterMs: 5 * 60_000,
   lookEveryMs: 5000,
+  presentLimits: () => undefined,
 };
 
 export function withDefaults(options: EtcdOptions): EtcdSettings {

@@ -64,7 +64,8 @@ export class Quota {
   }
 
   #see(status: StatusReply): void {
-    const { quotaBytes, onPressure } = this.#settings;
+    const { onPressure, presentLimits } = this.#settings;
+    const { quotaBytes } = presentLimits() ?? this.#settings;
     const fileBytes = Number(status.dbSize ?? 0);
     const usedBytes = Number(status.dbSizeInUse ?? fileBytes);
     const isFull = usedBytes >= fullRatio * quotaBytes || fileBytes >= fileFullRatio * quotaBytes;
@@ -77,7 +78,8 @@ export class Quota {
 
   /** Compacts up to the revision that was the newest `compactAfterMs` ago. Several nodes may do this at once. */
   async #compact(revision: number): Promise<void> {
-    const { clock, compactAfterMs } = this.#settings;
+    const { clock, presentLimits } = this.#settings;
+    const { compactAfterMs } = presentLimits() ?? this.#settings;
     if (compactAfterMs === 0) return;
     const nowMs = clock.monotonicMs();
     this.#revisions.push({ atMs: nowMs, revision });

@@ -3,6 +3,7 @@ export { cellEngines } from "./engines.ts";
 export { readEvent } from "./event-text.ts";
 export { withEndpoint } from "./format.ts";
 export type {
+  BackupSection,
   BusyCounter,
   CellEvent,
   CellSection,

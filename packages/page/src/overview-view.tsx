@@ -7,6 +7,7 @@ import { duration, integer, quipuCommand } from "./format.ts";
 import { Health } from "./health.tsx";
 import { HoldTable } from "./holds.tsx";
 import type {
+  BackupSection,
   CellSection,
   CountersSection,
   HoldsSection,
@@ -18,7 +19,7 @@ import { type ChosenOwner, ownerChoices } from "./owners.ts";
 import { Command, CounterName, Headings, Name, Section } from "./parts.tsx";
 
 export function OverviewView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
-  const { health, counters, holds, transactions, cell, day } = overview;
+  const { health, counters, holds, transactions, cell, day, backup } = overview;
   if (health === undefined) return <p class="note">Connecting …</p>;
   return (
     <>
@@ -31,6 +32,7 @@ export function OverviewView({ overview }: { readonly overview: Partial<Overview
         {day !== undefined && <Day day={day} />}
         {cell !== undefined && cell.nodes.length > 0 && <Nodes cell={cell} isAdmin={overview.user?.isAdmin === true} />}
         {cell !== undefined && cell.shards.length > 0 && <Shards cell={cell} />}
+        {backup !== undefined && backup.state !== "unknown" && <Backup backup={backup} />}
       </div>
     </>
   );
@@ -214,6 +216,30 @@ function Nodes({ cell, isAdmin }: { readonly cell: CellSection; readonly isAdmin
         </tbody>
       </table>
       {isAdmin && <SwitchEngine present={engine} isCell={nodes.length > 1} />}
+    </Section>
+  );
+}
+
+function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
+  const moment = (ms: number | null): string => (ms === null ? "none" : new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }));
+  return (
+    <Section title="Backup" isWide note={backup.state === "read" ? "as read from the archive" : undefined}>
+      {backup.state === "read" ? (
+        <table>
+          <tbody>
+            <tr>
+              <th scope="row">Last moment that can be restored</th>
+              <td class={backup.isBehind ? "number empty" : "number"}>{moment(backup.restorableUntilMs)}</td>
+            </tr>
+            <tr>
+              <th scope="row">Last backup</th>
+              <td class="number">{moment(backup.lastBackupMs)}</td>
+            </tr>
+          </tbody>
+        </table>
+      ) : (
+        <p class="note">There is no archive. If all disks are lost, only backups that you have made can be restored.</p>
+      )}
     </Section>
   );
 }

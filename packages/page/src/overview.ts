@@ -29,6 +29,17 @@ export interface CellSection {
   readonly shards: readonly ShardRow[];
 }
 
+/** What could be restored if all disks were gone. `off`: there is no archive. `unknown`: this node has not read it. */
+export type BackupSection =
+  | { readonly state: "off" | "unknown" }
+  | {
+      readonly state: "read";
+      /** The last moment that can be restored, as read from the archive; null: there is none. */
+      readonly restorableUntilMs: number | null;
+      readonly lastBackupMs: number | null;
+      readonly isBehind: boolean;
+    };
+
 export interface NodeRow {
   readonly name: string;
   readonly isLeader: boolean;
@@ -137,6 +148,7 @@ export interface Overview {
   readonly user: UserSection;
   readonly health: HealthSection;
   readonly cell: CellSection;
+  readonly backup: BackupSection;
   readonly counters: CountersSection;
   readonly holds: HoldsSection;
   /** The oldest first. Only admins see them. */

@@ -13,6 +13,17 @@ import type { EngineName } from "./engines/engine-names.ts";
 import type { Log } from "./log.ts";
 import type { NodePorts } from "./ports/node-ports.ts";
 
+/** What a core needs of the settings that all nodes of its cell share. */
+export interface CoreSettings {
+  /** Names of those in which this node differs from its cell. */
+  readonly differing: readonly string[];
+  readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
+  /** What this node tells a cell that it wants to join. */
+  readonly forJoining: string;
+  /** Of a node that wants to join. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node cannot know yet. */
+  requireFitting(joining: string): void;
+}
+
 export interface CoreOptions {
   readonly configuration: Configuration;
   readonly log: Log;
@@ -23,6 +34,8 @@ export interface CoreOptions {
   readonly watch: DirectoryWatch;
   /** Closed while another cell has taken over from this one. */
   readonly gate?: WriteGate;
+  /** Absent inside an application. */
+  readonly settings?: CoreSettings;
   /** Takes the times of writes, for metrics. */
   readonly writeTimes?: WriteTimes;
 }

@@ -102,11 +102,11 @@ export class Metrics {
     this.#disk = disk;
   }
 
-  watchWebhook(webhook: WebhookFigures): void {
+  watchWebhook(webhook: WebhookFigures | undefined): void {
     this.#webhook = webhook;
   }
 
-  watchArchive(archive: ArchiveFigures): void {
+  watchArchive(archive: ArchiveFigures | undefined): void {
     this.#archive = archive;
   }
 

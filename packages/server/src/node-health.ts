@@ -15,7 +15,46 @@ export interface NodeHealth {
   readonly code?: ErrorCode;
 }
 
+/** A new cell needs some seconds for its first backup, and a store may be away for a moment. */
+const archiveLagMsMax = 60_000;
+
+/** True if the cell is to have an archive, but its last changes could not be restored from it. */
+export function isArchiveBehind({ archive, settings, follows, replacedAt, ready }: NodeStatus): boolean {
+  if (!ready || follows !== undefined || replacedAt !== undefined) return false;
+  return archive === undefined ? settings?.values["archive"] !== undefined : archive.lagMs > archiveLagMsMax;
+}
+
+/** What is wrong although clients notice nothing, in whole sentences. */
+export function warningsOfStatus(status: NodeStatus): readonly string[] {
+  const { settings, cell } = status;
+  const others = (cell?.nodes ?? []).filter((node) => node.name !== cell?.name && node.differingSettings !== undefined);
+  const differing = [...new Set(others.flatMap(({ differingSettings = [] }) => differingSettings))].join(", ");
+  const ofOthers = `The setting ${differing} of the cell does not fit ${names(others)}: quipu status there says why.`;
+  return [
+    ...(isArchiveBehind(status) ? [archiveText(status)] : []),
+    ...(settings?.warnings ?? []),
+    ...(others.length === 0 ? [] : [ofOthers]),
+  ];
+}
+
+function archiveText({ archive }: NodeStatus): string {
+  if (archive === undefined) return "This node archives nothing.";
+  const { restorableUntilMs, lagMs, problem } = archive;
+  const what =
+    restorableUntilMs === null
+      ? "Nothing can be restored from the archive"
+      : `The archive is ${Math.round(lagMs / 1000)} s behind, and a restore would end at ${new Date(restorableUntilMs).toISOString()}`;
+  return `${what}: ${problem ?? "the logs of the nodes say why"}.`;
+}
+
 export function healthOf(status: NodeStatus): NodeHealth {
+  const warnings = status.ready ? warningsOfStatus(status) : [];
+  const health = healthOfService(status, warnings.length === 0);
+  return { ...health, sentence: [health.sentence, ...warnings].join(" ") };
+}
+
+/** `isWell`: there are no warnings, so it may say "healthy". */
+function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   const { cell, ready, overloaded, notice } = status;
   const lost = cell === null ? undefined : majorityLost(cell, isKeptByNodes(status));
   if (status.stopping === true) return refusing("SHUTTING_DOWN", "The server is stopping and accepts no new requests.");
@@ -35,7 +74,7 @@ export function healthOf(status: NodeStatus): NodeHealth {
     return { acceptsChanges: false, sentence };
   }
   const healthy =
-    cell === null ? { acceptsChanges: true, sentence: serverIsHealthy } : healthOfCell(cell, isKeptByNodes(status));
+    cell === null ? { acceptsChanges: true, sentence: readyText(1, isWell) } : healthOfCell(cell, isKeptByNodes(status), isWell);
   const health = notice === undefined ? healthy : { ...healthy, sentence: `${healthy.sentence} ${notice}` };
   if (cell === null) return health;
   const only = health.acceptsChanges ? onlyCopyOf(status, cell) : undefined;
@@ -105,7 +144,10 @@ function removedText(removal: string): string {
   return `This server serves no clients: ${removal}. Stop it; to let it join again, start it with an empty data directory.`;
 }
 
-const serverIsHealthy = "The server is healthy: it accepts reads and changes.";
+function readyText(nodes: number, isWell: boolean): string {
+  if (!isWell) return `The ${nodes === 1 ? "server" : "cell"} accepts changes, but needs attention.`;
+  return nodes === 1 ? "The server is healthy: it accepts reads and changes." : `The cell is healthy: all ${nodes} nodes are ready.`;
+}
 
 function refusing(code: ErrorCode, sentence: string): NodeHealth {
   return { acceptsChanges: false, sentence, code };
@@ -137,7 +179,7 @@ function majorityLost(cell: CellStatus, isNeeded: boolean): string | undefined {
   );
 }
 
-function healthOfCell(cell: CellStatus, isKeptHere: boolean): NodeHealth {
+function healthOfCell(cell: CellStatus, isKeptHere: boolean, isWell: boolean): NodeHealth {
   const leaderless = isKeptHere ? cell.shards.filter(({ leader }) => leader === null).map(({ shard }) => shard) : [];
   if (leaderless.length > 0) {
     const which = cell.shards.length === 1 ? "the cell has" : `${shardNames(leaderless)} ${have(leaderless)}`;
@@ -149,8 +191,7 @@ function healthOfCell(cell: CellStatus, isKeptHere: boolean): NodeHealth {
   const voters = votersOf(cell);
   const away = cell.nodes.filter(({ isReachable, isReady }) => !isReachable || !isReady);
   if (away.length === 0) {
-    const healthy =
-      cell.nodes.length === 1 ? serverIsHealthy : `The cell is healthy: all ${cell.nodes.length} nodes are ready.`;
+    const healthy = readyText(cell.nodes.length, isWell);
     const advice = isKeptHere ? thirdNodeAdvice(cell, voters) : "";
     const sentence = detourOf(cell) ?? `${healthy}${advice}`;
     return { acceptsChanges: true, sentence };

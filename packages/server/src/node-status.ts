@@ -53,6 +53,8 @@ export interface CellNodeStatus {
   readonly http: ListenAddress | null;
   /** Why it is unreachable or was refused. */
   readonly problem: string | null;
+  /** Names of the settings in which it differs from the cell. Absent: none. */
+  readonly differingSettings?: readonly string[];
 }
 
 export interface ShardMoveStatus {
@@ -158,6 +160,28 @@ export interface StoppedReplica {
   readonly what: string;
 }
 
+/** The settings that all nodes of the cell share. */
+export interface SettingsStatus {
+  /** For people, by name. Without those that are off or have their default. */
+  readonly values: Readonly<Record<string, string>>;
+  /** Where this node and the settings disagree, and what to do. */
+  readonly warnings: readonly string[];
+}
+
+/** What could be restored if all disks were gone. Times are in ms since the epoch. */
+export interface ArchiveStatus {
+  /** The changes of so much time cannot be restored. */
+  readonly lagMs: number;
+  /** The last moment that can be restored, as read from the archive. Null: there is none, or it was not read yet. */
+  readonly restorableUntilMs: number | null;
+  /** When the newest backup of the cell in the same place began. */
+  readonly lastBackupMs: number | null;
+  /** How long ago both were read. Null: the first read is not over. */
+  readonly readAgoMs: number | null;
+  /** What is missing in the archive, or why it could not be read. */
+  readonly problem: string | null;
+}
+
 export interface NodeStatus {
   readonly version: string;
   readonly node: number;
@@ -181,8 +205,12 @@ export interface NodeStatus {
    * `cell.waitingFor`.
    */
   readonly waitingFor?: string | null;
-  /** Why changes are less safe than operators may think: the service has the log on one disk only, or the archive is behind. Absent: for no reason. */
+  /** Why changes are less safe than operators may think: the service has the log on one disk only. Absent: for no reason. */
   readonly notice?: string;
+  /** Absent: the node does not know them yet. */
+  readonly settings?: SettingsStatus;
+  /** Absent: this node archives nothing. */
+  readonly archive?: ArchiveStatus;
   readonly limits: Readonly<Record<string, number>>;
   /** Absent: the server accepts changes itself. */
   readonly follows?: FollowingStatus;

@@ -2,10 +2,9 @@
 import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/cluster";
 import { DiskError, QuipuError } from "@quipu/core";
 import { defaultLimits } from "@quipu/counters";
-import { Archive, ServerArchive } from "./backup/archive-logs.ts";
-import { wholeCell } from "./backup/own-cell-source.ts";
+import { Archive } from "./backup/archive-logs.ts";
 import { openCellCore } from "./cell/cell-core.ts";
-import { shareClients } from "./clients/shared-clients.ts";
+import { possibleClients, shareClients, type SharedClients } from "./clients/shared-clients.ts";
 import { Closers } from "./closers.ts";
 import { isLoopback } from "./config/loopback.ts";
 import { DirectoryWatch } from "./directory-watch.ts";
@@ -19,19 +18,20 @@ import { DiskUsage } from "./metrics/disk-usage.ts";
 import { Metrics } from "./metrics.ts";
 import { type CoreOptions, gatherMsMax } from "./core-start.ts";
 import type { NodeCore } from "./node-core.ts";
-import type { NodeEndpoints, NodeStatus } from "./node-status.ts";
+import type { ListenAddress, NodeEndpoints, NodeStatus } from "./node-status.ts";
 import { CryptoRandom } from "./ports/crypto-random.ts";
 import { type NodePorts, nodePorts } from "./ports/node-ports.ts";
 import { openReplicaCore, requireNoReplica } from "./replica-cell/replica-core.ts";
 import { SuccessorWatch } from "./replica-cell/successor.ts";
-import { openRespDoors } from "./resp-doors.ts";
+import { openRespDoors, type RespDoors } from "./resp-doors.ts";
 import { keepRules } from "./rules/keep-rules.ts";
+import { Outlets } from "./shared-settings/outlets.ts";
+import { SettingsKeeper } from "./shared-settings/settings-keeper.ts";
+import { mebibyte, numberOf } from "./shared-settings/shared-values.ts";
 import type { CertificateFiles } from "./tls/certificate-files.ts";
 import { clientsWithoutTls } from "./tls/tls-listener.ts";
 import { Users } from "./users/users.ts";
 import { version } from "./version.ts";
-import { warningsOf } from "./webhook/node-warnings.ts";
-import { Webhook } from "./webhook/webhook.ts";
 
 export interface NodeOptions {
   readonly configuration: Configuration;
@@ -94,60 +94,58 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   const startedMs = performance.now();
   const metrics = new Metrics();
   const ports = options.ports ?? nodePorts((durationMs) => metrics.observeSync(durationMs));
-  const { bind, respPort, httpPort, clusterPort, allowedHosts, tls } = configuration;
+  const { clock } = ports;
+  const { bind, respPort, httpPort, clusterPort, tls } = configuration;
   watchCertificates(configuration, ports, log, closers);
-  const archive = await Archive.open(configuration.archive);
-  const watch = new DirectoryWatch(ports.clock, log);
-  const { writeTimes } = metrics;
-  const gate = new WriteGate();
-  const core = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate });
-  const successor = new SuccessorWatch(core, gate, ports.clock);
+  const opened = configuration.archive && (await Archive.open(configuration.archive));
+  const settings = new SettingsKeeper(configuration, clock, log);
+  const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
+  const core = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
+  const successor = new SuccessorWatch(core, gate, clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
+  const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
-  let endpoints: NodeEndpoints = {
-    resp: { host: bind, port: respPort },
-    http: { host: bind, port: held.port },
-    cluster: { host: bind, port: clusterPort },
-  };
-  let archiver: ServerArchive | undefined;
+  let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
+  const history = new HistoryReader(undefined);
+  const endMs = (): number => successor.lastChangeMs;
+  const outlets = new Outlets({ core, configuration, settings, opened, history, metrics, httpPort: held.port, endMs, clock, log });
   const status = (isHashed = false): NodeStatus =>
-    withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, archiver);
+    withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
   metrics.watch(status);
-  metrics.watchDisk(new DiskUsage(core.dataDirectory, ports.clock));
-  const clients = shareClients(configuration, log, ports.clock);
+  metrics.watchDisk(new DiskUsage(core.dataDirectory, clock));
+  const clients = shareClients(configuration, log, clock);
   const shared = { replica: core.door, users: new Users(configuration.adminSecrets), log };
   const doors: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the doors", async () => void (await Promise.all(doors.map((door) => door.close()))));
-  const history = historyOf(configuration, closers);
-  const events = new KeyEvents({ shards: () => core.watched, clock: ports.clock });
+  closers.add("the histories", () => history.close());
+  const events = new KeyEvents({ shards: () => core.watched, clock });
   const openHttp = async (): Promise<void> => {
     const { startHttpDoor } = await import("./http/http-door.ts");
-    const operations = operationsOf(core, successor, () => phase);
-    const options = { ...shared, ...operations, status, metrics, allowedHosts, clients, tls, history, events };
+    const operations = operationsOf(core, successor, settings, () => phase);
+    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events };
     doors.push(await startHttpDoor({ ...options, resp: resp.plain }, held));
   };
   // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health checks
   // would kill a node that does not answer.
   const resp = await openRespDoors({
-    ...{ core, configuration, shared, clients, history, events, clock: ports.clock },
+    ...{ core, configuration, shared, clients, history, events, clock },
     random: new CryptoRandom(),
     onOpen: (door) => doors.push(door),
   });
   metrics.watchClients(clientFigures(options, core, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
-  endpoints = {
-    ...endpoints,
-    resp: { host: bind, port: resp.plain.port },
-    cluster: { host: bind, port: resp.cluster.port },
-  };
+  endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
   core.announce(endpoints, false);
-  await serveBothPorts(servingOrAborted(core, options.signal), ports.clock, openHttp, () => {
+  closers.add("the archive and the webhook", () => outlets.close());
+  closers.add("the settings", () => settings.close());
+  const settled = core.serving.then(() => followSettings(core, settings, options, { ...shared, clients, resp, outlets }));
+  await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, core, startedMs);
     successor.follow(closers);
-    followState(core, options, { users: shared.users, ports, metrics }, closers);
-    archiver = archive && archiveLogs(archive, core, options, { metrics, history, held, ports, successor }, closers);
+    closers.add("the users", shared.users.follow(core.door, clock));
+    closers.add("the rules", keepRules({ replica: core.door, clock }));
     resp.serve();
     phase = "serving";
   });
@@ -169,69 +167,60 @@ function openCore(options: CoreOptions): Promise<NodeCore> {
   return openCellCore(options);
 }
 
-function sendWarnings(
+function withProblems(status: NodeStatus, { sinceMs }: SuccessorWatch, settings: SettingsKeeper, outlets: Outlets): NodeStatus {
+  const [shared, { archive }] = [settings.status, outlets];
+  return {
+    ...status,
+    ...(sinceMs === undefined ? {} : { replacedAt: new Date(sinceMs).toISOString() }),
+    ...(shared === undefined ? {} : { settings: shared }),
+    ...(archive === undefined ? {} : { archive }),
+  };
+}
+
+interface Followers {
+  readonly users: Users;
+  readonly clients: SharedClients;
+  readonly resp: RespDoors;
+  readonly outlets: Outlets;
+}
+
+/** Resolves when the settings of the cell are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
+async function followSettings(
   core: NodeCore,
+  settings: SettingsKeeper,
   { configuration, log }: NodeOptions,
-  clock: NodePorts["clock"],
-  metrics: Metrics,
-  closers: Closers,
-): void {
-  const { webhook } = configuration;
-  if (webhook === undefined) return;
-  const sender = new Webhook({ ...webhook, ...warningsOf(core, configuration, clock), clock, log });
-  metrics.watchWebhook(sender);
-  closers.add("the webhook", () => sender.close());
-}
-
-interface ArchiveUsers {
-  readonly metrics: Metrics;
-  readonly history: HistoryReader | undefined;
-  /** For HTTP. */
-  readonly held: HeldPort;
-  readonly ports: NodePorts;
-  readonly successor: SuccessorWatch;
-}
-
-function archiveLogs(
-  archive: Archive,
-  core: NodeCore,
-  { configuration, log }: NodeOptions,
-  { metrics, history, held, ports, successor }: ArchiveUsers,
-  closers: Closers,
-): ServerArchive {
-  const cell = wholeCell(configuration, held.port);
-  const archiver = new ServerArchive(() => archive.follow(core, log, cell, () => successor.lastChangeMs), ports.clock);
-  metrics.watchArchive(archiver);
-  if (history !== undefined) history.archiveNow = () => archiver.archiveNow();
-  closers.add("the archive", () => archiver.close());
-  return archiver;
-}
-
-/** A new cell needs some seconds for its first backup, and a store may be away for a moment. */
-const archiveLagMsMax = 60_000;
-
-function withProblems(status: NodeStatus, successor: SuccessorWatch, archive: ServerArchive | undefined): NodeStatus {
-  const { sinceMs } = successor;
-  if (sinceMs !== undefined) return { ...status, replacedAt: new Date(sinceMs).toISOString() };
-  const lagMs = archive?.lagMs ?? 0;
-  if (lagMs <= archiveLagMsMax) return status;
-  const text = `But the changes of the last ${Math.round(lagMs / 1000)} s cannot be restored from the archive; the log of the server says why.`;
-  return { ...status, notice: status.notice === undefined ? text : `${text} ${status.notice}` };
-}
-
-function historyOf({ archive }: Configuration, closers: Closers): HistoryReader | undefined {
-  const reader = archive && new HistoryReader(archive);
-  closers.add("the histories", () => reader?.close());
-  return reader;
+  { users, clients, resp, outlets }: Followers,
+): Promise<void> {
+  let wanted = configuration.clientsMax;
+  const apply = (): void => {
+    const { values } = settings;
+    users.useAdminHashes(values.login);
+    for (const door of [resp.plain, resp.cluster]) door.isFlushAllowed = values["allow-flush"] === true;
+    const memory = values["client-memory-mebibytes"];
+    clients.memory.limitTo(memory && memory * mebibyte);
+    if (wanted === numberOf(values, "max-clients")) return;
+    wanted = numberOf(values, "max-clients");
+    clients.slots.max = possibleClients(wanted, configuration, log);
+  };
+  await settings.settle(core);
+  apply();
+  settings.onChange = () => {
+    apply();
+    outlets.settingsChanged();
+  };
+  await outlets.start();
 }
 
 /** What operators ask of the core, and see of it. */
 function operationsOf(
   core: NodeCore,
   successor: SuccessorWatch,
+  settings: SettingsKeeper,
   phase: () => Phase,
-): Pick<HttpDoorOptions, "operate" | "transactions" | "backup" | "watched"> {
+): Pick<HttpDoorOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
   return {
+    allowedHosts: () => settings.values["allowed-hosts"] ?? [],
+    isClosed: () => phase() === "starting" && (core.backup !== undefined || core.isServing),
     operate: (request) => successor.operate(request) ?? core.operate(request),
     transactions: () => transactionsOf(core, phase()),
     backup: () => core.backup,
@@ -246,20 +235,6 @@ function transactionsOf(core: NodeCore, phase: Phase): NodeCore["transactions"] 
     "OVERLOADED",
     "this node is still starting and has no list of transactions yet; ask another node, or retry later (quipu status)",
   );
-}
-
-/** What the node does from time to time with what is in the replicated state. */
-function followState(
-  core: NodeCore,
-  options: NodeOptions,
-  { users, ports, metrics }: { readonly users: Users; readonly ports: NodePorts; readonly metrics: Metrics },
-  closers: Closers,
-): void {
-  const { clock } = ports;
-  const { door: replica } = core;
-  closers.add("the users", users.follow(replica, clock));
-  closers.add("the rules", keepRules({ replica, clock }));
-  sendWarnings(core, options, clock, metrics, closers);
 }
 
 function clientFigures(
@@ -298,14 +273,14 @@ function tellLoaded(log: Log, core: NodeCore, startedMs: number): void {
   log.info({ positions, keys, ms: since(startedMs) }, "the state is loaded and the log is replayed");
 }
 
-async function servingOrAborted(core: NodeCore, signal: AbortSignal | undefined): Promise<void> {
-  if (signal === undefined) return core.serving;
+async function orAborted(serving: Promise<void>, signal: AbortSignal | undefined): Promise<void> {
+  if (signal === undefined) return serving;
   const aborted = new Promise<never>((_resolve, reject) => {
     const give = (): void => reject(new QuipuError("SHUTTING_DOWN", "startup was cancelled"));
     if (signal.aborted) give();
     else signal.addEventListener("abort", give, { once: true });
   });
-  await Promise.race([core.serving, aborted]);
+  await Promise.race([serving, aborted]);
 }
 
 /** `serve` opens the node to Redis clients when it is `serving`. What is faster comes first: that, or {@link httpDelayMs}. */

@@ -37,10 +37,9 @@ export interface RespDoors {
 /** Resolves when both ports are open. Clients are told to wait until {@link RespDoors.serve}. */
 export async function openRespDoors(setup: RespDoorsSetup): Promise<RespDoors> {
   const { core, configuration, history, events } = setup;
-  const { respPort, clusterPort, allowFlush, tls } = configuration;
+  const { respPort, clusterPort, tls } = configuration;
   const options: RespDoorOptions = {
     tls,
-    allowFlush,
     version,
     loading: () => waitingForOf(core.status()) ?? "its state",
     clients: setup.clients,

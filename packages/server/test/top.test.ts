@@ -8,6 +8,7 @@ const nowMs = 1_800_000_000_000;
 const counter = (key: string, value: string) => ({ database: 0, key, value });
 const overview: Overview = {
   user: { name: "admin", isAdmin: true, read: [], write: [""] },
+  backup: { state: "off" },
   health: {
     level: "warning",
     sentence: "n3 is away.",

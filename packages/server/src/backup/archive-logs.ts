@@ -5,11 +5,13 @@ import type { BlobStore } from "@quipu/log";
 import type { ArchiveSettings } from "../config/settings.ts";
 import type { Log } from "../log.ts";
 import type { NodeCore } from "../node-core.ts";
+import type { ArchiveStatus } from "../node-status.ts";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BaseBackup, textOf } from "./base-backup.ts";
 import { OwnCellSource } from "./own-cell-source.ts";
 import type { BackupKey } from "./part-format.ts";
 import { openPlace, readKey } from "./place.ts";
+import { RestorePointWatch } from "./restore-point.ts";
 
 /** A store that is away is reported once, and when it is back. */
 class Outage {
@@ -44,9 +46,8 @@ export class Archive {
     this.#key = key;
   }
 
-  /** Rejects with INVALID_CONFIGURATION if the settings are of no use. `settings` undefined: there is no archive. */
-  static async open(settings: ArchiveSettings | undefined): Promise<Archive | undefined> {
-    if (settings === undefined) return undefined;
+  /** Rejects with INVALID_CONFIGURATION if the settings are of no use. */
+  static async open(settings: ArchiveSettings): Promise<Archive> {
     return new Archive(settings, await openPlace(settings.place), readKey(settings.keyFile));
   }
 
@@ -54,7 +55,7 @@ export class Archive {
    * Begins when the core serves: its next checkpoint may trim the log. `cell`: for the shards that this node does not have. Undefined: the core has no
    * logs of its own at present. `endMs`: when the cell has ended, because another one took over; a restore then chooses that one.
    */
-  follow(core: NodeCore, log: Log, cell: BackupSource, endMs: () => number): FollowedArchive | undefined {
+  follow(core: NodeCore, log: Log, cell: BackupSource, endMs: () => number, clock: Clock): FollowedArchive | undefined {
     const { backup } = core;
     if (backup === undefined) return undefined;
     const { place } = this.#settings;
@@ -84,7 +85,7 @@ export class Archive {
       },
       onLateBeginning: () => base.needNew(),
     });
-    return new FollowedArchive(archiver, base);
+    return new FollowedArchive(archiver, base, new RestorePointWatch(ofPlace, backup.cellId, clock));
   }
 }
 
@@ -114,6 +115,17 @@ export class ServerArchive {
     return this.#followed?.gaps ?? 0;
   }
 
+  /** Undefined: the core has no logs of its own yet. */
+  get status(): ArchiveStatus | undefined {
+    return this.#followed?.status;
+  }
+
+  /** Whether the first read of the place has failed for want of any credentials. */
+  async lacksCredentials(): Promise<boolean> {
+    const error = await this.#followed?.point.first;
+    return error instanceof Error && error.cause instanceof Error && error.cause.name === "CredentialsProviderError";
+  }
+
   async archiveNow(): Promise<void> {
     await this.#followed?.archiveNow();
   }
@@ -128,15 +140,28 @@ export class ServerArchive {
 export class FollowedArchive {
   readonly #archiver: LogArchiver;
   readonly #base: BaseBackup;
+  readonly point: RestorePointWatch;
 
-  constructor(archiver: LogArchiver, base: BaseBackup) {
+  constructor(archiver: LogArchiver, base: BaseBackup, point: RestorePointWatch) {
+    this.point = point;
     this.#archiver = archiver;
     this.#base = base;
   }
 
   /** How much would be lost with the cell now. */
   get lagMs(): number {
-    return Math.max(this.#archiver.lagMs, this.#base.missingMs);
+    return Math.max(this.#archiver.lagMs, this.#base.missingMs, this.point.stalledMs);
+  }
+
+  get status(): ArchiveStatus {
+    const { point, ageMs } = this.point;
+    return {
+      lagMs: Math.round(this.lagMs),
+      restorableUntilMs: point?.restorableMs ?? null,
+      lastBackupMs: point?.lastBackupMs ?? null,
+      readAgoMs: point === undefined ? null : Math.round(ageMs),
+      problem: point?.problem ?? null,
+    };
   }
 
   get gaps(): number {
@@ -148,6 +173,7 @@ export class FollowedArchive {
   }
 
   async close(): Promise<void> {
+    this.point.close();
     await this.#base.close();
     await this.#archiver.close();
   }

@@ -8,9 +8,13 @@ import type { BackupKey } from "./part-format.ts";
 /** Of `openssl rand -hex 32` are 64. */
 const keyCharactersMin = 32;
 
+/** False: it is a directory. Also s3:/bucket is meant to be an address: a directory with that name would be lost with the machine. */
+export function isAddress(place: string): boolean {
+  return /^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(place);
+}
+
 export async function openPlace(place: string): Promise<BlobStore> {
-  // Also s3:/bucket is meant to be an address: a directory with that name would be lost with the machine.
-  if (!/^(?:[a-z0-9]+:\/\/|[a-z0-9]{2,}:\/|s3:)/i.test(place)) return new DirectoryStore(place);
+  if (!isAddress(place)) return new DirectoryStore(place);
   const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(place);
   if (match === null) {
     const text = `${place}: backups go to a directory, or to s3://BUCKET/PREFIX`;

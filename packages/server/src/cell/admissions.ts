@@ -5,6 +5,7 @@
 import type { JoinReply, JoinRequest } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
 import { isLoopback } from "../config/loopback.ts";
+import type { CoreSettings } from "../core-start.ts";
 import type { PeerAddress, PeerTransport } from "../peers/peer-transport.ts";
 import type { AdmitRequest, CellAnswer } from "./cell-requests.ts";
 import { formatAddress } from "./cell-settings.ts";
@@ -15,6 +16,7 @@ export interface AdmissionsOptions {
   readonly roster: RosterKeeper;
   readonly transport: PeerTransport;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly settings: CoreSettings | undefined;
   /** Has the leader carry it out. */
   readonly ask: (request: AdmitRequest) => Promise<CellAnswer>;
 }
@@ -34,8 +36,9 @@ export class Admissions {
 
   /** `from`: the name under which the node has connected. Never rejects. */
   async join(from: string, request: JoinRequest): Promise<JoinReply> {
-    const { cell, ask, roster } = this.#options;
+    const { cell, ask, roster, settings } = this.#options;
     try {
+      if (request.settings !== undefined) settings?.requireFitting(request.settings);
       roster.wasReachedAt(request.dialled);
       const address = this.#addressOf(from, request);
       const problem = await this.#unreachable(from, address);

@@ -51,7 +51,6 @@ import { RemovalWatch } from "./removal-watch.ts";
 import { ShardLoads } from "./shard-loads.ts";
 import { stoppedReplicas, voidCommandInService } from "./stopped-replicas.ts";
 import { WayIn } from "./way-in.ts";
-import { fingerprintOf } from "../users/users.ts";
 
 /** Reports go out so often; a status page is as fresh as that. */
 const reportMs = 500;
@@ -71,7 +70,6 @@ class CellCore implements NodeCore {
   readonly #way: WayIn;
   /** Undefined: this node has a log of its own. */
   readonly #front: FrontHome | undefined;
-  readonly #adminSecrets: string;
   #membership: CellMembership | undefined;
   #node: CellNode | undefined;
   #services: ServiceEngines | undefined;
@@ -97,9 +95,8 @@ class CellCore implements NodeCore {
     this.#removal = new RemovalWatch(options.gate, ports.clock);
     this.#front = frontHomeOf(configuration);
     this.#start = new CoreStart(this.#front?.place ?? (cell === undefined ? "its log" : "the start"));
-    this.#adminSecrets = fingerprintOf(configuration.adminSecrets);
     this.#way = new WayIn({
-      ...{ cell, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, adminSecrets: this.#adminSecrets },
+      ...{ cell, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, settings: options.settings },
       shards: configuration.shards,
       onWaiting: (text) => this.#wait(text),
       ownReport: () => this.#ownReport(),
@@ -357,9 +354,9 @@ class CellCore implements NodeCore {
   }
 
   #openServices(owner: string): ServiceEngines {
-    const { configuration, ports, log } = this.#options;
+    const { configuration, ports, log, settings: shared } = this.#options;
     const { service: settings, engine } = configuration;
-    const own = { owner, directory: this.dataDirectory, random: new CryptoRandom() };
+    const own = { owner, etcd: () => shared?.etcd, directory: this.dataDirectory, random: new CryptoRandom() };
     return (this.#services = new ServiceEngines({ settings, engine, clock: ports.clock, log, ...own }));
   }
 
@@ -504,7 +501,7 @@ class CellCore implements NodeCore {
       peer: this.#neighbours?.address,
       loads: this.#loads.perSecond,
       links: this.#neighbours?.linked ?? [],
-      adminSecrets: this.#adminSecrets,
+      differing: this.#options.settings?.differing ?? [],
       labels: this.#options.configuration.cell?.labels ?? [],
       work: this.#neighbours?.work,
     });

@@ -101,6 +101,7 @@ function nodeStatus(
     roundTripMs: link?.roundTripMs ?? null,
     resp: report?.resp ?? null,
     http: report?.http ?? null,
+    ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
     problem: isOwn ? null : (link?.problem ?? null),
   };
 }

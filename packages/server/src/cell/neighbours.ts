@@ -6,6 +6,7 @@ import { type CellMembership, type CellNode, type FoundingLink, FoundingResponde
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, type Network, QuipuError } from "@quipu/core";
 import { isLoopback } from "../config/loopback.ts";
+import type { CoreSettings } from "../core-start.ts";
 import type { Log } from "../log.ts";
 import { type PeerAddress, PeerTransport } from "../peers/peer-transport.ts";
 import { CryptoRandom } from "../ports/crypto-random.ts";
@@ -27,8 +28,7 @@ export interface NeighboursOptions {
   readonly log: Log;
   /** For people: what is waited for. */
   readonly onWaiting: (text: string) => void;
-  /** Fingerprint. */
-  readonly adminSecrets: string;
+  readonly settings: CoreSettings | undefined;
   /** Undefined: there is nothing to tell yet. */
   readonly ownReport: () => NodeReport | undefined;
   /** A broken invariant. */
@@ -78,19 +78,10 @@ export class Neighbours {
     this.#transport = transport;
     this.#control.attach(transport);
     this.#control.onReport = (from, report) => {
-      this.#compareSecrets(from, report);
       this.reports.set(from, report);
       this.#roster.introduced(from, report);
     };
     this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
-  }
-
-  /** Warns once for each report that differs from the one before: an admin's token works on some nodes only. */
-  #compareSecrets(from: string, { adminSecrets }: NodeReport): void {
-    const known = [undefined, this.#options.adminSecrets, this.reports.get(from)?.adminSecrets];
-    if (known.includes(adminSecrets)) return;
-    const text = "this node and another one have different admin secrets; give all nodes the same --admin-secret-file";
-    this.#options.log.warn({ peer: from }, text);
   }
 
   close(): void {
@@ -156,8 +147,8 @@ export class Neighbours {
   belongTo({ cell, node, foundedWith }: CellMembership): void {
     this.#roster.foundedWith = foundedWith;
     this.#roster.cell = cell;
-    const { clock, askLeader: ask } = this.#options;
-    const admissions = new Admissions({ cell, roster: this.#roster, transport: this.#opened, clock, ask });
+    const { clock, settings, askLeader: ask } = this.#options;
+    const admissions = new Admissions({ cell, roster: this.#roster, transport: this.#opened, clock, settings, ask });
     // It lives on as the handler of founding messages.
     void new FoundingResponder({
       link: this.foundingLink,

@@ -32,8 +32,8 @@ export interface NodeReport {
   readonly chainVersionsReached?: number | undefined;
   /** Names of the nodes to which it has a link of its own. Absent in older versions. */
   readonly links?: readonly string[] | undefined;
-  /** {@link fingerprintOf} its secrets of admins. Absent in older versions. */
-  readonly adminSecrets?: string | undefined;
+  /** Names of the settings in which it differs from the cell. Absent: none. */
+  readonly differing?: readonly string[] | undefined;
   /** Absent before it serves. */
   readonly work?: WorkReport | undefined;
   /** Where its doors can be reached. */
@@ -81,7 +81,7 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
     .optional(),
   chainVersionsReached: count.optional(),
   links: z.array(z.string()).max(cellNodesMax).optional(),
-  adminSecrets: z.string().max(64).optional(),
+  differing: z.array(z.string().max(64)).max(64).optional(),
   work: workReportSchema.optional(),
   resp: address,
   http: address,

@@ -17,7 +17,7 @@ export interface OwnReportParts {
   readonly peer: ListenAddress | undefined;
   readonly loads: readonly (readonly [shard: number, perSecond: number])[];
   readonly links: readonly string[];
-  readonly adminSecrets: string;
+  readonly differing: readonly string[];
   readonly labels: readonly string[];
   /** Undefined before it serves. */
   readonly work: WorkReport | undefined;
@@ -25,7 +25,7 @@ export interface OwnReportParts {
 
 /** Undefined before the log is open. */
 export function ownReport(parts: OwnReportParts): NodeReport | undefined {
-  const { node, isReady, isServing, endpoints, peer, loads, links, adminSecrets, labels, work } = parts;
+  const { node, isReady, isServing, endpoints, peer, loads, links, differing, labels, work } = parts;
   const { openShard: shard, openShards: shards, view } = node;
   if (shard === undefined || shards === undefined || view === undefined) return undefined;
   // Doors on every address of the machine are told by the host that the other nodes know.
@@ -54,7 +54,7 @@ export function ownReport(parts: OwnReportParts): NodeReport | undefined {
     }),
     chainVersionsReached: node.chainVersionsReached,
     links,
-    adminSecrets,
+    differing: differing.length === 0 ? undefined : differing,
     labels,
     work,
     resp: reachableAt(endpoints.resp),

@@ -106,6 +106,7 @@ export class WayIn {
         labels: cell.labels,
         featureLevelMax,
         shards: this.#options.shards ?? null,
+        settings: this.#options.settings?.forJoining,
       };
       const { membership, known } = await joinCell({ ...options, link: joining.link, request });
       await joining.close();

@@ -1,6 +1,6 @@
 /** `quipu status`: shows the health of a server. */
 import { Command } from "commander";
-import { healthOf } from "../node-health.ts";
+import { healthOf, isArchiveBehind } from "../node-health.ts";
 import type { CellStatus, NodeStatus } from "../node-status.ts";
 import { fetchStatus } from "./endpoint.ts";
 import { AlreadyReported } from "./exit.ts";
@@ -17,7 +17,7 @@ export function statusCommand(): Command {
       `
 The first line summarizes the health, and says what to do if there is a problem.
 If the server requires a token, set QUIPU_TOKEN.
-Exit codes: 0 the server accepts changes, 1 it rejects some or does not answer, 2 wrong usage.
+Exit codes: 0 the server accepts changes, 1 it rejects some, does not answer, or its archive is more than a minute behind, 2 wrong usage.
 
 Examples:
   quipu status
@@ -27,7 +27,7 @@ Examples:
       const status = await fetchStatus(options.endpoint, process.env);
       const { sentence, acceptsChanges } = healthOf(status);
       printResult(options.output, status, () => `${sentence}\n\n${describe(status, options.endpoint)}`);
-      if (!acceptsChanges) throw new AlreadyReported(sentence);
+      if (!acceptsChanges || isArchiveBehind(status)) throw new AlreadyReported(sentence);
     });
 }
 
@@ -68,10 +68,32 @@ function describe(status: NodeStatus, endpoint: string): string {
   }
   const clock = shard === undefined ? undefined : clockText(shard);
   if (clock !== undefined) pairs.push(["clock", clock]);
+  pairs.push(...restoreLines(status), ...settingLines(status));
   const { cell } = status;
   if (cell === null) return formatPairs(pairs);
   const drained = drainedLines(endpoint, cell.planning.draining);
   return [describeCell(cell), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join("\n\n");
+}
+
+type Pair = readonly [string, string];
+
+function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair[] {
+  if (settings === undefined || follows !== undefined) return [];
+  if (archive === undefined) {
+    const isOff = settings.values["archive"] === undefined;
+    return [["restorable", isOff ? "only from your own backups: there is no --archive" : "not known to this node"]];
+  }
+  const { restorableUntilMs, lastBackupMs, readAgoMs, problem } = archive;
+  if (readAgoMs === null) return [["restorable", "the archive is being read"]];
+  const until = restorableUntilMs === null ? "nothing" : `until ${new Date(restorableUntilMs).toISOString()}`;
+  return [
+    ["restorable", `${until}, as read from the archive ${duration(readAgoMs / 1000)} ago${problem === null ? "" : `: ${problem}`}`],
+    ["last backup", lastBackupMs === null ? "none" : new Date(lastBackupMs).toISOString()],
+  ];
+}
+
+function settingLines({ settings }: NodeStatus): readonly Pair[] {
+  return Object.entries(settings?.values ?? {}).map(([name, text], at) => [at === 0 ? "settings" : "", `${name} ${text}`]);
 }
 
 /** Explains why log time differs from this machine's clock; undefined if it does not. */

@@ -26,7 +26,7 @@ const freeAfterEviction = 1 / 8;
 const stepShare = 1 / 64;
 
 export class ClientMemory {
-  readonly bytesMax: number;
+  bytesMax: number;
   /** Number of connections that the server disconnected. */
   evictions = 0;
   /** Called for each disconnected connection, with the bytes that it held. */
@@ -41,6 +41,11 @@ export class ClientMemory {
   constructor(bytesMax: number = defaultClientMemoryBytes()) {
     this.bytesMax = bytesMax;
     this.#askAtBytes = bytesMax;
+  }
+
+  /** Takes effect when a holder grows the next time. */
+  limitTo(bytesMax: number = defaultClientMemoryBytes()): void {
+    this.bytesMax = this.#askAtBytes = bytesMax;
   }
 
   add(holder: MemoryHolder): void {

@@ -17,14 +17,16 @@ export const clientsMaxDefault = 10_000;
 
 export class ClientSlots {
   /** Maximum for all ports together. */
-  readonly max: number;
-  readonly #httpOnly: number;
+  max: number;
   #resp = 0;
   #http = 0;
 
   constructor(max: number) {
     this.max = max;
-    this.#httpOnly = Math.min(httpOnlyMax, Math.floor(max / 8));
+  }
+
+  get #httpOnly(): number {
+    return Math.min(httpOnlyMax, Math.floor(this.max / 8));
   }
 
   /** How many Redis clients there may be now: HTTP clients have their own part, and may have taken more. */

@@ -15,8 +15,8 @@ export interface SharedClients {
 /** Minimum time between two log lines about disconnected clients. */
 const evictionLogMs = 10_000;
 
-export function shareClients(configuration: Configuration, log: Log, clock: Clock): SharedClients {
-  const { clientsMax: wanted, clientMemoryBytes, cell } = configuration;
+/** As many as are wanted, or as the process can open files for. */
+export function possibleClients(wanted: number, { cell }: Configuration, log: Log): number {
   const descriptors = descriptorLimit();
   const clientsMax = clientsMaxWithin(wanted, descriptors, cell !== undefined);
   if (clientsMax < wanted) {
@@ -25,7 +25,12 @@ export function shareClients(configuration: Configuration, log: Log, clock: Cloc
       "the limit on open files allows fewer clients than --max-clients: raise it (ulimit -n)",
     );
   }
-  const memory = new ClientMemory(clientMemoryBytes);
+  return clientsMax;
+}
+
+export function shareClients(configuration: Configuration, log: Log, clock: Clock): SharedClients {
+  const clientsMax = possibleClients(configuration.clientsMax, configuration, log);
+  const memory = new ClientMemory(configuration.clientMemoryBytes);
   let lastLogMs = -Infinity;
   memory.onEviction = (heldBytes) => {
     if (clock.monotonicMs() - lastLogMs < evictionLogMs) return;

@@ -26,6 +26,7 @@ import { readCell } from "./load-cell.ts";
 import { isLoopback } from "./loopback.ts";
 import { clusterPortStep, httpPortStep, portBeside } from "./ports-beside.ts";
 import { isServiceVariable } from "./service-variables.ts";
+import { type SharedName, sharedNames } from "./shared-names.ts";
 import { suggestion } from "./suggest.ts";
 
 export interface ConfigurationSources {
@@ -80,6 +81,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     ...readArchive(given),
     ...readReplicaOf(given),
     ...readWebhook(given),
+    ...readChangeSettings(given),
     trustClock: read("trust-clock", settings["trust-clock"].schema),
     logLevel: read("log-level", settings["log-level"].schema),
     adminSecrets: readAdminSecrets(given),
@@ -109,20 +111,45 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
       },
     },
   };
+  checkSecretsAlone(configuration, given);
   checkEngine(configuration);
   checkPorts(configuration);
   checkBind(configuration);
   return configuration;
 }
 
-function readArchive(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "archive"> {
+function readArchive(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "archive" | "archiveKeyFile"> {
   const [place, keyFile] = (["archive", "archive-key-file"] as const).map((name) => {
     const found = given.get(name);
     return found === undefined ? undefined : readSetting(name, settings.archive.schema, found);
   });
   if (place !== undefined) return { archive: { place, keyFile } };
-  if (keyFile === undefined) return {};
-  throw refuse(`${given.get("archive-key-file")?.where}: there is no --archive that it could encrypt`);
+  return keyFile === undefined ? {} : { archiveKeyFile: keyFile };
+}
+
+function readChangeSettings(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "changeSettings"> {
+  const found = given.get("change-settings");
+  if (found === undefined) return {};
+  const names = readSetting("change-settings", settings["change-settings"].schema, found).split(",");
+  const known = (text: string): SharedName => {
+    const name = sharedNames.find((each) => each === text.trim());
+    if (name !== undefined) return name;
+    throw refuse(`${found.where}: ${JSON.stringify(text)} is not a setting of the cell: ${sharedNames.join(", ")}`);
+  };
+  return { changeSettings: names.map(known) };
+}
+
+/** A secret without its setting is of use only to a node that takes the setting over from others. */
+function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<SettingName, Given>): void {
+  const { cell, engine, archiveKeyFile, webhookSecrets, changeSettings = [] } = configuration;
+  const hasOthers = cell !== undefined || (engine !== undefined && isServiceEngine(engine));
+  if (archiveKeyFile !== undefined && (!hasOthers || changeSettings.includes("archive"))) {
+    throw refuse(`${given.get("archive-key-file")?.where}: there is no --archive that it could encrypt`);
+  }
+  if (webhookSecrets !== undefined && (!hasOthers || changeSettings.includes("webhook"))) {
+    const secret = given.get("webhook-secret-file") ?? given.get("webhook-secret");
+    throw refuse(`${secret?.where}: there is no --webhook whose messages it could sign`);
+  }
 }
 
 /** What would change or share the log of a server that only follows another one. */
@@ -143,23 +170,30 @@ function readReplicaOf(given: ReadonlyMap<SettingName, Given>): Pick<Configurati
   );
 }
 
-function readWebhook(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "webhook"> {
+function readWebhook(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "webhook" | "webhookSecrets"> {
   const found = given.get("webhook");
-  const file = given.get("webhook-secret-file");
-  const secret = file ?? given.get("webhook-secret");
-  if (found === undefined && secret === undefined) return {};
-  if (found === undefined) throw refuse(`${secret?.where}: there is no --webhook whose messages it could sign`);
+  if (found === undefined) {
+    const webhookSecrets = readWebhookSecrets(given);
+    return webhookSecrets === undefined ? {} : { webhookSecrets };
+  }
   const url = readSetting("webhook", settings.webhook.schema, found);
   const parsed = /^https?:/.test(url) && URL.canParse(url) ? new URL(url) : undefined;
   if (parsed === undefined || parsed.username !== "" || parsed.password !== "") {
     throw refuse(`${found.where}: this is no address like https://shop.example.com/warnings, without a user name`);
   }
-  if (secret === undefined)
-    throw refuse(`${found.where} needs --webhook-secret-file, so that the receiver can trust it`);
+  const secrets = readWebhookSecrets(given);
+  if (secrets !== undefined) return { webhook: { url, secrets } };
+  throw refuse(`${found.where} needs --webhook-secret-file, so that the receiver can trust it`);
+}
+
+function readWebhookSecrets(given: ReadonlyMap<SettingName, Given>): readonly Uint8Array[] | undefined {
+  const file = given.get("webhook-secret-file");
+  const secret = file ?? given.get("webhook-secret");
+  if (secret === undefined) return undefined;
   const text = readSetting("webhook-secret", settings["webhook-secret"].schema, secret);
   const secrets = parseWebhookSecrets(file === undefined ? text : readSecretFile(text));
   if (typeof secrets === "string") throw refuse(`${secret.where}: ${secrets}`);
-  return { webhook: { url, secrets } };
+  return secrets;
 }
 
 function readSetting<T>(name: SettingName, schema: z.ZodType<T>, given: Given | undefined): T {

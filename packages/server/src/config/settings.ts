@@ -12,6 +12,7 @@ import type { ServiceSettings } from "../engines/service-settings.ts";
 import { type LogLevel, logLevels } from "../log.ts";
 import type { ClientTls } from "../tls/tls-listener.ts";
 import type { WebhookSettings } from "../webhook/webhook.ts";
+import { type SharedName, sharedNames } from "./shared-names.ts";
 
 const port = z.coerce.number().int().min(0).max(65_535);
 /** Flags and variables are text; YAML has real booleans. */
@@ -56,6 +57,7 @@ interface Settings {
   readonly "admin-secret-file": Setting<string>;
   readonly "admin-secret": Setting<string>;
   readonly tokens: Setting<string>;
+  readonly "change-settings": Setting<string>;
   readonly name: Setting<string>;
   readonly join: Setting<string>;
   readonly advertise: Setting<string>;
@@ -154,7 +156,7 @@ export const settings: Settings = {
     schema: text,
     argument: "PLACE",
     description:
-      "directory or s3://BUCKET/PREFIX to which every change goes some seconds later, so that a restore can go back to any moment; the same on all nodes, and for quipu backup",
+      "directory or s3://BUCKET/PREFIX to which every change goes some seconds later, so that a restore can go back to any moment; the same as for quipu backup",
   },
   "archive-key-file": { schema: text, argument: "FILE", description: "encrypt the archive with the key in this file" },
   "replica-of": {
@@ -167,7 +169,7 @@ export const settings: Settings = {
   webhook: {
     schema: text,
     argument: "URL",
-    description: "where to send the warnings of rules (Q.RULE SET stock: WARN BELOW 10), signed; the same on all nodes",
+    description: "where to send the warnings of rules (Q.RULE SET stock: WARN BELOW 10), signed",
   },
   "webhook-secret-file": {
     schema: text,
@@ -197,6 +199,12 @@ export const settings: Settings = {
     schema: text,
     environmentOnly: true,
     description: "more tokens of the user admin, separated by commas, for example while you replace its secret",
+  },
+  "change-settings": {
+    schema: text,
+    argument: "LIST",
+    isRepeatable: true,
+    description: `the whole cell gets this node's values of these settings, which all its nodes share: ${sharedNames.join(", ")}`,
   },
   "cell-secret-file": {
     schema: text,
@@ -353,7 +361,7 @@ export interface ArchiveSettings {
   readonly keyFile: string | undefined;
 }
 
-/** A complete and validated configuration. */
+/** A complete and validated configuration. Where a setting belongs to the cell, `SettingsKeeper` has the value that is in effect. */
 export interface Configuration {
   readonly dataDirectory: string;
   readonly bind: string;
@@ -371,10 +379,16 @@ export interface Configuration {
   readonly checkpointSeconds: number;
   /** Where the logs are archived. Absent: nowhere. */
   readonly archive?: ArchiveSettings;
+  /** Given without `--archive`: for the archive of the cell. */
+  readonly archiveKeyFile?: string;
   /** HTTP addresses of nodes of the cell that this server follows. Absent: it follows none. */
   readonly replicaOf?: readonly string[];
   /** Where warnings are sent. Absent: nowhere. */
   readonly webhook?: WebhookSettings;
+  /** Given without `--webhook`: for the webhook of the cell. */
+  readonly webhookSecrets?: readonly Uint8Array[];
+  /** The cell is to get this node's values of these settings. Absent: the node takes over those of its cell. */
+  readonly changeSettings?: readonly SharedName[];
   readonly trustClock: boolean;
   readonly logLevel: LogLevel;
   /** The tokens of the user admin. None: everyone who reaches the server may do everything. */

@@ -31,6 +31,8 @@ export interface ServiceEnginesOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
+  /** What the cell has stored, which replaces `settings.etcd`. */
+  readonly etcd?: () => ServiceSettings["etcd"];
   /** The owner of the logs: see `ExternalEngineOptions`. */
   readonly owner?: string;
   /** The node's data directory, where it remembers how far logs in PostgreSQL were. Undefined: it forgets that when it stops. */
@@ -234,7 +236,7 @@ export class ServiceEngines {
     const { clock, log, directory } = this.#options;
     switch (name) {
       case "etcd":
-        return etcd(settings, endpoints, prefix, clock, log);
+        return etcd(settings, endpoints, prefix, this.#options);
       case "zookeeper":
         return zooKeeper(settings, endpoints, prefix);
       case "postgresql":
@@ -250,8 +252,7 @@ async function etcd(
   { user, tls, etcd: use }: ServiceSettings,
   endpoints: readonly string[],
   prefix: string,
-  clock: Clock,
-  log: Log,
+  { clock, log, etcd: presentLimits }: ServiceEnginesOptions,
 ): Promise<ExternalService> {
   const { etcdService } = await import("@quipu/log-etcd");
   return etcdService({
@@ -261,6 +262,7 @@ async function etcd(
     prefix: prefix.endsWith("/") ? prefix : `${prefix}/`,
     clock,
     ...use,
+    presentLimits: () => presentLimits?.(),
     ...(user === undefined ? {} : { user }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     onPressure: (pressure) => {

@@ -4,7 +4,7 @@ import { errorCatalogue, QuipuError } from "@quipu/core";
 import { readNow } from "../promise-caller.ts";
 import type { HistoryDocument } from "./history-document.ts";
 import { archivedName, wrongName } from "./history-name.ts";
-import type { HistoryQuestion, HistoryReader } from "./history-reader.ts";
+import { type HistoryQuestion, type HistoryReader, noArchive } from "./history-reader.ts";
 
 /** `door`: that of the user. `reader` undefined: the node has no archive. */
 export async function askHistory(
@@ -17,5 +17,5 @@ export async function askHistory(
   if (outcome.type === "error" && outcome.code === "WRONG_TYPE") throw wrongName(question);
   if (outcome.type === "error") throw new QuipuError(outcome.code, errorCatalogue[outcome.code].summary);
   if (reader !== undefined) return await reader.read(question);
-  throw new QuipuError("NOT_FOUND", "this node has no archive, so it knows no histories: start it with --archive");
+  throw noArchive();
 }

@@ -28,8 +28,13 @@ const memoryMebibytes = 1_024;
 /** 10,000 changes with long keys. */
 const answerBytesMax = 64 * 1024 * 1024;
 
+export function noArchive(): QuipuError {
+  return new QuipuError("NOT_FOUND", "this node has no archive, so it knows no histories: start it with --archive");
+}
+
 export class HistoryReader {
-  readonly #archive: ArchiveSettings;
+  /** Undefined: the node has none at present. */
+  archive: ArchiveSettings | undefined;
   /** The answer is to have the changes that the client has just made. */
   archiveNow: () => Promise<void> = () => Promise.resolve();
   readonly #timeoutMs: number;
@@ -38,9 +43,13 @@ export class HistoryReader {
   #waiting = 0;
   #isClosed = false;
 
-  constructor(archive: ArchiveSettings, timeoutMs: number = timeoutMsDefault) {
-    this.#archive = archive;
+  constructor(archive: ArchiveSettings | undefined, timeoutMs: number = timeoutMsDefault) {
+    this.archive = archive;
     this.#timeoutMs = timeoutMs;
+  }
+
+  get isOff(): boolean {
+    return this.archive === undefined;
   }
 
   /** One after another. Rejects with OVERLOADED if many are waiting, or if it takes too long or too much memory. */
@@ -64,9 +73,11 @@ export class HistoryReader {
   async #ask(question: HistoryQuestion): Promise<HistoryDocument> {
     await this.archiveNow();
     if (this.#isClosed) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
+    const { archive } = this;
+    if (archive === undefined) throw noArchive();
     const options = { timeout: this.#timeoutMs, killSignal: "SIGKILL", maxBuffer: answerBytesMax } as const;
     return new Promise((resolve, reject) => {
-      this.#running = execFile(quipuCommand, this.#words(question), options, (error, stdout, stderr) => {
+      this.#running = execFile(quipuCommand, this.#words(archive, question), options, (error, stdout, stderr) => {
         this.#running = undefined;
         if (error === null) resolve(JSON.parse(stdout) as HistoryDocument);
         else reject(this.#problemOf(error.killed === true, stderr));
@@ -74,8 +85,7 @@ export class HistoryReader {
     });
   }
 
-  #words({ database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion): readonly string[] {
-    const { place, keyFile } = this.#archive;
+  #words({ place, keyFile }: ArchiveSettings, { database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion): readonly string[] {
     const time = (ms: number): string => new Date(ms).toISOString();
     return [
       ...["history", "--output", "json", "--from", place, "--memory", String(memoryMebibytes), "--base64"],

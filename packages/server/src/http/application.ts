@@ -2,7 +2,7 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import swaggerPlugin from "@fastify/swagger";
 import { QuipuError } from "@quipu/core";
-import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance } from "fastify";
+import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyRequest } from "fastify";
 import {
   jsonSchemaTransform,
   jsonSchemaTransformObject,
@@ -46,7 +46,9 @@ export interface ApplicationOptions {
   /** The limits for all clients of the process. */
   readonly clients?: HttpClients;
   /** Host names, in lower case, from which web pages may use the server, besides those of the machine itself. */
-  readonly allowedHosts?: readonly string[];
+  readonly allowedHosts?: () => readonly string[];
+  /** True while the node has a state, but does not know yet who may read it. */
+  readonly isClosed?: () => boolean;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
 }
@@ -84,9 +86,9 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   application.addHook("onRequest", (request, reply, done) => inTurn(request.raw, reply.raw, done));
   ignoreTypeOfNothing(application);
   readStrictly(application);
-  if (!options.users.areRequired) refuseForeignPages(application, new Set(options.allowedHosts));
+  refuseForeignPages(application, options);
   application.addHook("onRequest", (request, reply, done) => {
-    const refusal = identify(request, options.users) ?? refusalOfHeaders(request);
+    const refusal = refusalWhileClosed(request, options) ?? identify(request, options.users) ?? refusalOfHeaders(request);
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });
@@ -123,10 +125,19 @@ function readStrictly(application: HttpApplication): void {
   });
 }
 
-function refuseForeignPages(application: HttpApplication, allowedHosts: ReadonlySet<string>): void {
+function refusalWhileClosed({ url }: FastifyRequest, { isClosed }: ApplicationOptions): QuipuError | undefined {
+  if (isClosed?.() !== true || openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
+  return new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cell");
+}
+
+/** They say what a node waits for. */
+const statusPaths: ReadonlySet<string> = new Set(["/v1/cluster", "/metrics"]);
+
+function refuseForeignPages(application: HttpApplication, { users, allowedHosts }: ApplicationOptions): void {
   application.addHook("onRequest", (request, reply, done) => {
+    if (users.areRequired) return done();
     // Probes and load balancers may use any host name. They only learn that the process answers.
-    const refusal = openPaths.has(pathOf(request.url)) ? undefined : refusalOfPage(request, allowedHosts);
+    const refusal = openPaths.has(pathOf(request.url)) ? undefined : refusalOfPage(request, new Set(allowedHosts?.()));
     if (refusal === undefined) return done();
     void sendProblem(reply, problemOf(new QuipuError("ORIGIN_REFUSED", refusal)));
   });

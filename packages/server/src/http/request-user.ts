@@ -83,7 +83,7 @@ function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError 
   const user = users.find(undefined, token);
   if (user !== undefined) return user;
   return users.areKnown
-    ? new QuipuError("UNAUTHENTICATED", "the token is not known; the nodes of a cell need the same --admin-secret-file")
+    ? new QuipuError("UNAUTHENTICATED", "the token is not known")
     : new QuipuError("OVERLOADED", "the node is loading, and does not know its users yet; retry");
 }
 

@@ -92,6 +92,7 @@ const cellSchema = z
         appliedPosition: position.nullable(),
         lag: count.nullable().describe("Log positions behind the latest commit that this node knows"),
         labels: z.array(z.string()).readonly().exactOptional().describe("Each key=value"),
+        differingSettings: z.array(z.string()).readonly().exactOptional().describe("Settings in which it differs from the cell"),
         roundTripMs: z.number().nullable(),
         resp: address.nullable(),
         http: address.nullable(),
@@ -167,6 +168,23 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
       .exactOptional()
       .describe("Replicas that a bug has stopped while they applied a record"),
     notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),
+    settings: z
+      .object({
+        values: z.record(z.string(), z.string()).describe("Without those that are off or have their default"),
+        warnings: z.array(z.string()).readonly().describe("Where this node and the settings disagree"),
+      })
+      .exactOptional()
+      .describe("The settings that all nodes share; absent: the node does not know them yet"),
+    archive: z
+      .object({
+        lagMs: count.describe("The changes of so much time cannot be restored"),
+        restorableUntilMs: count.nullable().describe("The last moment that can be restored, as read from the archive"),
+        lastBackupMs: count.nullable().describe("When the newest backup of the cell in the same place began"),
+        readAgoMs: count.nullable().describe("How long ago both were read; null: they were not yet"),
+        problem: z.string().nullable().describe("What is missing in the archive, or why it could not be read"),
+      })
+      .exactOptional()
+      .describe("Absent: this node archives nothing"),
     limits: z.record(z.string(), z.number()),
     follows: z
       .object({

@@ -1,17 +1,33 @@
 /** How far the archive of the logs is behind. */
+import type { ArchiveStatus } from "../node-status.ts";
 import { type Family, single } from "./families.ts";
 
 export interface ArchiveFigures {
   readonly lagMs: number;
   readonly gaps: number;
+  readonly status: ArchiveStatus | undefined;
 }
+
+const secondsOf = (ms: number | null | undefined): number | undefined => (typeof ms === "number" ? ms / 1000 : undefined);
 
 export const archiveMetrics: readonly Family<ArchiveFigures>[] = [
   single(
     "gauge",
     "quipu_archive_lag_seconds",
-    "Changes of this time, on shards that this node leads, are not archived yet.",
+    "Changes of this time cannot be restored: this node has not archived them, or it has read that the archive does not go on.",
     ({ lagMs }) => lagMs / 1000,
+  ),
+  single(
+    "gauge",
+    "quipu_archive_restorable_timestamp_seconds",
+    "The last moment that can be restored, as this node has read it from the archive.",
+    ({ status }) => secondsOf(status?.restorableUntilMs),
+  ),
+  single(
+    "gauge",
+    "quipu_backup_last_timestamp_seconds",
+    "When the newest backup of this cell in the place of the archive began.",
+    ({ status }) => secondsOf(status?.lastBackupMs),
   ),
   single(
     "counter",

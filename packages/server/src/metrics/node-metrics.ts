@@ -32,6 +32,12 @@ export const nodeMetrics: readonly Family<NodeStatus>[] = [
   ),
   single(
     "gauge",
+    "quipu_settings_warnings",
+    "Settings of the cell with which this node disagrees, or that a start has left off. quipu status names them.",
+    ({ settings }) => settings?.warnings.length,
+  ),
+  single(
+    "gauge",
     "quipu_node_overloaded",
     "1 while the node refuses changes because a limit is reached.",
     ({ overloaded }) => Number(overloaded),

@@ -21,7 +21,7 @@ const retryMs = 60_000;
 export interface FollowedCountersOptions extends ScarceCountersOptions {
   readonly watched: () => WatchedShards | undefined;
   /** Undefined: the node has no archive. */
-  readonly history?: Pick<HistoryReader, "read"> | undefined;
+  readonly history?: (Pick<HistoryReader, "read"> & { readonly isOff?: boolean }) | undefined;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs">;
 }
 
@@ -93,7 +93,7 @@ export class FollowedCounters {
   #readArchive(counter: FollowedCounter): void {
     const { history, clock } = this.#options;
     const [nowMs, wallMs] = [clock.monotonicMs(), clock.wallMs()];
-    if (history === undefined || counter.archive !== "unread" || nowMs < counter.readAtMs) return;
+    if (history === undefined || history.isOff === true || counter.archive !== "unread" || nowMs < counter.readAtMs) return;
     if (wallMs - counter.known.sinceMs >= dayMs) return;
     counter.archive = "reading";
     const { database, key } = counter;

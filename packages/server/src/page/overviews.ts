@@ -7,9 +7,10 @@ import type { KeyName, OutcomeValue } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
 import { integerText } from "../http/counter-commands.ts";
 import type { OpenTransactions } from "../http/open-transactions.ts";
+import { isArchiveBehind } from "../node-health.ts";
 import type { NodeStatus } from "../node-status.ts";
 import type { User } from "../users/rights.ts";
-import type { CellSection, Overview, StuckTransaction } from "@quipu/page";
+import type { BackupSection, CellSection, Overview, StuckTransaction } from "@quipu/page";
 import { Day, type DayOptions } from "./day.ts";
 import { healthSection } from "./remedies.ts";
 import { Survey, type SurveyOptions } from "./survey.ts";
@@ -129,6 +130,7 @@ export class Overviews {
       user: { name: user.name, isAdmin: user.isAdmin, read: user.rights.read, write: user.rights.write },
       health: healthSection(status),
       cell: cellSection(status),
+      backup: backupSection(status),
       counters: this.#survey.counters(user),
       holds: this.#survey.holds(user),
       transactions: user.isAdmin ? stuckTransactions(this.#options.transactions) : [],
@@ -193,6 +195,14 @@ function stuckTransactions(open: OverviewsOptions["transactions"]): readonly Stu
     if (error instanceof QuipuError) return [];
     throw error;
   }
+}
+
+function backupSection(status: NodeStatus): BackupSection {
+  const { archive } = status;
+  if (archive === undefined) return { state: status.settings?.values["archive"] === undefined && status.follows === undefined ? "off" : "unknown" };
+  if (archive.readAgoMs === null) return { state: "unknown" };
+  const { restorableUntilMs, lastBackupMs } = archive;
+  return { state: "read", restorableUntilMs, lastBackupMs, isBehind: isArchiveBehind(status) };
 }
 
 function cellSection({ version, engine, cell, node, shards, endpoints }: NodeStatus): CellSection {

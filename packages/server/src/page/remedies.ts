@@ -1,5 +1,5 @@
 /** Which command mends a node or its cell, besides the sentence that says what is wrong (node-health.ts). */
-import { healthOf } from "../node-health.ts";
+import { healthOf, warningsOfStatus } from "../node-health.ts";
 import type { NodeStatus } from "../node-status.ts";
 import type { HealthSection, Remedy } from "@quipu/page";
 
@@ -8,7 +8,7 @@ export function healthSection(status: NodeStatus): HealthSection {
   const isWhole = (status.cell?.nodes ?? []).every(
     ({ isReachable, isReady, through }) => isReachable && isReady && through === null,
   );
-  const level = !acceptsChanges ? "bad" : isWhole ? "good" : "warning";
+  const level = !acceptsChanges ? "bad" : isWhole && warningsOfStatus(status).length === 0 ? "good" : "warning";
   return { level, sentence, remedies: remediesOf(status) };
 }
 

@@ -67,6 +67,7 @@ export interface RespDoor {
   readonly port: number;
   readonly connectionCount: number;
   readonly statistics: DoorStatistics;
+  isFlushAllowed: boolean;
   /** From now on, commands go to `replica`. */
   serve(replica: CounterDoor): void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
@@ -105,7 +106,7 @@ class Door implements RespDoor, ConnectionOwner {
   readonly slots: ClientSlots;
   readonly turns: Turns;
   readonly scriptLine: ScriptLine;
-  readonly isFlushAllowed: boolean;
+  isFlushAllowed: boolean;
   readonly idempotencyRetentionMs: number;
   readonly version: string;
   readonly runId: string;

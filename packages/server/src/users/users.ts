@@ -1,5 +1,5 @@
 /**
- * Who may connect. The admin's token is in a file or variable of each node, so that there is a first user. All others are a document of
+ * Who may connect. The admin's token is in a file or variable of each node, so that there is a first user; the settings of the cell have its hash. All others are a document of
  * the replicated state, so a change reaches every node with the log.
  *
  * Tokens have 256 random bits, so their SHA-256 without salt is safe to store: no dictionary has them.
@@ -44,13 +44,9 @@ const entry = new SystemEntry<readonly StoredUser[]>("users", z.array(storedUser
 /** How often the replica's document is looked at. With the replication, changes take effect well within a second. */
 const lookMs = 200;
 
-/** Tells other nodes whether they have the same secrets of admins, and not what these are. */
-export function fingerprintOf(adminSecrets: readonly string[]): string {
-  return hashOf(adminSecrets.map(hashOf).toSorted().join(" ")).slice(0, 8);
-}
-
 export class Users {
-  readonly #adminHashes: readonly string[];
+  readonly #ownHashes: readonly string[];
+  #adminHashes: readonly string[];
   readonly #listeners = new Set<() => void>();
   /** Undefined: not known yet, because the state is not loaded. */
   #stored: readonly StoredUser[] | undefined;
@@ -61,7 +57,13 @@ export class Users {
 
   /** `adminSecrets`: the tokens of the user admin. None: everyone may connect, and do everything. */
   constructor(adminSecrets: readonly string[]) {
-    this.#adminHashes = adminSecrets.map(hashOf);
+    this.#adminHashes = this.#ownHashes = adminSecrets.map(hashOf);
+  }
+
+  /** The tokens of admin that the cell has stored replace those of this node, also for open connections. Undefined: it has none. */
+  useAdminHashes(hashes: readonly string[] | undefined): void {
+    this.#adminHashes = hashes ?? this.#ownHashes;
+    for (const listener of this.#listeners) listener();
   }
 
   /** Clients have to send a token. */
@@ -110,7 +112,8 @@ export class Users {
 
   /** The user as it is now. Undefined: it was removed, or its token was replaced. */
   renewed(user: User): User | undefined {
-    return user.tokenHash === undefined ? user : this.#withHash(user.name, user.tokenHash);
+    if (!this.areRequired) return everyone;
+    return user.tokenHash === undefined ? undefined : this.#withHash(user.name, user.tokenHash);
   }
 
   /** False: users other than the admin are not known yet. */
@@ -218,7 +221,8 @@ function newToken(): string {
   return randomBytes(tokenBytes).toString("hex");
 }
 
-function hashOf(token: string): string {
+/** SHA-256 in hexadecimal digits. */
+export function hashOf(token: string): string {
   return createHash("sha256").update(token).digest("hex");
 }
 

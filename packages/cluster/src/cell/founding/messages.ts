@@ -58,6 +58,8 @@ export interface JoinRequest {
   readonly featureLevelMax: number;
   /** As its operator expects it of the cell; null: not said. */
   readonly shards: number | null;
+  /** What it was started with, in a form that the server defines. The cell refuses a node that lacks one of its secrets. */
+  readonly settings?: string | undefined;
 }
 
 export type JoinReply =
@@ -146,9 +148,12 @@ export function parseFoundingMessage(value: unknown): FoundingMessage | undefine
   }
 }
 
+/** A few addresses, host names and hashes. */
+const settingsCharactersMax = 32 * 1024;
+
 function parseJoinRequest(value: unknown): JoinRequest | undefined {
   if (!isObject(value)) return undefined;
-  const { name, host, port, dialled, labels, featureLevelMax, shards = null } = value;
+  const { name, host, port, dialled, labels, featureLevelMax, shards = null, settings } = value;
   const isSound =
     (name === null || isName(name)) &&
     (host === null || isName(host)) &&
@@ -158,8 +163,9 @@ function parseJoinRequest(value: unknown): JoinRequest | undefined {
     labels.length <= labelsMax &&
     labels.every((label) => isText(label, labelCharactersMax)) &&
     isCount(featureLevelMax) &&
-    (shards === null || isCount(shards));
-  return isSound ? { name, host, port, dialled, labels, featureLevelMax, shards } : undefined;
+    (shards === null || isCount(shards)) &&
+    (settings === undefined || isText(settings, settingsCharactersMax));
+  return isSound ? { name, host, port, dialled, labels, featureLevelMax, shards, settings } : undefined;
 }
 
 function parseJoinReply(type: JoinReply["type"], value: Readonly<Record<string, unknown>>): JoinReply | undefined {

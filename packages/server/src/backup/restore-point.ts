@@ -1,0 +1,114 @@
+/**
+ * Reads from the place of the archive up to which moment a cell can be restored, again and again. A node knows only what it has archived
+ * itself; the place also shows what other nodes have left out.
+ */
+import type { StoredBackup } from "@quipu/cluster";
+import { type Clock, QuipuError } from "@quipu/core";
+import { ArchiveFiles } from "./archive-files.ts";
+import { BackupFiles, type BackupFilesOptions, isUnreadable } from "./backup-files.ts";
+
+export interface RestorePoint {
+  /** Log time up to which `quipu restore` would get. Undefined: there is no backup of this cell. */
+  readonly restorableMs: number | undefined;
+  /** When the newest backup of this cell began, in ms since the epoch. */
+  readonly lastBackupMs: number | undefined;
+  /** What keeps later changes from being restored, or why the place could not be read. */
+  readonly problem: string | undefined;
+}
+
+/** As often as nodes archive. */
+const pauseMsMin = 5_000;
+/** A read lists the whole archive, which takes many seconds if it is large. The pause after it is so many times as long. */
+const pauseFactor = 100;
+const pauseMsMax = 15 * 60_000;
+/** While something is wrong, operators want to see soon that they have mended it. */
+const troubledPauseMsMax = 60_000;
+
+type OwnBackup = StoredBackup & { readonly createdAt: string };
+
+export class RestorePointWatch {
+  /** As of the last read. Undefined: the first one is not over. */
+  point: RestorePoint | undefined;
+  /** For how long the restorable moment had stood still at the last read. No two clocks are compared for it. */
+  stalledMs = 0;
+  /** Resolves to the error of the first read; undefined if it had none. */
+  readonly first: Promise<unknown>;
+  readonly #place: BackupFilesOptions;
+  readonly #cell: string | null;
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  /** By id; a manifest never changes. Undefined: it is of another cell. */
+  #backups = new Map<string, OwnBackup | undefined>();
+  #advancedAtMs: number;
+  #readAtMs: number;
+  #cancel: (() => void) | undefined;
+  #isClosed = false;
+
+  /** `cell`: null for servers in front of a service. */
+  constructor(place: BackupFilesOptions, cell: string | null, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+    this.#place = place;
+    this.#cell = cell;
+    this.#clock = clock;
+    this.#advancedAtMs = this.#readAtMs = clock.monotonicMs();
+    this.first = this.#look();
+  }
+
+  /** How old {@link point} is. */
+  get ageMs(): number {
+    return this.#clock.monotonicMs() - this.#readAtMs;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#cancel?.();
+  }
+
+  async #look(): Promise<unknown> {
+    const beganMs = this.#clock.monotonicMs();
+    const before = this.point;
+    let failure: unknown;
+    try {
+      this.point = await this.#read();
+      this.#readAtMs = beganMs;
+    } catch (error) {
+      failure = error;
+      const problem = error instanceof QuipuError ? error.message : String(error);
+      this.point = { restorableMs: before?.restorableMs, lastBackupMs: before?.lastBackupMs, problem };
+    }
+    const hasAdvanced = (this.point.restorableMs ?? 0) > (before?.restorableMs ?? 0);
+    if (hasAdvanced) this.#advancedAtMs = beganMs;
+    this.stalledMs = beganMs - this.#advancedAtMs;
+    // One read alone does not show that the archive goes on.
+    const isWell = hasAdvanced && before !== undefined && this.point.problem === undefined;
+    const wantedMs = Math.max(pauseMsMin, (this.#clock.monotonicMs() - beganMs) * pauseFactor);
+    const pauseMs = Math.min(wantedMs, isWell ? pauseMsMax : troubledPauseMsMax);
+    if (!this.#isClosed) this.#cancel = this.#clock.setTimer(pauseMs, () => void this.#look());
+    return failure;
+  }
+
+  async #read(): Promise<RestorePoint> {
+    const backup = await this.#newestBackup();
+    if (backup === undefined) {
+      const problem = "this node finds no backup of the cell there; all nodes have to see the same files, with the same key";
+      return { restorableMs: undefined, lastBackupMs: undefined, problem };
+    }
+    const { later, problems } = await new ArchiveFiles({ ...this.#place, cell: this.#cell }).since(backup, Infinity);
+    const restorableMs = (later ?? backup).description.cutMs;
+    return { restorableMs, lastBackupMs: Date.parse(backup.createdAt), problem: problems[0] };
+  }
+
+  async #newestBackup(): Promise<OwnBackup | undefined> {
+    const files = new BackupFiles(this.#place);
+    const backups = new Map<string, OwnBackup | undefined>();
+    for (const id of await files.ids()) {
+      try {
+        const backup = this.#backups.has(id) ? this.#backups.get(id) : await files.open(id);
+        backups.set(id, backup?.description.cell === this.#cell ? backup : undefined);
+      } catch (error) {
+        if (!isUnreadable(error)) throw error;
+      }
+    }
+    this.#backups = backups;
+    const own = [...backups.values()].filter((backup) => backup !== undefined);
+    return own.toSorted((left, right) => left.description.cutMs - right.description.cutMs).at(-1);
+  }
+}
