@@ -37,6 +37,9 @@ tests:
       - { series: 'quipu_state_divergences_total{instance="n1", shard="0"}', values: "1x30" }
       - { series: 'quipu_state_disputed{instance="n1", shard="0"}', values: "0x30" }
       - { series: 'quipu_clock_offset_seconds{instance="n1", shard="0"}', values: "-0.2x30" }
+      - { series: 'quipu_archive_lag_seconds{instance="n1"}', values: "9x30" }
+      - { series: 'quipu_backup_last_timestamp_seconds{instance="n1"}', values: "-86400x60" }
+      - { series: 'quipu_settings_warnings{instance="n1"}', values: "0x60" }
     promql_expr_test:
       - { expr: "ALERTS", eval_time: 25m, exp_samples: [] }
 
@@ -95,3 +98,27 @@ tests:
           - { labels: '{alertname="QuipuStatesDiverged"}', value: 1 }
           - { labels: '{alertname="QuipuShardStopped"}', value: 1 }
           - { labels: '{alertname="QuipuClockWrong"}', value: 1 }
+
+  - name: what would be missing on a bad day raises its alert
+    interval: 1m
+    input_series:
+      - { series: 'quipu_archive_lag_seconds{instance="n1"}', values: "0+60x60" }
+      - { series: 'quipu_archive_restorable_timestamp_seconds{instance="n1"}', values: "30x60" }
+      - { series: 'quipu_backup_last_timestamp_seconds{instance="n1"}', values: "-180000x60" }
+      - { series: 'quipu_settings_warnings{instance="n1"}', values: "1x60" }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="QuipuArchiveBehind"}', value: 1 }
+          - { labels: '{alertname="QuipuBackupOld"}', value: 1 }
+          - { labels: '{alertname="QuipuSettingsDiffer"}', value: 1 }
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: QuipuArchiveBehind
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: warning }
+            exp_annotations:
+              summary: "n1: the archive is 40m 0s behind, and a restore would end at 1970-01-01 00:00:30 +0000 UTC"
+              meaning: If all disks were lost now, so would be the changes since then.
+              action: quipu status says what is missing, or why the place cannot be reached. Ask each node, because each archives the shards that it leads.

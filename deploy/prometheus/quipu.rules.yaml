@@ -151,3 +151,34 @@ groups:
           summary: "the clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
           meaning: Keys expire by the clocks of most nodes. A single server follows its own clock slowly.
           action: Correct the clock, and check the time service (NTP).
+
+      - alert: QuipuArchiveBehind
+        expr: quipu_archive_lag_seconds > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            {{ $labels.instance }}: the archive is {{ $value | humanizeDuration }} behind, and
+            {{ with printf "quipu_archive_restorable_timestamp_seconds{instance='%s'}" $labels.instance | query }}a restore would end at
+            {{ . | first | value | humanizeTimestamp }}{{ else }}nothing can be restored{{ end }}
+          meaning: If all disks were lost now, so would be the changes since then.
+          action: quipu status says what is missing, or why the place cannot be reached. Ask each node, because each archives the shards that it leads.
+
+      - alert: QuipuBackupOld
+        # Twice the default of quipu backup schedule --every.
+        expr: time() - quipu_backup_last_timestamp_seconds > 2 * 86400
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "the last backup that {{ $labels.instance }} finds is {{ $value | humanizeDuration }} old"
+          meaning: A restore has to replay all changes since then, and needs every file of them.
+          action: Start quipu backup schedule with the place of the archive, or look at its output.
+
+      - alert: QuipuSettingsDiffer
+        expr: quipu_settings_warnings > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} disagrees with {{ $value }} settings of its cell"
+          meaning: The node lacks a new secret, or has flags without effect. Or an archive, a webhook or TLS is off since a restore or a restart.
+          action: The first line of quipu status on this node names the setting, and what to do.

@@ -59,6 +59,11 @@ export function isDamage(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "LOG_CORRUPT");
 }
 
+/** For something that is repeated anyway: true if the error is a bug or damage, which no repetition mends. */
+export function isBeyondRetry(error: unknown): boolean {
+  return !(error instanceof QuipuError) || isDamage(error);
+}
+
 export function stopping(): QuipuError {
   return new QuipuError("SHUTTING_DOWN", "the server is stopping");
 }

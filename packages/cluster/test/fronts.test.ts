@@ -74,6 +74,17 @@ describe("numbers", () => {
     expect(await add(twin, "x")).toBe(2);
   });
 
+  test("a node whose register is damaged ends, because it cannot know whether it was retired", async () => {
+    await world.start(world.disk());
+    const { registers } = world.cluster;
+    await registers.compareAndSet("front/1", (await registers.get("front/1"))?.version ?? 0, Uint8Array.of(0xff));
+    const untilMs = world.clock.monotonicMs() + 10_000;
+    await world.until("some checks", () => world.fatal.length > 0 || world.clock.monotonicMs() > untilMs);
+    expect(world.fatal[0]).toMatchObject({ code: "LOG_CORRUPT", message: expect.stringContaining("front/1") });
+    await world.stop();
+    world.fatal.length = 0;
+  });
+
   test("a directory of another log is refused", async () => {
     const disk = world.disk();
     await (await world.start(disk)).stop();

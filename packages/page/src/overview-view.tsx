@@ -221,7 +221,8 @@ function Nodes({ cell, isAdmin }: { readonly cell: CellSection; readonly isAdmin
 }
 
 function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
-  const moment = (ms: number | null): string => (ms === null ? "none" : new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }));
+  const moment = (ms: number | null): string =>
+    ms === null ? "none" : new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
   return (
     <Section title="Backup" isWide note={backup.state === "read" ? "as read from the archive" : undefined}>
       {backup.state === "read" ? (

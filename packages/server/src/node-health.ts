@@ -74,7 +74,9 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
     return { acceptsChanges: false, sentence };
   }
   const healthy =
-    cell === null ? { acceptsChanges: true, sentence: readyText(1, isWell) } : healthOfCell(cell, isKeptByNodes(status), isWell);
+    cell === null
+      ? { acceptsChanges: true, sentence: readyText(1, isWell) }
+      : healthOfCell(cell, isKeptByNodes(status), isWell);
   const health = notice === undefined ? healthy : { ...healthy, sentence: `${healthy.sentence} ${notice}` };
   if (cell === null) return health;
   const only = health.acceptsChanges ? onlyCopyOf(status, cell) : undefined;
@@ -146,7 +148,9 @@ function removedText(removal: string): string {
 
 function readyText(nodes: number, isWell: boolean): string {
   if (!isWell) return `The ${nodes === 1 ? "server" : "cell"} accepts changes, but needs attention.`;
-  return nodes === 1 ? "The server is healthy: it accepts reads and changes." : `The cell is healthy: all ${nodes} nodes are ready.`;
+  return nodes === 1
+    ? "The server is healthy: it accepts reads and changes."
+    : `The cell is healthy: all ${nodes} nodes are ready.`;
 }
 
 function refusing(code: ErrorCode, sentence: string): NodeHealth {

@@ -110,7 +110,18 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
   const history = new HistoryReader(undefined);
   const endMs = (): number => successor.lastChangeMs;
-  const outlets = new Outlets({ core, configuration, settings, opened, history, metrics, httpPort: held.port, endMs, clock, log });
+  const outlets = new Outlets({
+    core,
+    configuration,
+    settings,
+    opened,
+    history,
+    metrics,
+    httpPort: held.port,
+    endMs,
+    clock,
+    log,
+  });
   const status = (isHashed = false): NodeStatus =>
     withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
   metrics.watch(status);
@@ -140,7 +151,9 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   core.announce(endpoints, false);
   closers.add("the archive and the webhook", () => outlets.close());
   closers.add("the settings", () => settings.close());
-  const settled = core.serving.then(() => followSettings(core, settings, options, { ...shared, clients, resp, outlets }));
+  const settled = core.serving.then(() =>
+    followSettings(core, settings, options, { ...shared, clients, resp, outlets }),
+  );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, core, startedMs);
     successor.follow(closers);
@@ -167,7 +180,12 @@ function openCore(options: CoreOptions): Promise<NodeCore> {
   return openCellCore(options);
 }
 
-function withProblems(status: NodeStatus, { sinceMs }: SuccessorWatch, settings: SettingsKeeper, outlets: Outlets): NodeStatus {
+function withProblems(
+  status: NodeStatus,
+  { sinceMs }: SuccessorWatch,
+  settings: SettingsKeeper,
+  outlets: Outlets,
+): NodeStatus {
   const [shared, { archive }] = [settings.status, outlets];
   return {
     ...status,

@@ -3,14 +3,16 @@
  * shorter than in the file.
  */
 import { execFileSync, spawnSync } from "node:child_process";
-import { mkdirSync, readFileSync, statfsSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { type Alert, Prometheus, prometheusMissing } from "@quipu/processes";
 import { loadMachine } from "@quipu/cluster";
 import { CounterMachine } from "@quipu/counters";
 import { ChaosCell, ChildServer, type LocalNode, NodeClock, RawConnection } from "quipudb/testing";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { BackupFiles } from "../src/backup/backup-files.ts";
+import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { LevelStore } from "../src/ports/level-store.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
 import { openLink } from "../src/testing/chaos/peer-proxy.ts";
@@ -20,6 +22,8 @@ import { temporaryDirectory } from "./temporary.ts";
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");
 const rulesText = readFileSync(path.join(deploy, "prometheus/quipu.rules.yaml"), "utf8");
 const root = temporaryDirectory();
+/** Servers that Prometheus is told of while it runs. */
+const laterTargets = path.join(root, "targets.json");
 const secret = "the-secret-of-the-only-admin";
 const patienceMs = 60_000;
 
@@ -203,6 +207,32 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
     }
   });
 
+  test("a server that was started without its webhook, and whose archive is gone", async () => {
+    const [dataDirectory, archive] = [path.join(root, "neglected"), path.join(root, "archive")];
+    const first = await ChildServer.start({
+      dataDirectory,
+      extraArguments: ["--archive", archive, "--webhook", "http://127.0.0.1:1/"],
+      environment: { QUIPU_WEBHOOK_SECRET: `whsec_${Buffer.alloc(32, 7).toString("base64")}` },
+    });
+    onTestFinished(() => first.killNow());
+    // A request for a history lets it archive at once, and then it makes its first backup.
+    await fetch(`${first.httpUrl}/v1/counters/a/history`);
+    const backups = new BackupFiles({ blobs: new DirectoryStore(archive), key: undefined });
+    await expect.poll(() => backups.ids(), { timeout: patienceMs }).toHaveLength(1);
+    await first.stop("SIGTERM");
+    const server = await ChildServer.start({ dataDirectory, extraArguments: ["--archive", archive] });
+    onTestFinished(() => server.killNow());
+    writeFileSync(laterTargets, JSON.stringify([{ targets: [hostOf(server.httpUrl)] }]));
+    await raised("QuipuSettingsDiffer", at({ server }));
+    await raised("QuipuBackupOld", at({ server }));
+    // A file in the place of the directory: nothing can be written there.
+    server.signal("SIGSTOP");
+    rmSync(archive, { recursive: true, maxRetries: 3 });
+    writeFileSync(archive, "");
+    server.signal("SIGCONT");
+    await raised("QuipuArchiveBehind", at({ server }));
+  });
+
   test("no alert of the file was left out", () => {
     const names = [...rulesText.matchAll(/- alert: (\w+)/g)].map(([, name = ""]) => name);
     const tried = hasOwnDisk ? names : names.filter((name) => name !== "QuipuDiskNearlyFull");
@@ -260,7 +290,12 @@ async function startSmall(): Promise<SmallServer> {
 
 function startPrometheus(nodes: readonly string[], small: string): Promise<Prometheus> {
   const rules = path.join(root, "quipu.rules.yaml");
-  const soon = rulesText.replaceAll(/\bfor: \w+/g, "for: 0s").replaceAll("[5m]", "[10s]");
+  const soon = rulesText
+    .replaceAll(/\bfor: \w+/g, "for: 0s")
+    .replaceAll("[5m]", "[10s]")
+    .replace("lag_seconds > 60", "lag_seconds > 8")
+    .replace("> 2 * 86400", "> 2");
+  writeFileSync(laterTargets, "[]");
   // A busy machine would take long to write a thousand records one by one.
   writeFileSync(rules, soon.replace("quipu_follower_lag_records > 1000", "quipu_follower_lag_records > 100"));
   const directory = path.join(root, "prometheus");
@@ -276,6 +311,7 @@ function startPrometheus(nodes: readonly string[], small: string): Promise<Prome
           authorization: { credentials: secret },
           tls_config: { insecure_skip_verify: true },
           static_configs: [{ targets: nodes }, { targets: [small], labels: { __scheme__: "https" } }],
+          file_sd_configs: [{ files: [laterTargets], refresh_interval: "1s" }],
         },
       ],
     },

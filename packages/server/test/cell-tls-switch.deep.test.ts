@@ -33,7 +33,8 @@ test("a running cell is switched to TLS; every acknowledged increment counts onc
     nodes.set(name, await ChildServer.start(options));
   };
   const roll = async (flags: readonly string[]): Promise<void> => {
-    for (const name of names) await start(name, ["--tls", certificates.directory(name), ...flags]);
+    for (const name of names)
+      await start(name, ["--tls", certificates.directory(name), "--change-settings", "tls", ...flags]);
   };
   const addresses = (): string => [...nodes.values()].map((node) => `127.0.0.1:${node.respPort}`).join(",");
 
@@ -62,4 +63,6 @@ test("a running cell is switched to TLS; every acknowledged increment counts onc
   await client.close();
   expect(acknowledged).toBeGreaterThan(100);
   await expect(connect(`quipu://${addresses()}`)).rejects.toMatchObject({ message: /use quipus:/ });
+  const laxer = ["--tls", certificates.directory("n3"), "--tls-optional"];
+  await expect(start("n3", laxer)).rejects.toThrow("this node needs --tls, without --tls-optional");
 });

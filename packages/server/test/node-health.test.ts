@@ -240,6 +240,49 @@ test.each<[NodeStatus, number]>([
   expect(complained).toEqual([]);
 });
 
+const archived = {
+  lagMs: 7_000,
+  restorableUntilMs: 1e12,
+  lastBackupMs: 1e12 - 60_000,
+  readAgoMs: 2_000,
+  problem: null,
+};
+const withArchive = { values: { archive: "/backups" }, warnings: [] };
+
+test.each<[string, Partial<NodeStatus>, number, RegExp]>([
+  [
+    "an archive that goes on",
+    { settings: withArchive, archive: archived },
+    0,
+    /^The server is healthy.*restorable +until 2001-09-09T01:46:40.000Z, as read .* 2 s ago\nlast backup +2001-09-09T01:45:40.000Z\nsettings +archive \/backups/s,
+  ],
+  [
+    "an archive that stands still",
+    { settings: withArchive, archive: { ...archived, lagMs: 61_000, problem: "the store is away" } },
+    1,
+    /^The server accepts changes, but needs attention\. The archive is 61 s behind, .* 2001-09-09T01:46:40.000Z: the store is away/,
+  ],
+  ["a node that lacks the key of the archive", { settings: withArchive }, 1, /attention\. This node archives nothing/],
+  ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*there is no --archive/s],
+  [
+    "another node with other settings",
+    { cell: cellOf([node("n1"), node("n2", { differingSettings: ["login"] }), node("n3")]) },
+    0,
+    /^The cell accepts changes, but needs attention\. The setting login of the cell does not fit n2/,
+  ],
+])("quipu status with %s", async (_, change, code, text) => {
+  status = statusOf(change);
+  const endpoint = http.application.listeningOrigin;
+  const written = vi.spyOn(process.stdout, "write").mockImplementation(() => true);
+  try {
+    const terminal = { stdout: () => undefined, stderr: () => undefined };
+    expect(await runCommandLine(["status", "--endpoint", endpoint], terminal)).toBe(code);
+    expect(written.mock.calls.join("")).toMatch(text);
+  } finally {
+    written.mockRestore();
+  }
+});
+
 test("/metrics shows leaders, unreachable nodes, lag and differing states, and drops nodes that left", async () => {
   const metrics = new Metrics();
   const shards = [shard(0, { divergences: 2 }), shard(1, { leader: null, followers: [], disputed: true })];

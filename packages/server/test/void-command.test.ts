@@ -1,9 +1,10 @@
 /** The leader voids a command only if every member answers that it has not applied it. */
 import type { CellNode } from "@quipu/cluster";
 import { emptyConfiguration, type MemberId, memberOf } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
 import type { ReplicaProgress } from "../src/cell/cell-requests.ts";
-import { voidCommand } from "../src/cell/stopped-replicas.ts";
+import { voidCommand, voidCommandInService } from "../src/cell/stopped-replicas.ts";
 
 const stoppedAt = (position: number, command: string | null): ReplicaProgress => {
   const what = command === null ? "the removal of expired entries" : `command ${command} (add)`;
@@ -52,4 +53,28 @@ test.each([
 
 test("without --accept-loss nothing is stored", async () => {
   expect(await tryVoid([stopped], false)).toContain("repeat with --accept-loss");
+});
+
+test.each([
+  ["the decision", "retire"],
+  ["the retirement", "nothing"],
+])("in front of a service, an error in storing %s says that nodes may be retired", async (_, stored) => {
+  const done: string[] = [];
+  const away = (): Promise<never> => Promise.reject(new QuipuError("NOQUORUM", "etcd has no leader"));
+  const failure = { position: 7, place: { lsn: 7, command: 2 }, what: "command 7/2 (add)" };
+  const replica = { failure, status: { phase: "failed", appliedLsn: 7 } };
+  const node = {
+    openShards: { find: () => replica, entries: () => [[0, replica]] },
+    stopReports: {
+      notStoppedAt: () => Promise.resolve([2, 3]),
+      retire: () => (stored === "retire" ? Promise.resolve(void done.push("retire")) : away()),
+      registers: { get: () => Promise.resolve(void done.push("decide")), compareAndSet: away },
+    },
+  } as unknown as CellNode;
+  const request = { type: "voidCommand", shard: 0, command: "7/2", acceptLoss: true, othersAreLost: true } as const;
+  await expect(voidCommandInService(node, request)).rejects.toMatchObject({
+    code: "NOQUORUM",
+    message: expect.stringMatching(/^etcd has no leader.*node 2, 3 may be given up already.*Repeat/),
+  });
+  expect(done).toEqual(stored === "retire" ? ["retire", "decide"] : []);
 });

@@ -17,7 +17,7 @@ import {
 import { ShardMap } from "@quipu/routing";
 import type { NodeHome } from "../cell/node-home.ts";
 import type { ReplicaLimits } from "../limits.ts";
-import { isTemporary } from "../log-errors.ts";
+import { isBeyondRetry, isTemporary } from "../log-errors.ts";
 import { Recurring } from "../recurring.ts";
 import type { WriterIdentity } from "../replica-options.ts";
 import { SnapshotRepository } from "../snapshot/repository.ts";
@@ -83,9 +83,9 @@ export async function openServiceHome(home: ServiceHomeOptions, surroundings: Su
     return identity;
   };
   const checkRetirement = async (): Promise<void> => {
-    // A service that does not answer is asked again the next time.
-    const retirement = await numbers.retirement(node).catch(() => undefined);
-    if (retirement !== undefined) onFatal(retirement);
+    // A service that does not answer is asked again the next time. With a damaged register, the node could miss its retirement for ever.
+    const end = await numbers.retirement(node).catch((error: unknown) => (isBeyondRetry(error) ? error : undefined));
+    if (end !== undefined) onFatal(end);
   };
   const checks = new Recurring({ clock, random, everyMs: retirementCheckMs, run: checkRetirement });
   return {

@@ -2,9 +2,10 @@
  * Lets nodes in front of a service void a command (decision 0064). They cannot ask each other, so a node whose replica has
  * stopped says so in a register of the service, and looks there for the operator's decision.
  */
-import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { Clock, Random } from "@quipu/core";
 import { type ApplyFailure, linePlaceText } from "@quipu/counters";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
+import { isBeyondRetry } from "../log-errors.ts";
 import { Recurring } from "../recurring.ts";
 import { voidedKey } from "../voided-commands.ts";
 import type { NodeNumbers } from "./node-numbers.ts";
@@ -58,7 +59,7 @@ export class StopReports {
         await this.refresh();
         onChange();
       } catch (error) {
-        if (!(error instanceof QuipuError)) onFatal(error);
+        if (isBeyondRetry(error)) onFatal(error);
       }
     };
     const polls = new Recurring({ clock, random, everyMs: pollMs, run });

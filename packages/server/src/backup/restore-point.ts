@@ -88,7 +88,8 @@ export class RestorePointWatch {
   async #read(): Promise<RestorePoint> {
     const backup = await this.#newestBackup();
     if (backup === undefined) {
-      const problem = "this node finds no backup of the cell there; all nodes have to see the same files, with the same key";
+      const problem =
+        "this node finds no backup of the cell there; all nodes have to see the same files, with the same key";
       return { restorableMs: undefined, lastBackupMs: undefined, problem };
     }
     const { later, problems } = await new ArchiveFiles({ ...this.#place, cell: this.#cell }).since(backup, Infinity);

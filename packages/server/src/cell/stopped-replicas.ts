@@ -90,8 +90,17 @@ export async function voidCommandInService(node: CellNode | undefined, request: 
       "Start each node with this version, and repeat when it has stopped too. If one of them serves, it has applied the command: do not void it. If they are lost for good, add --others-are-lost";
     throw new QuipuError("CONFLICT", `${problem}. ${todo}. Nothing was changed`);
   }
-  if (acceptLoss) await reports.retire(silent);
-  return await decide(reports.registers, request, { ...progress, stopped });
+  if (!acceptLoss || silent.length === 0) return await decide(reports.registers, request, { ...progress, stopped });
+  try {
+    // In this order: after the decision, a node that has applied the command must never serve again, also if this one crashes now.
+    await reports.retire(silent);
+    return await decide(reports.registers, request, { ...progress, stopped });
+  } catch (cause) {
+    if (!(cause instanceof QuipuError)) throw cause;
+    const retired = `node ${silent.slice(0, nodesShownMax).join(", ")} may be given up already, and can then start only with an empty data directory`;
+    const text = `${cause.message}. The command may not be voided yet, but ${retired}. Repeat this request`;
+    throw new QuipuError(cause.code, text, { cause });
+  }
 }
 
 /** Nodes that start with an empty directory each time leave many numbers behind. */

@@ -87,13 +87,19 @@ function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair
   if (readAgoMs === null) return [["restorable", "the archive is being read"]];
   const until = restorableUntilMs === null ? "nothing" : `until ${new Date(restorableUntilMs).toISOString()}`;
   return [
-    ["restorable", `${until}, as read from the archive ${duration(readAgoMs / 1000)} ago${problem === null ? "" : `: ${problem}`}`],
+    [
+      "restorable",
+      `${until}, as read from the archive ${duration(readAgoMs / 1000)} ago${problem === null ? "" : `: ${problem}`}`,
+    ],
     ["last backup", lastBackupMs === null ? "none" : new Date(lastBackupMs).toISOString()],
   ];
 }
 
 function settingLines({ settings }: NodeStatus): readonly Pair[] {
-  return Object.entries(settings?.values ?? {}).map(([name, text], at) => [at === 0 ? "settings" : "", `${name} ${text}`]);
+  return Object.entries(settings?.values ?? {}).map(([name, text], at) => [
+    at === 0 ? "settings" : "",
+    `${name} ${text}`,
+  ]);
 }
 
 /** Explains why log time differs from this machine's clock; undefined if it does not. */

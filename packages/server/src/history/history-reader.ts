@@ -85,7 +85,10 @@ export class HistoryReader {
     });
   }
 
-  #words({ place, keyFile }: ArchiveSettings, { database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion): readonly string[] {
+  #words(
+    { place, keyFile }: ArchiveSettings,
+    { database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion,
+  ): readonly string[] {
     const time = (ms: number): string => new Date(ms).toISOString();
     return [
       ...["history", "--output", "json", "--from", place, "--memory", String(memoryMebibytes), "--base64"],

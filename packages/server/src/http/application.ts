@@ -88,7 +88,8 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   readStrictly(application);
   refuseForeignPages(application, options);
   application.addHook("onRequest", (request, reply, done) => {
-    const refusal = refusalWhileClosed(request, options) ?? identify(request, options.users) ?? refusalOfHeaders(request);
+    const refusal =
+      refusalWhileClosed(request, options) ?? identify(request, options.users) ?? refusalOfHeaders(request);
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });

@@ -92,7 +92,11 @@ const cellSchema = z
         appliedPosition: position.nullable(),
         lag: count.nullable().describe("Log positions behind the latest commit that this node knows"),
         labels: z.array(z.string()).readonly().exactOptional().describe("Each key=value"),
-        differingSettings: z.array(z.string()).readonly().exactOptional().describe("Settings in which it differs from the cell"),
+        differingSettings: z
+          .array(z.string())
+          .readonly()
+          .exactOptional()
+          .describe("Settings in which it differs from the cell"),
         roundTripMs: z.number().nullable(),
         resp: address.nullable(),
         http: address.nullable(),

@@ -8,7 +8,8 @@ export interface ArchiveFigures {
   readonly status: ArchiveStatus | undefined;
 }
 
-const secondsOf = (ms: number | null | undefined): number | undefined => (typeof ms === "number" ? ms / 1000 : undefined);
+const secondsOf = (ms: number | null | undefined): number | undefined =>
+  typeof ms === "number" ? ms / 1000 : undefined;
 
 export const archiveMetrics: readonly Family<ArchiveFigures>[] = [
   single(

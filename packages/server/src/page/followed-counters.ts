@@ -93,7 +93,8 @@ export class FollowedCounters {
   #readArchive(counter: FollowedCounter): void {
     const { history, clock } = this.#options;
     const [nowMs, wallMs] = [clock.monotonicMs(), clock.wallMs()];
-    if (history === undefined || history.isOff === true || counter.archive !== "unread" || nowMs < counter.readAtMs) return;
+    if (history === undefined || history.isOff === true || counter.archive !== "unread" || nowMs < counter.readAtMs)
+      return;
     if (wallMs - counter.known.sinceMs >= dayMs) return;
     counter.archive = "reading";
     const { database, key } = counter;

@@ -199,7 +199,10 @@ function stuckTransactions(open: OverviewsOptions["transactions"]): readonly Stu
 
 function backupSection(status: NodeStatus): BackupSection {
   const { archive } = status;
-  if (archive === undefined) return { state: status.settings?.values["archive"] === undefined && status.follows === undefined ? "off" : "unknown" };
+  if (archive === undefined)
+    return {
+      state: status.settings?.values["archive"] === undefined && status.follows === undefined ? "off" : "unknown",
+    };
   if (archive.readAgoMs === null) return { state: "unknown" };
   const { restorableUntilMs, lastBackupMs } = archive;
   return { state: "read", restorableUntilMs, lastBackupMs, isBehind: isArchiveBehind(status) };

@@ -63,7 +63,10 @@ export class Outlets {
     const late = new Promise<false>((resolve) => (cancel = clock.setTimer(credentialsMsMax, () => resolve(false))));
     if (!(await Promise.race([archive.running.lacksCredentials(), late]).finally(() => cancel()))) return;
     const what = `the cell archives to ${archive.settings.place}, and this node has no credentials for it`;
-    throw new QuipuError("INVALID_CONFIGURATION", `${what}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`);
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      `${what}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`,
+    );
   }
 
   /** Goes on in the background. */
@@ -126,7 +129,9 @@ export class Outlets {
   /** Of several tokens of the admin, the cell may know only some. */
   #wholeCell(): ReturnType<typeof wholeCell> {
     const { configuration, settings, httpPort } = this.#options;
-    const adminSecrets = configuration.adminSecrets.filter((each) => settings.values.login?.includes(hashOf(each)) ?? true);
+    const adminSecrets = configuration.adminSecrets.filter(
+      (each) => settings.values.login?.includes(hashOf(each)) ?? true,
+    );
     return wholeCell({ ...configuration, adminSecrets }, httpPort);
   }
 }

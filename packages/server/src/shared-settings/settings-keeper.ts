@@ -163,7 +163,8 @@ export class SettingsKeeper implements CoreSettings {
   async #look(core: NodeCore): Promise<void> {
     if (!this.#isStored) {
       return await this.#store(core, false).catch((error: unknown) => {
-        if (!isPassing(error)) this.#log.error({ error: String(error) }, "the settings of the cell could not be stored");
+        if (!isPassing(error))
+          this.#log.error({ error: String(error) }, "the settings of the cell could not be stored");
       });
     }
     const known = knownTo(core);

@@ -75,7 +75,10 @@ export function ownSettingsOf(configuration: Configuration): OwnSettings {
     login: adminSecrets.length === 0 ? undefined : sorted(adminSecrets.map(hashOf)),
     tls: tlsLevelOf(configuration),
     // Other nodes have another working directory.
-    archive: archive && { place: isAddress(archive.place) ? archive.place : path.resolve(archive.place), key: archiveKey },
+    archive: archive && {
+      place: isAddress(archive.place) ? archive.place : path.resolve(archive.place),
+      key: archiveKey,
+    },
     webhook: webhook && { url: webhook.url, secrets: webhookSecrets },
     "allow-flush": configuration.allowFlush ? true : undefined,
     "allowed-hosts": allowedHosts.length === 0 ? undefined : sorted(allowedHosts),

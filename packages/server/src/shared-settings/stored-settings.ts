@@ -48,7 +48,8 @@ export function settingsAfterStart(stored: StoredSettings, { own, owner, isFound
   const isOurs = owner !== null && stored.owner === owner;
   const sourceOf = (name: SharedName): SharedValues => {
     if (own.changes.includes(name)) return own.values;
-    if (isOurs) return isFounder && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
+    if (isOurs)
+      return isFounder && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
     // To leave out a flag never ends the need to log in.
     const isInherited = name === "login" || (owner !== null && !notInherited.includes(name));
     return isInherited && own.values[name] === undefined ? stored.values : own.values;

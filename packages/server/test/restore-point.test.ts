@@ -1,0 +1,71 @@
+/** A node reads from the archive up to when its cell can be restored, whichever node has archived it. */
+import path from "node:path";
+import { ChunkBuilder } from "@quipu/cluster";
+import { lsn, QuipuError } from "@quipu/core";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { ArchiveFiles } from "../src/backup/archive-files.ts";
+import { BackupFiles } from "../src/backup/backup-files.ts";
+import { DirectoryStore } from "../src/backup/directory-store.ts";
+import { RestorePointWatch } from "../src/backup/restore-point.ts";
+import { temporaryDirectory } from "./temporary.ts";
+import { until } from "./until.ts";
+
+const cutMs = Date.parse("2026-12-24T18:00:00Z");
+
+test("the moment follows the archive, and stands still when a shard is not archived or the place is away", async () => {
+  const place = { blobs: new DirectoryStore(path.join(temporaryDirectory(), "place")), key: undefined };
+  const backUp = (cell: string, atMs: number): Promise<void> =>
+    new BackupFiles(place).create("1.0.0", new Date(atMs)).finish({
+      ...{ cell, cutMs: atMs, map: { epoch: 1, ranges: [[0, 0, 0]] } },
+      shards: [0, 1].map((shard) => ({ shard, position: 8, stateHash: "0" })),
+    });
+  const archive = async (shard: number, after: number, end: number, untilMs: number): Promise<void> => {
+    const sink = new ArchiveFiles({ ...place, cell: "7" }).sink(shard + 1);
+    const chunk = new ChunkBuilder();
+    chunk.record(lsn(end), Buffer.from("x"));
+    await sink.write(shard, { after, end }, [chunk.take()]);
+    await sink.reaches([{ shard, position: end, untilMs, isPassed: true }]);
+  };
+  let nowMs = 0;
+  const timers: (() => void)[] = [];
+  const setTimer = (delayMs: number, callback: () => void): (() => void) => {
+    timers.push(() => {
+      nowMs += delayMs;
+      callback();
+    });
+    return () => undefined;
+  };
+  const readAgain = async (): Promise<void> => {
+    timers.pop()?.();
+    await until(() => timers.length > 0);
+  };
+
+  await backUp("8", cutMs + 500_000);
+  const watch = new RestorePointWatch(place, "7", { setTimer, monotonicMs: () => nowMs });
+  onTestFinished(() => watch.close());
+  await watch.first;
+  expect(watch.point).toMatchObject({ restorableMs: undefined, problem: expect.stringContaining("no backup") });
+
+  await backUp("7", cutMs);
+  for (const shard of [0, 1]) await archive(shard, 8, 10, cutMs + 5_000);
+  await readAgain();
+  expect(watch.point).toEqual({ restorableMs: cutMs + 5_000, lastBackupMs: cutMs, problem: undefined });
+  expect(watch.stalledMs).toBe(0);
+
+  await archive(0, 10, 12, cutMs + 10_000);
+  await readAgain();
+  expect([watch.point?.restorableMs, watch.stalledMs]).toEqual([cutMs + 5_000, 5_000]);
+
+  await archive(1, 10, 12, cutMs + 15_000);
+  await readAgain();
+  expect([watch.point?.restorableMs, watch.stalledMs]).toEqual([cutMs + 10_000, 0]);
+
+  vi.spyOn(place.blobs, "list").mockRejectedValueOnce(new QuipuError("CONNECTION_LOST", "the store is away"));
+  await readAgain();
+  expect(watch).toMatchObject({ point: { restorableMs: cutMs + 10_000, problem: "the store is away" }, ageMs: 5_000 });
+
+  await archive(0, 20, 22, cutMs + 20_000);
+  await readAgain();
+  expect(watch.point?.problem).toBe("the changes of shard 0 from position 13 to 20 are missing");
+  expect(watch.stalledMs).toBe(10_000);
+});
