@@ -9,7 +9,6 @@ import { Closers } from "./closers.ts";
 import { isLoopback } from "./config/loopback.ts";
 import { DirectoryWatch } from "./directory-watch.ts";
 import type { Configuration } from "./config/settings.ts";
-import { HistoryReader } from "./history/history-reader.ts";
 import { HeldPort } from "./http/held-port.ts";
 import type { HttpDoorOptions } from "./http/http-door.ts";
 import type { Log } from "./log.ts";
@@ -108,20 +107,8 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
-  const history = new HistoryReader(undefined);
-  const endMs = (): number => successor.lastChangeMs;
-  const outlets = new Outlets({
-    core,
-    configuration,
-    settings,
-    opened,
-    history,
-    metrics,
-    httpPort: held.port,
-    endMs,
-    clock,
-    log,
-  });
+  const outlets = new Outlets({ ...options, core, settings, opened, metrics, successor, held, clock });
+  const { history } = outlets;
   const status = (isHashed = false): NodeStatus =>
     withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
   metrics.watch(status);
@@ -131,7 +118,6 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   const doors: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the doors", async () => void (await Promise.all(doors.map((door) => door.close()))));
-  closers.add("the histories", () => history.close());
   const events = new KeyEvents({ shards: () => core.watched, clock });
   const openHttp = async (): Promise<void> => {
     const { startHttpDoor } = await import("./http/http-door.ts");

@@ -5,11 +5,13 @@ import { textOf } from "../backup/base-backup.ts";
 import { wholeCell } from "../backup/own-cell-source.ts";
 import { isAddress } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
-import type { HistoryReader } from "../history/history-reader.ts";
+import { HistoryReader } from "../history/history-reader.ts";
+import type { HeldPort } from "../http/held-port.ts";
 import type { Log } from "../log.ts";
 import type { Metrics } from "../metrics.ts";
 import type { NodeCore } from "../node-core.ts";
 import type { ArchiveStatus } from "../node-status.ts";
+import type { SuccessorWatch } from "../replica-cell/successor.ts";
 import { hashOf } from "../users/users.ts";
 import { warningsOf } from "../webhook/node-warnings.ts";
 import { Webhook } from "../webhook/webhook.ts";
@@ -23,11 +25,10 @@ export interface OutletsOptions {
   readonly settings: SettingsKeeper;
   /** That of the node's own `--archive`, which it has opened before its state. */
   readonly opened: Archive | undefined;
-  readonly history: HistoryReader;
   readonly metrics: Metrics;
-  readonly httpPort: number;
-  /** When the cell has ended, because another one took over. */
-  readonly endMs: () => number;
+  /** For HTTP. */
+  readonly held: Pick<HeldPort, "port">;
+  readonly successor: Pick<SuccessorWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
 }
@@ -36,6 +37,8 @@ export interface OutletsOptions {
 const credentialsMsMax = 4_000;
 
 export class Outlets {
+  /** Reads the archive that is in use. */
+  readonly history: HistoryReader = new HistoryReader(undefined);
   readonly #options: OutletsOptions;
   #archive: { readonly settings: ArchiveSettings; readonly running: ServerArchive } | undefined;
   #webhook: { readonly url: string; readonly running: Webhook } | undefined;
@@ -45,7 +48,7 @@ export class Outlets {
 
   constructor(options: OutletsOptions) {
     this.#options = options;
-    options.history.archiveNow = async () => await this.#archive?.running.archiveNow();
+    this.history.archiveNow = async () => await this.#archive?.running.archiveNow();
   }
 
   /** Undefined: this node archives nothing. */
@@ -78,6 +81,7 @@ export class Outlets {
 
   async close(): Promise<void> {
     this.#isClosed = true;
+    this.history.close();
     await this.#update();
   }
 
@@ -108,30 +112,31 @@ export class Outlets {
   }
 
   async #updateArchive(): Promise<void> {
-    const { core, configuration, settings, opened, history, metrics, endMs, clock, log } = this.#options;
+    const { core, configuration, settings, opened, metrics, successor, clock, log } = this.#options;
     const value = this.#mayRun("archive") ? settings.values.archive : undefined;
     const keyFile = value?.key === undefined ? undefined : archiveKeyFileOf(configuration);
     const wanted = value && { place: value.place, keyFile };
     if (areEqual(wanted, this.#archive?.settings)) return;
     const before = this.#archive;
     this.#archive = undefined;
-    history.archive = undefined;
+    this.history.archive = undefined;
     metrics.watchArchive(undefined);
     await before?.running.close();
     if (wanted === undefined) return;
     const archive = (areEqual(value, settings.own.values.archive) ? opened : undefined) ?? (await Archive.open(wanted));
+    const endMs = (): number => successor.lastChangeMs;
     const running = new ServerArchive(() => archive.follow(core, log, this.#wholeCell(), endMs, clock), clock);
     this.#archive = { settings: wanted, running };
-    history.archive = wanted;
+    this.history.archive = wanted;
     metrics.watchArchive(running);
   }
 
   /** Of several tokens of the admin, the cell may know only some. */
   #wholeCell(): ReturnType<typeof wholeCell> {
-    const { configuration, settings, httpPort } = this.#options;
+    const { configuration, settings, held } = this.#options;
     const adminSecrets = configuration.adminSecrets.filter(
       (each) => settings.values.login?.includes(hashOf(each)) ?? true,
     );
-    return wholeCell({ ...configuration, adminSecrets }, httpPort);
+    return wholeCell({ ...configuration, adminSecrets }, held.port);
   }
 }
