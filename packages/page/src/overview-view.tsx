@@ -229,7 +229,7 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
         <table>
           <tbody>
             <tr>
-              <th scope="row">Last moment that can be restored</th>
+              <th scope="row">Restorable until</th>
               <td class={backup.isBehind ? "number empty" : "number"}>{moment(backup.restorableUntilMs)}</td>
             </tr>
             <tr>

@@ -39,7 +39,8 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
 
 function archiveText({ archive }: NodeStatus): string {
   if (archive === undefined) return "This node archives nothing.";
-  const { restorableUntilMs, lagMs, problem } = archive;
+  const { restorableUntilMs, lagMs, readAgoMs, problem } = archive;
+  if (readAgoMs === null) return `This node cannot read the archive: ${problem ?? "its place does not answer"}.`;
   const what =
     restorableUntilMs === null
       ? "Nothing can be restored from the archive"

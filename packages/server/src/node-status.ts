@@ -176,7 +176,7 @@ export interface ArchiveStatus {
   readonly restorableUntilMs: number | null;
   /** When the newest backup of the cell in the same place began. */
   readonly lastBackupMs: number | null;
-  /** How long ago both were read. Null: the first read is not over. */
+  /** How long ago both were read. Null: no read has succeeded yet. */
   readonly readAgoMs: number | null;
   /** What is missing in the archive, or why it could not be read. */
   readonly problem: string | null;

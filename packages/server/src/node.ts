@@ -29,6 +29,7 @@ import { SettingsKeeper } from "./shared-settings/settings-keeper.ts";
 import { mebibyte, numberOf } from "./shared-settings/shared-values.ts";
 import type { CertificateFiles } from "./tls/certificate-files.ts";
 import { clientsWithoutTls } from "./tls/tls-listener.ts";
+import { LimitController } from "./users/limit-controller.ts";
 import { Users } from "./users/users.ts";
 import { version } from "./version.ts";
 
@@ -143,8 +144,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, core, startedMs);
     successor.follow(closers);
-    closers.add("the users", shared.users.follow(core.door, clock));
-    closers.add("the rules", keepRules({ replica: core.door, clock }));
+    followState(core, shared, clock, closers);
     resp.serve();
     phase = "serving";
   });
@@ -239,6 +239,15 @@ function transactionsOf(core: NodeCore, phase: Phase): NodeCore["transactions"] 
     "OVERLOADED",
     "this node is still starting and has no list of transactions yet; ask another node, or retry later (quipu status)",
   );
+}
+
+/** What the node does from time to time with what is in the replicated state. */
+function followState(core: NodeCore, { users, log }: { readonly users: Users; readonly log: Log }, clock: NodePorts["clock"], closers: Closers): void {
+  const { door: replica } = core;
+  closers.add("the users", users.follow(replica, clock));
+  const limits = new LimitController({ replica, clock, users, log, isInCharge: () => core.leads(0) });
+  closers.add("the limits of users", () => limits.close());
+  closers.add("the rules", keepRules({ replica, clock }));
 }
 
 function clientFigures(

@@ -62,10 +62,10 @@ test("commands, errors, logins, disk and the stages of a write are counted", asy
   expect(value("quipu_disk_free_bytes")).toBeLessThan(value("quipu_disk_size_bytes"));
   expect(value('quipu_disk_used_bytes{part="wal"}')).toBeGreaterThan(0);
   expect(value('quipu_log_engine_info{shard="0",engine="local"}')).toBe(1);
-  // 50 INCR, one SET, two that were refused when they were applied, and the read over HTTP goes another way.
+  // The settings, 50 INCR, one SET, two that were refused when they were applied, and the read over HTTP goes another way.
   for (const stage of ["queue", "commit"]) {
-    expect(value(`quipu_write_stage_duration_seconds_count{stage="${stage}"}`)).toBe(53);
-    expect(value(`quipu_write_stage_duration_seconds_bucket{stage="${stage}",le="+Inf"}`)).toBe(53);
+    expect(value(`quipu_write_stage_duration_seconds_count{stage="${stage}"}`)).toBe(54);
+    expect(value(`quipu_write_stage_duration_seconds_bucket{stage="${stage}",le="+Inf"}`)).toBe(54);
   }
   expect(value('quipu_write_stage_duration_seconds_sum{stage="commit"}')).toBeGreaterThan(0);
   expect(value('quipu_write_stage_duration_seconds_count{stage="reply"}')).toBeGreaterThan(0);

@@ -262,6 +262,12 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
     1,
     /^The server accepts changes, but needs attention\. The archive is 61 s behind, .* 2001-09-09T01:46:40.000Z: the store is away/,
   ],
+  [
+    "an archive that was never reached",
+    { settings: withArchive, archive: { lagMs: 61_000, restorableUntilMs: null, lastBackupMs: null, readAgoMs: null, problem: "no bucket" } },
+    1,
+    /This node cannot read the archive: no bucket.*restorable +not known: no bucket/s,
+  ],
   ["a node that lacks the key of the archive", { settings: withArchive }, 1, /attention\. This node archives nothing/],
   ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*there is no --archive/s],
   [

@@ -14,6 +14,7 @@ import { silentLog } from "../src/log.ts";
 import { healthOf } from "../src/node-health.ts";
 import { openNode, type QuipuNode } from "../src/node.ts";
 import { RawConnection } from "../src/testing/mod.ts";
+import { testCertificates } from "./certificates.ts";
 import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
@@ -145,6 +146,13 @@ test("a change reaches a node that runs, and its open connections; at its next s
   await expect(start("a2", ofSecond)).rejects.toThrow("no --admin-secret-file");
   expect((await start("a2", { ...ofSecond, ...login })).status().settings?.warnings).toEqual([]);
 }, 120_000);
+
+test("a node without certificates is refused by a cell with TLS", async () => {
+  const [ofFirst, ofSecond] = await cellFlags();
+  const tls = (await testCertificates(path.join(root, "certificates"), "n1")).directory("n1");
+  await start("t1", { ...ofFirst, tls });
+  await expect(start("t2", ofSecond)).rejects.toThrow(/uses TLS.*--tls/);
+});
 
 test("a standby needs a login like the cell that it follows, and says that it would not archive", async () => {
   const first = await start("followed", { ...login, archive: path.join(root, "of the followed") });

@@ -159,7 +159,7 @@ export class FollowedArchive {
       lagMs: Math.round(this.lagMs),
       restorableUntilMs: point?.restorableMs ?? null,
       lastBackupMs: point?.lastBackupMs ?? null,
-      readAgoMs: point === undefined ? null : Math.round(ageMs),
+      readAgoMs: ageMs === undefined ? null : Math.round(ageMs),
       problem: point?.problem ?? null,
     };
   }

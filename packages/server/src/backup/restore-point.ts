@@ -39,7 +39,7 @@ export class RestorePointWatch {
   /** By id; a manifest never changes. Undefined: it is of another cell. */
   #backups = new Map<string, OwnBackup | undefined>();
   #advancedAtMs: number;
-  #readAtMs: number;
+  #readAtMs: number | undefined;
   #cancel: (() => void) | undefined;
   #isClosed = false;
 
@@ -48,13 +48,13 @@ export class RestorePointWatch {
     this.#place = place;
     this.#cell = cell;
     this.#clock = clock;
-    this.#advancedAtMs = this.#readAtMs = clock.monotonicMs();
+    this.#advancedAtMs = clock.monotonicMs();
     this.first = this.#look();
   }
 
-  /** How old {@link point} is. */
-  get ageMs(): number {
-    return this.#clock.monotonicMs() - this.#readAtMs;
+  /** How old the moments in {@link point} are. Undefined: no read has succeeded yet. */
+  get ageMs(): number | undefined {
+    return this.#readAtMs === undefined ? undefined : this.#clock.monotonicMs() - this.#readAtMs;
   }
 
   close(): void {

@@ -84,7 +84,7 @@ function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair
     return [["restorable", isOff ? "only from your own backups: there is no --archive" : "not known to this node"]];
   }
   const { restorableUntilMs, lastBackupMs, readAgoMs, problem } = archive;
-  if (readAgoMs === null) return [["restorable", "the archive is being read"]];
+  if (readAgoMs === null) return [["restorable", `not known: ${problem ?? "the archive is being read"}`]];
   const until = restorableUntilMs === null ? "nothing" : `until ${new Date(restorableUntilMs).toISOString()}`;
   return [
     [

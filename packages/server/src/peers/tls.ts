@@ -44,14 +44,12 @@ export function createPeerServer(
   const server = tls.createServer(options, (socket) => handlers.onSocket(socket));
   settings.onRenewal?.(() => server.setSecureContext(current()));
   server.on("tlsClientError", (error, socket) => handlers.onTlsFailure(error, socket));
-  if (settings.isOptional === true) {
-    tellApart(
-      server,
-      handshakeTimeout,
-      () => true,
-      (socket) => handlers.onSocket(socket),
-    );
-  }
+  const onPlainText = (socket: Socket): void => {
+    if (settings.isOptional === true) return handlers.onSocket(socket);
+    handlers.onTlsFailure(new Error(onlyThisUsesTls), socket);
+  };
+  const admit = (): boolean => true;
+  tellApart(server, handshakeTimeout, admit, onPlainText);
   return server;
 }
 
