@@ -242,7 +242,12 @@ function transactionsOf(core: NodeCore, phase: Phase): NodeCore["transactions"] 
 }
 
 /** What the node does from time to time with what is in the replicated state. */
-function followState(core: NodeCore, { users, log }: { readonly users: Users; readonly log: Log }, clock: NodePorts["clock"], closers: Closers): void {
+function followState(
+  core: NodeCore,
+  { users, log }: { readonly users: Users; readonly log: Log },
+  clock: NodePorts["clock"],
+  closers: Closers,
+): void {
   const { door: replica } = core;
   closers.add("the users", users.follow(replica, clock));
   const limits = new LimitController({ replica, clock, users, log, isInCharge: () => core.leads(0) });

@@ -264,7 +264,10 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
   ],
   [
     "an archive that was never reached",
-    { settings: withArchive, archive: { lagMs: 61_000, restorableUntilMs: null, lastBackupMs: null, readAgoMs: null, problem: "no bucket" } },
+    {
+      settings: withArchive,
+      archive: { lagMs: 61_000, restorableUntilMs: null, lastBackupMs: null, readAgoMs: null, problem: "no bucket" },
+    },
     1,
     /This node cannot read the archive: no bucket.*restorable +not known: no bucket/s,
   ],

@@ -48,7 +48,10 @@ export async function openJoiningLink(
       const problem = transport.peers().find((peer) => peer.name === seed)?.problem;
       if (problem === undefined) return undefined;
       const text = problem.replaceAll(name, "this node");
-      return { text, isRefusal: /^refused: |^wrong cell secret|^no common version|^the other node uses TLS/.test(text) };
+      return {
+        text,
+        isRefusal: /^refused: |^wrong cell secret|^no common version|^the other node uses TLS/.test(text),
+      };
     },
   };
   const close = async (): Promise<void> => {

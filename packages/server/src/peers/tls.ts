@@ -22,6 +22,8 @@ export interface PeerTlsSettings {
 const minVersion = "TLSv1.3";
 const bindingLabel = "EXPORTER-quipu-peer-link";
 const bindingBytes = 32;
+/** A record with the fatal alert unexpected_message (RFC 8446 §6). */
+const unexpectedMessageAlert = Uint8Array.of(0x15, 0x03, 0x03, 0, 2, 2, 10);
 const nothing = new Uint8Array(0);
 
 export interface DoorHandlers {
@@ -46,7 +48,11 @@ export function createPeerServer(
   server.on("tlsClientError", (error, socket) => handlers.onTlsFailure(error, socket));
   const onPlainText = (socket: Socket): void => {
     if (settings.isOptional === true) return handlers.onSocket(socket);
-    handlers.onTlsFailure(new Error(onlyThisUsesTls), socket);
+    // From the alert, the other node learns what it lacks.
+    socket.end(unexpectedMessageAlert, () => {
+      handlers.onTlsFailure(new Error(onlyThisUsesTls), socket);
+      socket.destroy();
+    });
   };
   const admit = (): boolean => true;
   tellApart(server, handshakeTimeout, admit, onPlainText);
@@ -62,9 +68,9 @@ export function dialPeer(address: PeerAddress, settings: PeerTlsSettings | undef
   return tls.connect({ host, port, key, cert, ca, minVersion, checkServerIdentity: () => undefined }, onReady);
 }
 
-/** First bytes of a TLS connection: a record with a handshake (RFC 8446 §5.1). */
+/** First bytes of a TLS connection: a record with a handshake or an alert (RFC 8446 §5.1). */
 export function beginsTls(bytes: Uint8Array): boolean {
-  return bytes[0] === 0x16 && bytes[1] === 0x03;
+  return (bytes[0] === 0x16 || bytes[0] === 0x15) && bytes[1] === 0x03;
 }
 
 export const onlyOtherUsesTls = "the other node uses TLS, and this one does not: give both --tls, or neither";
