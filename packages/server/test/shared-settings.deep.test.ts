@@ -105,9 +105,10 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   // What the status names can be restored.
   const at = first.status().archive?.restorableUntilMs ?? 0;
   const place = { blobs: new DirectoryStore(archive), key: Buffer.from("k".repeat(64)) };
-  await new RestoreChoice(place, { from: archive, at }).use(({ backup }) =>
-    restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup),
-  );
+  await new RestoreChoice(place, { from: archive }).use(({ backup }) => {
+    expect(backup.description.cutMs).toBeGreaterThanOrEqual(at);
+    return restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup);
+  });
   await expect(start("restored", {})).rejects.toThrow("no --admin-secret-file");
   const restored = await start("restored", login);
   expect(await (await connectTo(restored, token))("GET stock:1")).toBe('"5"');

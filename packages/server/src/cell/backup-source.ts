@@ -5,7 +5,8 @@ import { cellText } from "../peers/handshake.ts";
 
 /** `cell`: as for {@link backupSourceOf}. */
 export function isLedBy(node: CellNode | undefined, cell: number | undefined, shard: number): boolean {
-  return node !== undefined && (cell === undefined || node.leadershipOf(shard).role === "leader");
+  // A replica that takes over is asked while its new node still opens the logs.
+  return node?.openShards !== undefined && (cell === undefined || node.leadershipOf(shard).role === "leader");
 }
 
 /** `cell`: undefined on a node in front of a service. The result is undefined while the node does not serve. */
