@@ -9,6 +9,7 @@ export {
   type Command,
   type OnceCommand,
   costOf,
+  costOfKeys,
   operationsOf,
   type SessionCommand,
   type TransactionCommand,
