@@ -91,6 +91,13 @@ describe.skipIf(!hasOpenssl())("TLS between nodes", () => {
     await until(() => says(n1, /^this node uses TLS/) && says(n2, /^the other node uses TLS/));
   });
 
+  test("a node without TLS that dials one with TLS learns why it is refused", async () => {
+    const n1 = await startNode("n1", { tls: certificates(directory, "dialled") });
+    const plain = await startNode("n2", { peers: new Map([["n1", addressOf(n1)]]) });
+    await until(() => plain.status("n1")?.problem !== undefined);
+    expect(plain.status("n1")?.problem).toMatch(/^the other node uses TLS.*--tls/);
+  });
+
   test("a cell is switched to TLS node by node, and no two nodes lose each other for good", async () => {
     const tls = certificates(directory, "switched");
     const optional = { ...tls, isOptional: true };

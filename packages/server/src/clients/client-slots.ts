@@ -19,10 +19,9 @@ export const clientsMaxDefault = 10_000;
 
 export class ClientSlots {
   /** Maximum for all ports together. */
-  readonly max: number;
+  max: number;
   /** The ports report here which of their connections log in. */
   readonly unauthenticated: UnauthenticatedConnections;
-  readonly #httpOnly: number;
   readonly #httpSockets = new WeakSet<Duplex>();
   #resp = 0;
   #http = 0;
@@ -30,7 +29,10 @@ export class ClientSlots {
   constructor(max: number, unauthenticated: UnauthenticatedConnections = new UnauthenticatedConnections()) {
     this.max = max;
     this.unauthenticated = unauthenticated;
-    this.#httpOnly = Math.min(httpOnlyMax, Math.floor(max / 8));
+  }
+
+  get #httpOnly(): number {
+    return Math.min(httpOnlyMax, Math.floor(this.max / 8));
   }
 
   /** How many Redis clients there may be now: HTTP clients have their own part, and may have taken more. */

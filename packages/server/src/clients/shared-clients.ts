@@ -14,14 +14,8 @@ export interface SharedClients {
   readonly turns: Turns;
 }
 
-/** `isLoading`: true while the node cannot check logins, so that clients have to wait. */
-export function shareClients(
-  configuration: Configuration,
-  log: Log,
-  clock: Clock,
-  isLoading: () => boolean = () => false,
-): SharedClients {
-  const { clientsMax: wanted, clientMemoryBytes, cell } = configuration;
+/** As many as are wanted, or as the process can open files for. */
+export function possibleClients(wanted: number, { cell }: Configuration, log: Log): number {
   const descriptors = descriptorLimit();
   const clientsMax = clientsMaxWithin(wanted, descriptors, cell !== undefined);
   if (clientsMax < wanted) {
@@ -30,7 +24,18 @@ export function shareClients(
       "the limit on open files allows fewer clients than --max-clients: raise it (ulimit -n)",
     );
   }
-  const memory = new ClientMemory(clientMemoryBytes);
+  return clientsMax;
+}
+
+/** `isLoading`: true while the node cannot check logins, so that clients have to wait. */
+export function shareClients(
+  configuration: Configuration,
+  log: Log,
+  clock: Clock,
+  isLoading: () => boolean = () => false,
+): SharedClients {
+  const clientsMax = possibleClients(configuration.clientsMax, configuration, log);
+  const memory = new ClientMemory(configuration.clientMemoryBytes);
   const text = "clients used too much memory (--client-memory-mebibytes): disconnected the one that used most";
   const eviction = new RareWarning(log, clock, text);
   memory.onEviction = (heldBytes) =>

@@ -2,7 +2,7 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import swaggerPlugin from "@fastify/swagger";
 import { QuipuError } from "@quipu/core";
-import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance } from "fastify";
+import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyRequest } from "fastify";
 import {
   jsonSchemaTransform,
   jsonSchemaTransformObject,
@@ -48,7 +48,9 @@ export interface ApplicationOptions {
   /** The limits for all clients of the process. */
   readonly clients?: HttpClients;
   /** Host names, in lower case, from which web pages may use the server, besides those of the machine itself. */
-  readonly allowedHosts?: readonly string[];
+  readonly allowedHosts?: () => readonly string[];
+  /** True while the node has a state, but does not know yet who may read it. */
+  readonly isClosed?: () => boolean;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
 }
@@ -85,7 +87,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   application.addHook("onRequest", (request, reply, done) => inTurn(request.raw, reply.raw, done));
   ignoreTypeOfNothing(application);
   readStrictly(application);
-  if (!options.users.areRequired) refuseForeignPages(application, new Set(options.allowedHosts));
+  refuseForeignPages(application, options);
   authenticate(application, options, clients);
   await registerOpenApi(application, options.users);
   return application;
@@ -95,11 +97,15 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
  * A connection has logged in with its first request that has a valid token. The reply to a request without one closes the
  * connection, so that its body is not awaited. The gateway relies on that too.
  */
-function authenticate(application: HttpApplication, { users, log }: ApplicationOptions, { slots }: HttpClients): void {
+function authenticate(application: HttpApplication, options: ApplicationOptions, { slots }: HttpClients): void {
+  const { users, log } = options;
   const failedLogins = new RareWarning(log, new NodeClock(), failedLoginWarning);
   application.addHook("onRequest", (request, reply, done) => {
     const refusal =
-      identify(request, users) ?? countConnection(request, reply, users, slots.max) ?? refusalOfHeaders(request);
+      refusalWhileClosed(request, options) ??
+      identify(request, users) ??
+      countConnection(request, reply, users, slots.max) ??
+      refusalOfHeaders(request);
     const { socket, headers } = request.raw;
     if (hasUser(request) || !users.areRequired) slots.unauthenticated.loggedIn(socket);
     else void reply.header("connection", "close");
@@ -146,10 +152,19 @@ function readStrictly(application: HttpApplication): void {
   });
 }
 
-function refuseForeignPages(application: HttpApplication, allowedHosts: ReadonlySet<string>): void {
+function refusalWhileClosed({ url }: FastifyRequest, { isClosed }: ApplicationOptions): QuipuError | undefined {
+  if (isClosed?.() !== true || openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
+  return new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cell");
+}
+
+/** They say what a node waits for. */
+const statusPaths: ReadonlySet<string> = new Set(["/v1/cluster", "/metrics"]);
+
+function refuseForeignPages(application: HttpApplication, { users, allowedHosts }: ApplicationOptions): void {
   application.addHook("onRequest", (request, reply, done) => {
+    if (users.areRequired) return done();
     // Probes and load balancers may use any host name. They only learn that the process answers.
-    const refusal = openPaths.has(pathOf(request.url)) ? undefined : refusalOfPage(request, allowedHosts);
+    const refusal = openPaths.has(pathOf(request.url)) ? undefined : refusalOfPage(request, new Set(allowedHosts?.()));
     if (refusal === undefined) return done();
     void sendProblem(reply, problemOf(new QuipuError("ORIGIN_REFUSED", refusal)));
   });
