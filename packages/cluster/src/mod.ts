@@ -27,7 +27,7 @@ export { isTemporary } from "./log-errors.ts";
 export type { BusyKey } from "./key-sampler.ts";
 export { LogClock } from "./log-clock.ts";
 export type {
-  BackupMutation,
+  ArchiveMutation, BackupMutation,
   EventMutation,
   CellMutation,
   CheckpointerMutation,
@@ -140,12 +140,13 @@ export {
   stateName,
   type StoredBackup,
 } from "./backup/backup.ts";
+export { type ArchivedPiece, firstMissing, mergeRanges } from "./backup/archived-ranges.ts";
 export {
-  type ArchivedPiece,
   type ArchiveReach,
   type ArchiveSink,
   LogArchiver,
   type LogArchiverOptions,
+  type SharedArchive,
 } from "./backup/archiver.ts";
 export { ChunkBuilder, entriesOf, lastPositionOf, recordsOf } from "./backup/content.ts";
 export { createBackup } from "./backup/create.ts";

@@ -79,6 +79,13 @@ export type BackupMutation =
   /** A replica cell that is behind takes over at the moment of its own latest record, although it could have everything. */
   | "replica-finishes-behind";
 
+/** Of the archive. */
+export type ArchiveMutation =
+  /** A replica that does not lead stores nothing, also if the leader lacks records, or before it goes. */
+  | "only-leaders-archive"
+  /** A sealed segment of a log is deleted as soon as all replicas have the state above it. */
+  | "segment-dropped-before-archived";
+
 export type FoundingMutation =
   /** The coordinator commits when it has itself accepted: the others may never have heard of the cell. */
   | "commit-before-all-accepted"

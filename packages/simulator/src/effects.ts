@@ -10,6 +10,7 @@ export type Effect =
   | "node left the cell"
   | "log switched"
   | "backup restored"
+  | "archive complete"
   | "standby took over"
   | "lost batches refused"
   | "rules changed"

@@ -42,6 +42,7 @@ export type CheckName =
   | "queue-too-long"
   | "not-converged"
   | "placement"
+  | "archive"
   | "linearizability"
   | "lock"
   | "hash"

@@ -69,6 +69,16 @@ export class RecordHistory {
     return this.#lastLsn;
   }
 
+  /** The log begins above this position. */
+  get firstLsn(): number {
+    return this.#firstLsn;
+  }
+
+  /** Those that had a record, ascending. */
+  get positions(): readonly number[] {
+    return [...this.#records.keys()];
+  }
+
   /** Number of positions that had a record. */
   get length(): number {
     return this.#records.size;

@@ -11,7 +11,7 @@ test.each(Object.entries(isPossible))("at least one seed in thirty allows: %s", 
   expect(drawn.filter(allows).length).toBeGreaterThan(drawn.length / 30);
 });
 
-test("every two features meet in some seed, except that a service loses batches only where logs stay", () => {
+test("every two features meet in some seed, except that a service loses batches only where logs stay and nobody archives", () => {
   const effects = Object.entries(isPossible);
   const apart = effects.flatMap(([name, allows], at) => {
     const others = effects.slice(at + 1).filter(([, also]) => !drawn.some((swarm) => allows(swarm) && also(swarm)));
@@ -22,6 +22,7 @@ test("every two features meet in some seed, except that a service loses batches 
     "planner changed a placement / lost batches refused",
     "node left the cell / lost batches refused",
     "log switched / lost batches refused",
+    "archive complete / lost batches refused",
   ]);
 });
 

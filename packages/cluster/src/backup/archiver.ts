@@ -1,21 +1,17 @@
 /**
- * Archives the logs of the shards that this node leads, a few seconds after they are written (decision 0045).
+ * Archives the logs of a node's shards, a few seconds after they are written (decisions 0045, 0071).
  *
- * Every node keeps the log of the last minute, also where another one leads, so that it can go on if it becomes the leader. It does not know
- * how far the last leader came: pieces may overlap, and each says what it covers.
+ * The leader of a shard stores its new records. But a leader may have begun with a snapshot, and then it lacks the records before. So every replica
+ * keeps its log until it has read in the archive that the records are there, and stores what stays missing. Pieces may overlap.
  */
-import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type Clock, lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";
-import type { Replica } from "../replica.ts";
+import { isLogBeginning } from "../cell/split-keeper.ts";
+import type { ArchiveMutation } from "../mutation.ts";
+import { type ArchivedPiece, firstMissing, mergeRanges } from "./archived-ranges.ts";
 import { ChunkBuilder } from "./content.ts";
 import { type LogPiece, readSome } from "./log-reader.ts";
-
-/** The records above `after`, up to `end`. */
-export interface ArchivedPiece {
-  readonly after: number;
-  readonly end: number;
-}
 
 /**
  * The archive has all records of the shard that were written before `untilMs`, by the clock of the node. The last one is at `position`.
@@ -26,18 +22,21 @@ export interface ArchiveReach {
   readonly untilMs: number;
   /** True if the log time of the shard has passed `untilMs`. Then it does not matter if clocks differ. */
   readonly isPassed?: boolean | undefined;
+  /** What no replica needs to keep any more, as far as the node knows: it is archived, or has been reported as a gap. */
+  readonly ranges?: readonly ArchivedPiece[] | undefined;
 }
 
 /** Rejects if the place cannot be reached; it is tried again. */
 export interface ArchiveSink {
   write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void>;
-  /** Of the shards that this node leads. What it has said of others before stays true. */
+  /** What the node has said of other shards before stays true. */
   reaches(reaches: readonly ArchiveReach[]): Promise<void>;
-  /**
-   * The last record of the shard that any node has archived; less than `enough` only if there is none up to there. Undefined: there is nothing of the
-   * shard. Absent: nobody else has archived anything.
-   */
-  endOf?(shard: number, enough: number): Promise<number | undefined>;
+}
+
+/** The archive to which all nodes of a cell write. */
+export interface SharedArchive extends ArchiveSink {
+  /** What each node has said last of each shard. */
+  readReaches(): Promise<readonly ArchiveReach[]>;
 }
 
 export interface LogArchiverOptions {
@@ -46,56 +45,96 @@ export interface LogArchiverOptions {
   readonly leads: (shard: number) => boolean;
   /** Resolves when this node has applied everything that was acknowledged before the call, as a quorum confirms. */
   readonly catchUp: (shard: number) => Promise<unknown>;
-  readonly sink: ArchiveSink;
+  readonly sink: SharedArchive;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly intervalMs?: number;
+  readonly times?: ArchiveTimes;
   /** Gets every error, also unexpected ones: an archive that fails must not end a server that counts. */
   readonly onFailure: (error: unknown) => void;
-  /** Records were trimmed before they were archived: only a new backup goes beyond this. */
+  /** No replica has records that the archive lacks: only a new backup goes beyond this. */
   readonly onGap: (shard: number) => void;
   /** The archive begins in the middle of a log: only a backup from now on leads to what it has. */
   readonly onLateBeginning?: (shard: number) => void;
+  /** Tests only. */
+  readonly mutation?: ArchiveMutation | undefined;
 }
 
-/** What can be lost with the whole cell, and how often a store is asked. */
-const intervalMsDefault = 5_000;
-/** Longer than a leader is away before another one has taken over, and has archived something. */
-const keptMs = 60_000;
+export interface ArchiveTimes {
+  /** Between two rounds: what can be lost with the whole cell, and how often a store is asked. */
+  readonly intervalMs: number;
+  /** How long a leader waits for other replicas to store records that it lacks. They need two looks. */
+  readonly gapMs: number;
+  /** How long a move waits for the archive. After that, a cell that can repair itself matters more. */
+  readonly handOverMs: number;
+}
+
+const defaultTimes: ArchiveTimes = { intervalMs: 5_000, gapMs: 120_000, handOverMs: 300_000 };
+/** Followers look at the archive in one of so many rounds: it takes a request for each node. */
+const roundsPerLook = 6;
 /** The last changes are archived in milliseconds, unless the place does not answer. Supervisors kill a server that stops for too long. */
 const closeMsMax = 5_000;
 /** A leader that has its quorum needs one round trip. */
 const confirmMsMax = 1_000;
+/** A log that is closed, or does not know yet what is committed, delivers nothing. */
+const readMsMax = 5_000;
+/** A move asks twice a second whether a replica may go. After a longer pause, it is another move. */
+const askedAgainMsMax = 2_000;
 /** Records in memory at a time. */
 const pieceBytesMax = 8 * 1024 * 1024;
-/** The log is kept from this position on. 0: from the oldest that it has. */
-interface Mark {
-  readonly atMs: number;
-  readonly position: number;
-  readonly release: () => void;
+
+/** How far this node is with one shard. It stays if the replica goes, because it may come back. */
+interface Progress {
+  /** As in {@link ArchiveReach}; merged. */
+  ranges: readonly ArchivedPiece[];
+  /** The log is kept above this position. */
+  kept: { readonly position: number; readonly release: () => void };
+  /** Of the records up to here, the archive has all that this replica has. */
+  offeredUpTo: number;
+  /** What the replica had applied at its last look as a follower. */
+  appliedAtLook: number;
+  /** This node led the shard in its last round. */
+  hasLed: boolean;
+  /** Everything that was acknowledged before this time is applied here. */
+  confirmedMs?: number;
+  /** Records up to `upTo` are missing, and the leader waits for other replicas to store them. */
+  awaited?: { readonly upTo: number; sinceMs: number } | undefined;
+  /** The replica is to go as soon as its log is archived up to `upTo`. Undefined there: its state is not loaded yet. */
+  leaving?: { upTo: number | undefined; readonly sinceMs: number; askedMs: number } | undefined;
+}
+
+interface Round {
+  /** `look`: followers look at the archive too. `last`: they store all that is missing there. */
+  readonly kind: "plain" | "look" | "last";
+  /** What all nodes have said; read once, if it is needed. */
+  said?: readonly ArchiveReach[];
+  /** By shard: the new {@link Progress.offeredUpTo}, once the round is stored. */
+  readonly offered: Map<number, number>;
+  /** The archive will have everything that was acknowledged before the round, of the shards that this node leads. */
+  isComplete: boolean;
 }
 
 export class LogArchiver {
   readonly #options: LogArchiverOptions;
-  /** Of each shard, the oldest first; at least one. */
-  readonly #marks = new Map<number, Mark[]>();
-  /** Shards that this node has archived without a break: nobody else has since. */
-  readonly #led = new Set<number>();
-  /** By shard: everything that was acknowledged before this time is applied here. */
-  readonly #confirmedMs = new Map<number, number>();
+  readonly #times: ArchiveTimes;
+  readonly #progress = new Map<number, Progress>();
+  /** By shard: what the other nodes cannot read yet. */
+  readonly #unsaid = new Map<number, ArchiveReach>();
   #cancelTimer: (() => void) | undefined;
   #running: Promise<void> = Promise.resolve();
+  #ticks = 0;
   #isClosed = false;
   #isGivenUp = false;
   /** Everything that was acknowledged here before is archived. */
   #archivedMs: number;
+  /** Since then, every round has failed. */
+  #failingSinceMs: number | undefined;
   gaps = 0;
 
   constructor(options: LogArchiverOptions) {
     this.#options = options;
+    this.#times = options.times ?? defaultTimes;
     this.#archivedMs = options.clock.monotonicMs();
-    options.shards.keepNewLogs();
-    // Before the first checkpoint trims what was not archived in the last life of the process.
-    for (const [shard] of options.shards.entries()) this.#marksOf(shard);
+    options.shards.archiveWith(this);
+    for (const [shard] of options.shards.entries()) this.#progressOf(shard);
     this.#tickLater();
   }
 
@@ -104,151 +143,233 @@ export class LogArchiver {
     return this.#options.clock.monotonicMs() - this.#archivedMs;
   }
 
+  /** Whether a sealed segment that ends at `upTo` may be deleted on all nodes. */
+  mayDrop(shard: number, upTo: number): boolean {
+    if (this.#options.mutation === "segment-dropped-before-archived") return true;
+    return upTo <= this.#progressOf(shard).kept.position || this.#isOverdue(this.#failingSinceMs);
+  }
+
+  /** Whether the replica may go, because the archive has what it had applied at the first call. If not, that is stored now: ask again. */
+  mayLeave(shard: number): boolean {
+    const { clock, shards, mutation } = this.#options;
+    if (mutation === "only-leaders-archive" || shards.find(shard) === undefined) return true;
+    const progress = this.#progressOf(shard);
+    const nowMs = clock.monotonicMs();
+    const before = nowMs - (progress.leaving?.askedMs ?? -Infinity) <= askedAgainMsMax ? progress.leaving : undefined;
+    const leaving = before ?? { upTo: undefined, sinceMs: nowMs, askedMs: nowMs };
+    leaving.upTo ??= this.#appliedOf(shard)?.position;
+    leaving.askedMs = nowMs;
+    const isArchived = progress.offeredUpTo >= (leaving.upTo ?? Infinity);
+    const mayLeave = isArchived || this.#isOverdue(leaving.sinceMs) || this.#isOverdue(this.#failingSinceMs);
+    progress.leaving = mayLeave ? undefined : leaving;
+    if (!mayLeave && before === undefined) void this.archiveNow();
+    return mayLeave;
+  }
+
+  #isOverdue(sinceMs: number | undefined): boolean {
+    return sinceMs !== undefined && this.#options.clock.monotonicMs() - sinceMs >= this.#times.handOverMs;
+  }
+
   /** Archives what was written until now. Resolves also if the place cannot be reached. */
-  async archiveNow(): Promise<void> {
-    const running = this.#running.then(() => (this.#isClosed ? undefined : this.#archive()));
-    this.#running = running;
-    await running;
+  archiveNow(): Promise<void> {
+    return this.#enqueue("plain");
   }
 
   /** Archives what was written last. If the place cannot be reached, the log stays, and the next start does it. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancelTimer?.();
-    let cancel = (): void => undefined;
-    const late = new Promise<void>((resolve) => (cancel = this.#options.clock.setTimer(closeMsMax, resolve)));
-    await Promise.race([this.#running.then(() => this.#archive()), late]);
-    cancel();
+    const finish = async (): Promise<void> => {
+      await this.#running;
+      await this.#archive("plain");
+      // The node may never come back.
+      if (this.#failingSinceMs === undefined) await this.#archive("last");
+    };
+    await this.#within(closeMsMax, finish());
     this.#isGivenUp = true;
   }
 
+  #enqueue(kind: Round["kind"]): Promise<void> {
+    this.#running = this.#running.then(() => (this.#isClosed ? undefined : this.#archive(kind)));
+    return this.#running;
+  }
+
   #tickLater(): void {
-    this.#cancelTimer = this.#options.clock.setTimer(this.#options.intervalMs ?? intervalMsDefault, () => {
-      void this.archiveNow().then(() => {
+    this.#cancelTimer = this.#options.clock.setTimer(this.#times.intervalMs, () => {
+      void this.#enqueue(this.#ticks++ % roundsPerLook === 0 ? "look" : "plain").then(() => {
         if (!this.#isClosed) this.#tickLater();
       });
     });
   }
 
-  async #archive(): Promise<void> {
-    const { shards, clock, sink, leads, onFailure } = this.#options;
+  /** Resolves after `ms` at the latest. */
+  async #within(ms: number, action: Promise<unknown>): Promise<void> {
+    let cancel = (): void => undefined;
+    await Promise.race([action, new Promise<void>((resolve) => (cancel = this.#options.clock.setTimer(ms, resolve)))]);
+    cancel();
+  }
+
+  async #archive(kind: Round["kind"]): Promise<void> {
+    const { shards, clock, sink, onFailure } = this.#options;
     const beganMs = clock.monotonicMs();
     try {
-      const unconfirmed = await this.#confirmAll();
-      const reaches: ArchiveReach[] = [];
+      const round: Round = { kind, offered: new Map(), isComplete: await this.#confirmAll() };
       for (const [shard] of shards.entries()) {
         if (this.#isGivenUp) return;
-        const machine = this.#serving(shard)?.machine;
-        if (machine === undefined) continue;
-        const confirmedMs = this.#confirmedMs.get(shard);
-        const untilMs = Math.max(confirmedMs ?? 0, machine.logTimeMs);
-        const end = machine.appliedLsn;
-        if (leads(shard)) {
-          await this.#archiveShard(shard, end);
-          // Otherwise what was said of the shard before may be later.
-          if (confirmedMs !== undefined) reaches.push({ shard, position: end, untilMs });
-        } else {
-          this.#led.delete(shard);
-          this.#mark(shard, end);
-        }
+        await this.#archiveShard(shard, round);
       }
-      await sink.reaches(reaches);
-      if (unconfirmed === 0) this.#archivedMs = beganMs;
+      await sink.reaches([...this.#unsaid.values()]);
+      this.#unsaid.clear();
+      // Only now: after a restart, this node knows no more than what it has said.
+      for (const shard of this.#progress.keys()) this.#release(shard, round);
+      if (round.isComplete) this.#archivedMs = beganMs;
+      this.#failingSinceMs = undefined;
     } catch (error) {
+      this.#failingSinceMs ??= beganMs;
+      // Other replicas cannot store anything either.
+      for (const { awaited } of this.#progress.values()) if (awaited) awaited.sinceMs = clock.monotonicMs();
       onFailure(error);
     }
   }
 
-  #serving(shard: number): Replica | undefined {
-    const { shards } = this.#options;
-    const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
-    return found?.isServing === true ? found.parts.replica : undefined;
-  }
-
   /**
    * A node that was paused or cut off may believe that it leads, while another one has acknowledged changes. So it says that the archive is
-   * complete up to now only if a quorum confirms that. Resolves to the number of shards that have no confirmation.
+   * complete up to now only if a quorum confirms that. Resolves to whether all shards have their confirmation.
    */
-  async #confirmAll(): Promise<number> {
-    const { shards, leads, catchUp, clock } = this.#options;
-    const led = [...shards.entries()].flatMap(([shard]) => {
-      const replica = leads(shard) ? this.#serving(shard) : undefined;
+  async #confirmAll(): Promise<boolean> {
+    const { shards, leads, catchUp } = this.#options;
+    const led = [...shards.entries()].flatMap(([shard, { isServing, parts }]) => {
+      const replica = leads(shard) && isServing ? parts.replica : undefined;
       return replica === undefined ? [] : [{ shard, nowMs: replica.stampNowMs() }];
     });
     let unconfirmed = led.length;
     const confirmed = led.map(async ({ shard, nowMs }) => {
       await catchUp(shard);
-      this.#confirmedMs.set(shard, Math.max(nowMs, this.#confirmedMs.get(shard) ?? 0));
+      const progress = this.#progressOf(shard);
+      progress.confirmedMs = Math.max(nowMs, progress.confirmedMs ?? 0);
       unconfirmed -= 1;
     });
-    let cancel = (): void => undefined;
-    const late = new Promise<void>((resolve) => (cancel = clock.setTimer(confirmMsMax, resolve)));
-    await Promise.race([Promise.allSettled(confirmed), late]);
-    cancel();
-    return unconfirmed;
+    await this.#within(confirmMsMax, Promise.allSettled(confirmed));
+    return unconfirmed === 0;
   }
 
-  #marksOf(shard: number): Mark[] {
-    const marks = this.#marks.get(shard) ?? [];
-    this.#marks.set(shard, marks);
-    if (marks.length === 0) this.#mark(shard, 0);
-    return marks;
+  #progressOf(shard: number): Progress {
+    const known = this.#progress.get(shard);
+    if (known !== undefined) return known;
+    const kept = { position: 0, release: this.#options.shards.keepLog(shard, 0) };
+    const progress = { ranges: [], kept, offeredUpTo: 0, appliedAtLook: 0, hasLed: false };
+    this.#progress.set(shard, progress);
+    return progress;
   }
 
-  /** `isArchived`: nothing before the position is needed any more. */
-  #mark(shard: number, position: number, isArchived: boolean = false): void {
-    const marks = this.#marks.get(shard) ?? [];
-    const atMs = this.#options.clock.monotonicMs();
-    marks.push({
-      atMs,
-      position,
-      release: this.#options.shards?.keepLog(shard, position) ?? ((): void => undefined),
-    });
-    const isOld = (next: Mark): boolean => isArchived || atMs - next.atMs >= keptMs;
-    for (let next = marks[1]; next !== undefined && isOld(next); next = marks[1]) marks.shift()?.release();
-    this.#marks.set(shard, marks);
+  /** Undefined: the node has no replica of the shard, or has not loaded its state yet. */
+  #appliedOf(shard: number): { readonly position: number; readonly timeMs: number } | undefined {
+    const found = this.#options.shards.find(shard);
+    if (found === undefined) return undefined;
+    // The fate of its last record is not known yet, so it has nothing to give.
+    if (found.failure !== undefined) return { position: 0, timeMs: 0 };
+    if (found.status.phase === "loading") return undefined;
+    return { position: found.machine.appliedLsn, timeMs: found.machine.logTimeMs };
   }
 
-  async #archiveShard(shard: number, end: Lsn): Promise<void> {
-    const { shards, logOf, sink } = this.#options;
-    for (let after = await this.#beginAfter(shard); after < end;) {
-      const { deliveries, trimmedUpTo } = await readSome(logOf(shard), after + 1, end, pieceBytesMax);
-      if (trimmedUpTo !== undefined) {
-        await this.#noteTrimmed(shard, after, trimmedUpTo);
-        after = trimmedUpTo;
-        continue;
-      }
-      const { last, chunks } = chunksOf(deliveries, end, (at, record) => shards.markVoided(shard, at, record));
-      await sink.write(shard, { after, end: last }, chunks);
-      if (this.#isGivenUp) throw new QuipuError("SHUTTING_DOWN", "the server is stopping");
-      this.#mark(shard, last, true);
-      after = last;
+  async #archiveShard(shard: number, round: Round): Promise<void> {
+    const { shards, leads, sink, mutation } = this.#options;
+    const progress = this.#progressOf(shard);
+    const applied = this.#appliedOf(shard);
+    if (applied === undefined) return;
+    const { confirmedMs, hasLed, appliedAtLook } = progress;
+    const isLeader = leads(shard) && shards.find(shard)?.isServing === true;
+    const isLeaving = progress.offeredUpTo < (progress.leaving?.upTo ?? 0);
+    const isDue = isLeader || hasLed || isLeaving || round.kind === "last";
+    if (!isLeader) progress.awaited = undefined;
+    if (!isDue && (round.kind !== "look" || applied.position <= progress.kept.position)) return;
+    if (!isLeader || !hasLed || progress.awaited !== undefined) {
+      round.said ??= await sink.readReaches();
+      const said = round.said.flatMap((reach) => (reach.shard === shard ? (reach.ranges ?? []) : []));
+      progress.ranges = mergeRanges([...progress.ranges, ...said]);
     }
-    this.#led.add(shard);
-  }
-
-  /** If another node has archived the shard until now, it may have come less far than this one has kept of the log. */
-  async #beginAfter(shard: number): Promise<number> {
-    const kept = this.#marksOf(shard)[0]?.position ?? 0;
-    if (kept === 0 || this.#led.has(shard)) return kept;
-    return Math.min(kept, (await this.#options.sink.endOf?.(shard, kept)) ?? kept);
-  }
-
-  /** The log begins after `trimmedUpTo`. `after`: what is archived, 0 if that is not known since the start of the process. */
-  async #noteTrimmed(shard: number, after: number, trimmedUpTo: number): Promise<void> {
-    const { sink, onGap, onLateBeginning } = this.#options;
-    const archived = after > 0 || sink.endOf === undefined ? after : await sink.endOf(shard, trimmedUpTo);
-    if (archived === undefined) onLateBeginning?.(shard);
-    else if (archived > 0 && archived < trimmedUpTo) {
-      this.gaps += 1;
-      onGap(shard);
+    const missing = firstMissing(progress.ranges, 0);
+    progress.appliedAtLook = applied.position;
+    // The leader stores the newest records, unless it has not done so since the last look.
+    if (!isDue && missing.end === Infinity && missing.after >= appliedAtLook) return;
+    if (!isLeader && mutation === "only-leaders-archive") return;
+    const rangesBefore = progress.ranges;
+    const isRead = await this.#storeMissing(shard, applied.position, isLeader);
+    if (isLeader) this.#awaitOthers(shard, round);
+    if (!isRead) {
+      if (isLeader) round.isComplete = false;
+      return;
     }
+    progress.hasLed = isLeader;
+    round.offered.set(shard, applied.position);
+    const { ranges } = progress;
+    // Otherwise what was said of the shard before may be later.
+    if (ranges === rangesBefore && !(isLeader && confirmedMs !== undefined)) return;
+    const untilMs = Math.max(confirmedMs ?? 0, applied.timeMs);
+    this.#unsaid.set(shard, { shard, position: applied.position, untilMs, ranges });
+  }
+
+  /** Stores the records up to `upTo` that the log has and the archive lacks. Resolves to false if the log does not deliver them. */
+  async #storeMissing(shard: number, upTo: number, isLeader: boolean): Promise<boolean> {
+    const { shards, logOf, sink, clock } = this.#options;
+    const progress = this.#progressOf(shard);
+    const note = (range: ArchivedPiece): void => void (progress.ranges = mergeRanges([...progress.ranges, range]));
+    for (let missing = firstMissing(progress.ranges, 0); missing.after < upTo;) {
+      const { after } = missing;
+      const end = Math.min(missing.end, upTo);
+      const read = await readSome(logOf(shard), after + 1, lsn(end), pieceBytesMax, { clock, msMax: readMsMax });
+      if (read === undefined) return false;
+      let last: number | undefined = read.trimmedUpTo;
+      if (last === undefined) {
+        const piece = chunksOf(read.deliveries, end, (at, record) => shards.markVoided(shard, at, record));
+        last = piece.last;
+        await sink.write(shard, { after, end: last }, piece.chunks);
+        if (this.#isGivenUp) throw new QuipuError("SHUTTING_DOWN", "the server is stopping");
+        note({ after, end: last });
+      } else if (after === 0 && isLogBeginning(last)) note({ after, end: last });
+      // An empty range shows the other replicas what the leader lacks, also if no record follows.
+      else if (isLeader && last <= end) note({ after: last, end: last });
+      missing = firstMissing(progress.ranges, last);
+    }
+    return true;
+  }
+
+  /** If the leader lacks records that are not archived, it waits for the other replicas. What none of them stores in time is a gap. */
+  #awaitOthers(shard: number, round: Round): void {
+    const { shards, clock, onGap, onLateBeginning } = this.#options;
+    const progress = this.#progressOf(shard);
+    const missing = firstMissing(progress.ranges, 0);
+    if (missing.after >= (progress.awaited?.upTo ?? 0) || missing.end === Infinity) progress.awaited = undefined;
+    if (missing.end === Infinity) return;
+    if (progress.awaited === undefined && missing.after === 0) onLateBeginning?.(shard);
+    progress.awaited ??= { upTo: progress.ranges.at(-1)?.after ?? 0, sinceMs: clock.monotonicMs() };
+    const { upTo, sinceMs } = progress.awaited;
+    // Nothing is lost before the beginning of the archive.
+    const isGap = missing.after > 0 || missing.end < upTo;
+    if (isGap) round.isComplete = false;
+    if (!shards.isAlone && clock.monotonicMs() - sinceMs < this.#times.gapMs) return;
+    progress.ranges = mergeRanges([...progress.ranges, { after: 0, end: upTo }]);
+    progress.awaited = undefined;
+    if (!isGap) return;
+    this.gaps += 1;
+    onGap(shard);
+  }
+
+  /** Lets the log be trimmed as far as the archive has it without a gap. */
+  #release(shard: number, { offered }: Round): void {
+    const progress = this.#progressOf(shard);
+    const position = firstMissing(progress.ranges, 0).after;
+    progress.offeredUpTo = Math.max(progress.offeredUpTo, offered.get(shard) ?? 0, position);
+    if (position <= progress.kept.position) return;
+    progress.kept.release();
+    progress.kept = { position, release: this.#options.shards.keepLog(shard, position) };
   }
 }
 
+/** The records up to `end`. `last`: up to where none is missing. */
 function chunksOf(
   deliveries: LogPiece["deliveries"],
-  end: Lsn,
+  end: number,
   markVoided: (position: number, record: Uint8Array) => Uint8Array,
 ): { readonly last: number; readonly chunks: readonly Uint8Array[] } {
   const chunks: Uint8Array[] = [];
@@ -256,8 +377,8 @@ function chunksOf(
   let last = 0;
   for (const { first, records } of deliveries) {
     for (const [index, record] of records.entries()) {
+      last = Math.min(first + index, end);
       if (first + index > end) break;
-      last = first + index;
       chunk.record(lsn(last), markVoided(last, record));
       if (chunk.isFull) chunks.push(chunk.take());
     }

@@ -39,7 +39,7 @@ export class NodeBackupSource implements FollowedCell {
   }
 
   /** Archives the logs from now on, until it is closed. */
-  archive(options: Pick<LogArchiverOptions, "sink" | "onFailure" | "onGap" | "onLateBeginning">): LogArchiver {
+  archive(options: Omit<LogArchiverOptions, keyof NodeBackupOptions | "catchUp">): LogArchiver {
     return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
   }
 
@@ -105,7 +105,10 @@ export class NodeBackupSource implements FollowedCell {
   ): AsyncIterableIterator<Uint8Array> {
     const chunk = new ChunkBuilder();
     for (let next = after + 1; next <= end;) {
-      const { deliveries, trimmedUpTo } = await readSome(this.#options.logOf(shard), next, end, aheadBytesMax);
+      const { logOf, clock } = this.#options;
+      const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: patienceMs });
+      if (read === undefined) throw stalled(shard);
+      const { deliveries, trimmedUpTo } = read;
       if (trimmedUpTo !== undefined) throw trimmed(trimmedUpTo);
       for (const { first, records } of deliveries) {
         for (const [index, record] of records.entries()) {
@@ -139,13 +142,15 @@ export class NodeBackupSource implements FollowedCell {
     const { clock } = this.#options;
     const sinceMs = clock.monotonicMs();
     for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
-      if (clock.monotonicMs() - sinceMs > patienceMs) {
-        throw new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
-      }
+      if (clock.monotonicMs() - sinceMs > patienceMs) throw stalled(shard);
       push?.(replica);
       await new Promise<void>((resolve) => void clock.setTimer(lookMs, resolve));
     }
   }
+}
+
+function stalled(shard: number): QuipuError {
+  return new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
 }
 
 type Pages = AsyncIterableIterator<readonly (readonly [Uint8Array, Uint8Array])[]>;

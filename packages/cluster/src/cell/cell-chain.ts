@@ -59,6 +59,8 @@ import { knownMap, openShardMap } from "./shard-map-register.ts";
 import { fromStoredMap } from "./stored-map.ts";
 
 export interface CellChainOptions {
+  /** Whether the archive can do without a sealed segment that ends at `upTo`. Absent: there is no archive. */
+  readonly mayDrop?: (shard: number, upTo: number) => boolean;
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: Partial<GroupSettings>;
@@ -383,6 +385,7 @@ class CellChain {
       onlyVoter,
       configuration: () => this.configuration,
       placement: () => this.placements?.of(shard),
+      mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
       initialEngine,
       onFatal,
       mutation: mutations?.chain,

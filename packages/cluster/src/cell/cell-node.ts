@@ -7,7 +7,7 @@
  *
  * {@link NodeHome} says what kinds of homes there are.
  */
-import { type Configuration, type CoreView, type MemberId, nodeOf, type Role, term } from "@quipu/consensus";
+import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
@@ -27,6 +27,7 @@ import type { KnownCell } from "./founding/known-cell.ts";
 import { metadataGroup } from "./group-numbers.ts";
 import type { CellIdentity } from "./identity.ts";
 import { LeaderSpread } from "./leader-spread.ts";
+import { leadsLog } from "./leads-log.ts";
 import { LogView } from "./log-view.ts";
 import type { NodeHome } from "./node-home.ts";
 import { type CellLog, openCellLog } from "./node-log.ts";
@@ -115,7 +116,9 @@ export class CellNode {
 
   async #startInCell(options: CellNodeOptions & CellMember): Promise<void> {
     for (let setBack: SetBack | undefined; ;) {
-      const opening = openCellLog(cellLogOptions(options, () => this.#isStopped));
+      const mayDrop = (shard: number, upTo: number): boolean =>
+        this.#shards?.mayDrop(shard, upTo) ?? options.isArchived !== true;
+      const opening = openCellLog({ ...cellLogOptions(options, () => this.#isStopped), mayDrop });
       this.#opening = opening;
       const log = await opening;
       this.#home = this.#log = log;
@@ -189,6 +192,7 @@ export class CellNode {
         const placement = this.placements?.of(shard);
         return placement !== undefined && !servesFromStart(placement, nodeOf(home.member));
       },
+      isArchived: this.#options.isArchived,
       linkOf: (shard) => home.linkOf(shard),
       common: {
         clock,
@@ -356,6 +360,21 @@ export class CellNode {
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");
     return group.leadership;
+  }
+
+  /**
+   * Whether this node does what only one replica has to do for a shard. Unlike {@link leadershipOf}, it also finds one if the shard is on some nodes
+   * and no group keeps its log.
+   */
+  leads(shard: number): boolean {
+    const placement = this.placements?.of(shard);
+    const [cell, view] = [this.metadataGroup?.inspect().configuration, this.#logs.get(shard)];
+    if (placement === undefined || cell === undefined || view === undefined) {
+      return this.leadershipOf(shard).role === "leader";
+    }
+    const chain = this.#opened.opening.chainOf(shard);
+    const nodes = [...placement.nodes, ...placement.leaving];
+    return leadsLog({ member: this.member, members: membersOf(cell), view, chain, nodes });
   }
 
   /** Where the replicas of the shards are. Undefined: on every node, because the nodes are in front of a service; or not known yet. */

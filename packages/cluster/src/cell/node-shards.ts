@@ -6,6 +6,7 @@ import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { OneShardDoor } from "../caller.ts";
+import type { LogArchiver } from "../backup/archiver.ts";
 import { KeptLogs } from "../backup/kept-logs.ts";
 import { GroupCommit } from "../group-commit.ts";
 import type { Guests } from "../guest/guests.ts";
@@ -38,6 +39,8 @@ export interface NodeShardsOptions {
   readonly takesPart: (shard: number) => boolean;
   /** Serve the clients of this node that use a shard whose replicas are on other nodes. */
   readonly guests: Pick<Guests, "of" | "find" | "commandsAnswered">;
+  /** An archiver will come when the node serves. Until then, all logs are kept for it. */
+  readonly isArchived?: boolean | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** Tests only. */
   readonly mutation?: CellMutation | undefined;
@@ -58,11 +61,13 @@ export class NodeShards implements ShardSet {
   /** By shard whose replica the node waits for before it serves: ends the waiting. */
   readonly #awaited: Map<number, () => void> = new Map();
   readonly #keptLogs = new KeptLogs();
+  #archiver: Pick<LogArchiver, "mayDrop" | "mayLeave"> | undefined;
   #isStopped = false;
 
   constructor(options: NodeShardsOptions) {
     this.#options = options;
     const { map, logs, store, common } = options;
+    this.#keptLogs.keepsNew = options.isArchived === true;
     this.#stores = new ShardStores(store);
     this.#splits = new NodeSplits({
       map,
@@ -310,9 +315,25 @@ export class NodeShards implements ShardSet {
     this.#splits.doorsChanged();
   }
 
-  /** The same from the beginning on, for shards that this node gets from now on, until the first call for them. */
-  keepNewLogs(): void {
+  /** No other node has a replica of any shard. */
+  get isAlone(): boolean {
+    return this.#options.common.isAlone?.() === true;
+  }
+
+  /** From now on, the log of each shard is kept whole until the archiver calls {@link keepLog} for it. */
+  archiveWith(archiver: Pick<LogArchiver, "mayDrop" | "mayLeave">): void {
+    this.#archiver = archiver;
     this.#keptLogs.keepsNew = true;
+  }
+
+  /** Whether the archive can do without a sealed segment of the log that ends at `upTo`. */
+  mayDrop(shard: number, upTo: number): boolean {
+    return this.#archiver?.mayDrop(shard, upTo) ?? this.#options.isArchived !== true;
+  }
+
+  /** Whether the archive can do without the replica on this node. If not, ask again within a second. */
+  mayLeave(shard: number): boolean {
+    return this.#archiver?.mayLeave(shard) ?? this.#options.isArchived !== true;
   }
 
   /** Records above `position` are not trimmed until the returned function is called, or they are too many. */

@@ -3,8 +3,8 @@
  * more. Each step is durable before the next one begins, and each can be repeated, so that a crash leaves nothing half done:
  *
  *   to come: remove what an earlier replica has left → open the log → copy the state → serve
- *   to go:   serve no client → answer what is under way → say so → (the group lets it go) → renounce its groups → delete the state → delete
- *            the groups
+ *   to go:   serve no client → answer what is under way → archive its log → say so → (the group lets it go) → renounce its groups →
+ *            delete the state → delete the groups
  */
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -112,7 +112,7 @@ export class ReplicaFollower {
       return isWanted;
     }
     if (!isWanted) {
-      if (!this.#isLetGo(chain, placement)) return false;
+      if (!this.#isLetGo(chain, placement) || !shards.mayLeave(shard)) return false;
       return await this.#giveUpUnlessNeeded(shard, chain, placement);
     }
     const { blockedBy } = chain;
@@ -174,6 +174,8 @@ export class ReplicaFollower {
     const { shards, placements } = this.#options;
     shards.serveElsewhere(shard);
     await shards.find(shard)?.drain();
+    // The new replicas began with a snapshot, so this one may be the last with the records before it.
+    if (!shards.mayLeave(shard)) return;
     await placements.change(shard, (present) => present && drain(present, [this.#node]));
   }
 

@@ -58,6 +58,8 @@ export interface ShardChainOptions {
   readonly configuration: () => Configuration;
   /** Of this shard, as this node knows it. */
   readonly placement: () => Placement | undefined;
+  /** Whether the archive can do without a sealed segment that ends at this position. */
+  readonly mayDrop: (upTo: number) => boolean;
   readonly initialEngine: string;
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
@@ -285,6 +287,7 @@ export class ShardChain {
         agreed: (upTo) => this.#stored.agreed(upTo),
         storedElsewhere: () => this.#stored.elsewhere(),
         haveAll: (upTo) => this.#haveAll(upTo),
+        mayDrop: this.#options.mayDrop,
         mayKeep: (next) => this.#mayKeep(next),
       },
       onChain: (chain) => this.#adopted(chain),

@@ -46,8 +46,13 @@ export interface SplitKeeperOptions {
 const lookMs = 100;
 /** The other replicas open the log of the new shard meanwhile, so that clients wait for less. */
 const openedMs = 500;
-/** The new log begins so far above the old one that this cannot get there before the split. */
+/** A new log begins above a multiple of this, and at least half of it above the old log, which cannot get there before the split. */
 const gap = 2 ** 36;
+
+/** Whether a log that begins above this position has never had an earlier record. */
+export function isLogBeginning(position: number): boolean {
+  return position % gap === 0;
+}
 
 export class SplitKeeper {
   readonly #options: SplitKeeperOptions;
@@ -161,7 +166,7 @@ export class SplitKeeper {
       if (!this.#hasLog(child))
         await placements.change(child, (present) => present ?? newbornPlacement(placement, shard));
     }
-    const { base } = await found(child, engine, replica.machine.appliedLsn + gap);
+    const { base } = await found(child, engine, (Math.round(replica.machine.appliedLsn / gap) + 1) * gap + 1);
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
     if (openedMsAgo < openedMs || !this.#prepare(split)) return;
     const { leaving } = split;

@@ -1,5 +1,6 @@
 /** Records of another cell that were fetched, until they are stored here, and the moment up to which they are complete. */
-import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../backup/archiver.ts";
+import type { ArchivedPiece } from "../backup/archived-ranges.ts";
+import type { ArchiveReach, ArchiveSink } from "../backup/archiver.ts";
 import { lastPositionOf } from "../backup/content.ts";
 
 interface Fetched extends ArchivedPiece {

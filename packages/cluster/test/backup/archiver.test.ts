@@ -1,12 +1,12 @@
 /** The archive of the logs of a cell: complete also if the store is away or the leader fails. */
 import { QuipuError } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import type { ArchivedPiece, ArchiveReach, ArchiveSink, LogArchiver } from "../../src/mod.ts";
+import type { ArchivedPiece, ArchiveReach, LogArchiver, SharedArchive } from "../../src/mod.ts";
 import { recordsOf } from "../../src/backup/content.ts";
 import { TestCell } from "../test-cell.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 
-class MemoryArchive implements ArchiveSink {
+class MemoryArchive implements SharedArchive {
   readonly pieces: (ArchivedPiece & { readonly positions: readonly number[] })[] = [];
   readonly failures: unknown[] = [];
   gaps = 0;

@@ -124,7 +124,7 @@ export class OpenSegment {
 
   /** True if the segment is sealed and, as far as this node can know, no node needs it any more. */
   isNeededNoMore(members: ChainMembers | undefined): boolean {
-    if (this.end === undefined) return false;
+    if (this.end === undefined || members?.mayDrop?.(lsn(this.end - 1)) === false) return false;
     if (members?.haveAll?.(lsn(this.end - 1)) === true) return true;
     if (this.#loglet === undefined) return false;
     const { replication } = this.#loglet;

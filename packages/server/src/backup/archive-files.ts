@@ -2,9 +2,9 @@
  * The archived logs of a cell, beside its backups:
  *
  *     log/CELL/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
- *     log/CELL/reach/MEMBER        up to when the archive is complete, as the node says that leads a shard
+ *     log/CELL/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
  */
-import type { ArchiveReach, ArchiveSink, Chunks, StoredBackup } from "@quipu/cluster";
+import type { ArchiveReach, Chunks, SharedArchive, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
@@ -30,7 +30,7 @@ const firstReadAhead = 4;
 
 const count = z.number().int().min(0);
 const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
-  z.object({ shard: count, position: count, untilMs: count, isPassed: z.boolean().optional() }),
+  z.object({ shard: count, position: count, untilMs: count, isPassed: z.boolean().optional(), ranges: z.array(z.object({ after: count, end: count })).optional() }),
 );
 
 export interface ArchiveFilesOptions {
@@ -68,7 +68,7 @@ export class ArchiveFiles {
   }
 
   /** What the node `member` archives. */
-  sink(member: number): ArchiveSink {
+  sink(member: number): SharedArchive {
     // By shard, also of those that it led once: perhaps no other node has said anything of them yet.
     let said: Map<number, ArchiveReach> | undefined;
     return {
@@ -82,17 +82,8 @@ export class ArchiveFiles {
         for (const reach of reaches) said.set(reach.shard, reach);
         await this.#put(this.#reachName(member), [Buffer.from(JSON.stringify([...said.values()]))]);
       },
-      endOf: (shard, enough) => this.#endOf(shard, enough),
+      readReaches: () => this.#reaches(),
     };
-  }
-
-  /** Nodes say how far they are, which is quicker than to list everything, but only of shards that they lead now. */
-  async #endOf(shard: number, enough: number): Promise<number | undefined> {
-    const reaches = (await this.#reaches()).filter((reach) => reach.shard === shard);
-    const said = Math.max(0, ...reaches.map(({ position }) => position));
-    if (said >= enough) return said;
-    const pieces = await this.#pieces(shard);
-    return pieces.length === 0 ? undefined : pieces.reduce((end, piece) => Math.max(end, piece.end), 0);
   }
 
   #reachName(member: number): string {

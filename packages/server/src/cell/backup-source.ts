@@ -5,7 +5,7 @@ import { cellText } from "../peers/handshake.ts";
 
 /** `cell`: as for {@link backupSourceOf}. */
 export function isLedBy(node: CellNode | undefined, cell: number | undefined, shard: number): boolean {
-  return node !== undefined && (cell === undefined || node.leadershipOf(shard).role === "leader");
+  return node !== undefined && (cell === undefined || node.leads(shard));
 }
 
 /** `cell`: undefined on a node in front of a service. The result is undefined while the node does not serve. */

@@ -336,7 +336,7 @@ class CellCore implements NodeCore {
       ? this.#joinCell(data, disk)
       : this.#openFront(this.#front, data, disk));
     if (home === undefined || this.#isClosed) return;
-    const node = new CellNode({ ...this.#nodeOptions(data), ...home });
+    const node = new CellNode({ ...this.#nodeOptions(data), ...home, isArchived: configuration.archive !== undefined });
     this.#node = node;
     await node.start();
     const protocol = configuration.commitProtocol;

@@ -8,6 +8,7 @@ import { type CellSwarm, drawCellSwarm, type Features } from "./swarm.ts";
 
 /** Any number. */
 const featureSeed = 0xfea7;
+const archiveSeed = 0xa2c1;
 
 /**
  * `fixed` overrides what is drawn. `split` gives a new source of randomness; how often it is called depends only on the
@@ -15,7 +16,10 @@ const featureSeed = 0xfea7;
  */
 export function drawSettings(seed: number, split: () => Random, fixed: Partial<CellSwarm>): CellSwarm {
   const random = new SeededRandom((seed ^ featureSeed) >>> 0);
-  const features = drawFeatures(random, fixed);
+  const others = drawFeatures(random, fixed);
+  // If a service loses batches, the run ends early, and the archive may have records that the log has no more.
+  const mayArchive = others.workloads.length > 0 && !others.losesBatches;
+  const features = { ...others, archives: mayArchive && new SeededRandom((seed ^ archiveSeed) >>> 0).chance(2, 5) };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawCellSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
   const swarm = {

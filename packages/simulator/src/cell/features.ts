@@ -20,14 +20,14 @@ export const workloadNames: readonly WorkloadName[] = [
 ];
 
 /** Draws the features that `fixed` leaves open, so that they fit those that it sets. */
-export function drawFeatures(random: Random, fixed: Partial<CellSwarm>): Features {
+export function drawFeatures(random: Random, fixed: Partial<CellSwarm>): Omit<Features, "archives"> {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;
   const needsMix =
     (fixed.shards ?? 1) > 1 ||
     (fixed.splits ?? 0) + (fixed.placements ?? 0) > 0 ||
-    [fixed.grows, fixed.backsUp, fixed.isFollowed].includes(true);
+    [fixed.grows, fixed.backsUp, fixed.archives, fixed.isFollowed].includes(true);
   const isMixed = fixed.workloads === undefined ? needsMix || percent(isAlone ? 35 : 70) : fixed.workloads.length > 0;
   const mayMove = isMixed && !isAlone && fixed.shards !== 1 && fixed.losesBatches !== true;
   // Moves choose their own number of nodes.
@@ -62,6 +62,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: CellSwarm) => boolean>>
   // At lower rates, most runs end before anybody asks.
   "log switched": ({ switches }) => switches >= 500,
   "backup restored": ({ backsUp }) => backsUp,
+  "archive complete": ({ archives }) => archives,
   "standby took over": ({ isFollowed }) => isFollowed,
   "lost batches refused": ({ losesBatches }) => losesBatches,
   "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),

@@ -7,6 +7,7 @@ import { strayUsMax } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
+import type { ArchivePlace } from "./archive-place.ts";
 import type { ConsensusBook } from "./book.ts";
 import type { CellCoverage } from "./cell-state.ts";
 import type { ChainBooks } from "./chain-books.ts";
@@ -27,6 +28,7 @@ export interface HealingOptions {
   readonly network: SimulatedNetwork;
   readonly service: CellService | undefined;
   readonly hosts: readonly CellHost[];
+  readonly archive: ArchivePlace | undefined;
   readonly load: Load;
   readonly chaos: Chaos;
   readonly standing: Standing;
@@ -211,12 +213,13 @@ export class Healing {
   }
 
   #quiet(): void {
-    if (!this.#isConverged()) {
+    const { checkStates, load, note, swarm, histories, archive } = this.#options;
+    if (!this.#isConverged() || archive?.isSettled === false) {
       // A tick, or a disk error from before the healing: wait until it is quiet again.
       this.#step = "resolving";
       return;
     }
-    const { checkStates, load, note, swarm, histories } = this.#options;
+    archive?.checkComplete();
     for (const host of this.#living) {
       if (swarm.nodes === 1) checkExpiry(host);
       checkStates(host);

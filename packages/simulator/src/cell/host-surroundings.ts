@@ -2,6 +2,7 @@
 import type { Random } from "@quipu/core";
 import type { RecordHistory } from "../record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
+import type { ArchivePlace } from "./archive-place.ts";
 import type { ConsensusBook, ObservedGroup } from "./book.ts";
 import type { CellState } from "./cell-state.ts";
 import type { ChainBooks } from "./chain-books.ts";
@@ -26,6 +27,7 @@ export interface HostSurroundings {
   readonly split: () => Random;
   /** The service beside the cell, if there is one. */
   readonly service: CellService | undefined;
+  readonly archive: ArchivePlace | undefined;
   readonly planner: PlannerSurroundings;
   readonly roster: CellRoster;
   readonly guard: (action: () => void) => void;

@@ -67,6 +67,8 @@ export class CellHost {
   isRetired: boolean;
   /** It was taken out of the cell, and is switched off for ever. */
   hasLeft = false;
+  /** At some time, its disk has lost or changed something. */
+  hasLostDisk = false;
 
   constructor(node: number, isFounder: boolean, around: HostSurroundings) {
     this.node = node;
@@ -234,6 +236,7 @@ export class CellHost {
       clock,
       random: split(),
       engines: this.#service === undefined ? {} : { external: this.#service.engine },
+      archive: this.#around.archive?.connect(this.node, clock),
       node: this.node,
       bootstrap: this.#isFounder ? { type: "found", founders } : { type: "join" },
       ...{ swarm, mutations, planner: this.#around.planner, roster: this.#around.roster },
@@ -467,6 +470,7 @@ export class CellHost {
   }
 
   #damaged(): void {
+    this.hasLostDisk = true;
     if (this.member !== undefined) this.#stores.metadataUpTo(this.member as MemberId);
     this.#damagedMember = this.member ?? 0;
   }

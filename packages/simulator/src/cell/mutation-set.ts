@@ -1,11 +1,12 @@
 /** Every deliberate bug of a cell, wherever it lives. */
-import type { BackupMutation, CellMutations, EventMutation } from "@quipu/cluster";
+import type { ArchiveMutation, BackupMutation, CellMutations, EventMutation } from "@quipu/cluster";
 import type { ExternalMutation } from "@quipu/log";
 
 export interface CellMutationSet extends CellMutations {
   /** Of the driver of logs on a service, or of the service. */
   readonly external?: ExternalMutation;
   readonly backup?: BackupMutation;
+  readonly archive?: ArchiveMutation;
   readonly events?: EventMutation;
   /** Of the streams between nodes. */
   readonly link?: LinkMutation;

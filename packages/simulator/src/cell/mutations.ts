@@ -3,6 +3,7 @@
  * are records over the unions of the packages, so that a new mutation without a line here does not compile.
  */
 import type {
+  ArchiveMutation,
   BackupMutation,
   CellMutation,
   CheckpointerMutation,
@@ -403,6 +404,17 @@ const backups: Readonly<Record<BackupMutation, Trap>> = {
   "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
 };
 
+/** No disk is lost and no node stays dead, so nothing excuses a gap. */
+const archived: Favours = {
+  ...moves,
+  ...{ archives: true, wipes: 0, setBacks: 0, bitFlipPercent: 0, misdirectedWrites: 0 },
+};
+
+const archive: Readonly<Record<ArchiveMutation, Trap>> = {
+  "only-leaders-archive": ["archive", archived],
+  "segment-dropped-before-archived": ["archive", { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
+};
+
 /** Clients that take turns, and are paused, on shards that are split. Nothing else goes wrong, so that many get their turn. */
 const turns: Favours = {
   ...noOtherFaults,
@@ -504,6 +516,7 @@ export const cellMutationCases: readonly CellMutationCase[] = [
   ...casesOf(counters, (name) => ({ counters: name })),
   ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
   ...casesOf(backups, (name) => ({ backup: name })),
+  ...casesOf(archive, (name) => ({ archive: name })),
   ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),

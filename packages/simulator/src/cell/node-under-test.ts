@@ -5,6 +5,7 @@ import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
 import type { CounterMachine } from "@quipu/counters";
 import type { LogletEngine, VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
+import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./book.ts";
 import type { CellMutationSet } from "./mutation-set.ts";
 import type { PlannerSurroundings } from "./planned-cell.ts";
@@ -71,6 +72,8 @@ export interface LifeOptions {
   readonly mutations: CellMutationSet;
   readonly planner: PlannerSurroundings;
   readonly roster: CellRoster;
+  /** Undefined: the cell has no archive. */
+  readonly archive: ArchiveAccess | undefined;
   /** Beside those that every cell has. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
   readonly onFatal: (error: unknown) => void;

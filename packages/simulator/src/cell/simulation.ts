@@ -11,6 +11,7 @@ import { History } from "../history.ts";
 import { RecordHistory } from "../record-history.ts";
 import { Scheduler } from "../scheduler.ts";
 import { Trace } from "../trace.ts";
+import { ArchivePlace } from "./archive-place.ts";
 import type { BookOptions, ConsensusBook, ObservedGroup } from "./book.ts";
 import { CellCoverage } from "./cell-state.ts";
 import { ChainBooks } from "./chain-books.ts";
@@ -70,6 +71,7 @@ const serviceSeed = 0x5e41;
 const rosterSeed = 0x7057;
 const growthSeed = 0x6207;
 const lossSeed = 0x1055;
+const placeSeed = 0x91ace;
 
 export class CellSimulation {
   readonly #seed: number;
@@ -87,6 +89,7 @@ export class CellSimulation {
   readonly #promises: Promises;
   readonly #network: SimulatedNetwork;
   readonly #service: CellService | undefined;
+  readonly #archive: ArchivePlace | undefined;
   readonly #hosts: readonly CellHost[];
   readonly #load: Load;
   readonly #chaos: Chaos;
@@ -125,6 +128,7 @@ export class CellSimulation {
     this.#promises = new Promises((group) => this.#groupBooks.get(group));
     this.#network = this.#makeNetwork(split(), options.mutations?.link);
     this.#service = this.#makeService(options.mutations?.external);
+    this.#archive = this.#makeArchive();
     this.#hosts = this.#makeHosts(options, split);
     this.#standing = new Standing(this.#hosts, this.#groupBooks, this.#chains);
     const loadOptions = this.#loadOptions(split, options.mutations ?? {});
@@ -318,6 +322,19 @@ export class CellSimulation {
     });
   }
 
+  #makeArchive(): ArchivePlace | undefined {
+    if (!this.#swarm.archives) return undefined;
+    return new ArchivePlace({
+      random: new SeededRandom((this.#seed ^ placeSeed) >>> 0),
+      scheduler: this.#scheduler,
+      histories: this.#histories,
+      effects: this.#effects,
+      faulty: () => this.#isFaulty,
+      hasLostDisk: () => this.#hosts.some((host) => host.hasLostDisk || (host.isRetired && !this.#swarm.grows)),
+      guard: (action) => this.#guard(action),
+    });
+  }
+
   #startLoss(): void {
     if (!this.#swarm.losesBatches || this.#service === undefined) return;
     new ServiceLoss({
@@ -360,6 +377,7 @@ export class CellSimulation {
         groupsSeen: () => [...this.#groupBooks.keys()],
         split,
         service: this.#service,
+        archive: this.#archive,
         guard: (action) => this.#guard(action),
         note: (text) => this.#note(text),
         count: (fault, states) => {
@@ -429,6 +447,7 @@ export class CellSimulation {
       network: this.#network,
       service: this.#service,
       hosts: this.#hosts,
+      archive: this.#archive,
       load: this.#load,
       chaos: this.#chaos,
       standing: this.#standing,

@@ -61,6 +61,8 @@ export interface CellSwarm extends FaultRates, WorkloadShape, NetworkRates, Chao
   readonly workloads: readonly WorkloadName[];
   /** With the bank: backups are made and restored all the time. */
   readonly backsUp: boolean;
+  /** All nodes archive their logs, and in the end the archive must have every record. */
+  readonly archives: boolean;
   /** With the bank: a standby cell follows this one, and takes over, again and again. */
   readonly isFollowed: boolean;
   /** 1: a node that is alone, with a log on its own disk ({@link drawLoneSwarm}). */
@@ -173,6 +175,7 @@ export type Features = Pick<
   | "placements"
   | "splits"
   | "backsUp"
+  | "archives"
   | "isFollowed"
   | "grows"
   | "losesBatches"
@@ -186,6 +189,7 @@ export const noFeatures: Features & Pick<CellSwarm, "plans"> = {
   placements: 0,
   splits: 0,
   backsUp: false,
+  archives: false,
   isFollowed: false,
   plans: false,
   grows: false,

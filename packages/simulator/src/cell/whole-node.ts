@@ -7,6 +7,7 @@ import {
   type CounterDoor,
   Departures,
   KeyEvents,
+  type LogArchiver,
   MemberChanges,
   NodeBackupSource,
   ShardMoves,
@@ -40,6 +41,7 @@ export class WholeNode implements NodeUnderTest {
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #departures: Departures | undefined;
   #moves: ShardMoves | undefined;
+  #archiver: LogArchiver | undefined;
   #isStopping = false;
 
   constructor(options: LifeOptions) {
@@ -53,7 +55,7 @@ export class WholeNode implements NodeUnderTest {
 
   async start(): Promise<void> {
     const { disk, store, network, clock, random, node, bootstrap, swarm, mutations, engines } = this.#options;
-    const { onFatal, observeLog, observeGroup, recovered, diverged, roster } = this.#options;
+    const { onFatal, observeLog, observeGroup, recovered, diverged, roster, archive } = this.#options;
     const isAlone = swarm.nodes === 1;
     const membership = isAlone
       ? await prepareAlone({ disk, store, random, onFatal })
@@ -75,6 +77,7 @@ export class WholeNode implements NodeUnderTest {
       settings: settingsOf(swarm, (other) => admitted.admits(other)),
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
+      isArchived: archive !== undefined,
       engines,
       mutations,
       onFatal,
@@ -85,6 +88,7 @@ export class WholeNode implements NodeUnderTest {
     });
     await this.#node.start();
     this.#opened = new CellDoor({ node: this.#node, clock, random, protocol: swarm.protocol });
+    this.#archiver = archive && this.backup?.archive({ ...archive, mutation: mutations.archive });
     this.#operateOn(this.#node);
     if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
   }
@@ -146,6 +150,7 @@ export class WholeNode implements NodeUnderTest {
     this.#isStopping = true;
     this.#opened?.transactions?.close();
     await this.#planner?.close();
+    if (this.#archiver !== undefined) await this.#archiver.close();
     await this.#node?.stop();
   }
 
@@ -166,7 +171,7 @@ export class WholeNode implements NodeUnderTest {
     const shards = node?.openShards;
     if (node === undefined || shards === undefined) return undefined;
     const { clock } = this.#options;
-    const leads = (shard: number): boolean => this.leads(shard);
+    const leads = (shard: number): boolean => node.leads(shard);
     return new NodeBackupSource({ cell: null, shards, logOf: (shard) => node.logOf(shard).log, leads, clock });
   }
 
