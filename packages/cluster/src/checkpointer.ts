@@ -339,7 +339,7 @@ export class Checkpointer {
     try {
       await this.#fill(frozen, batch);
       if (this.#mutation !== "no-state-hash") putStateHash(batch, frozen.position, stateHash);
-      if (this.#logStart !== undefined) putLogStart(batch, this.#logStart.member, logStart);
+      if (this.#logStart !== undefined) putLogStart(batch, this.#logStart.member, logStart, true);
       if (this.#isAbandoned) {
         await batch.abandon();
         throw new QuipuError("STATE_DIVERGED", "this state is not to be stored");

@@ -152,7 +152,7 @@ export { ChunkBuilder, entriesOf, lastPositionOf, recordsOf } from "./backup/con
 export { createBackup } from "./backup/create.ts";
 export { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "./backup/key-search.ts";
 export { NodeBackupSource } from "./backup/node-source.ts";
-export { type RestoredMachine, restoreMachines, type Skipped } from "./backup/restored-machine.ts";
+export { type RestoredMachine, lastSystemState, restoreMachines, type Skipped } from "./backup/restored-machine.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./backup/restore.ts";
 export { CellFollower, type CellFollowerOptions, mayAnswerLater } from "./replica-cell/cell-follower.ts";
 export { type ChangeEvent, type EventQuery, type GapEvent, parsePositions, type ReadEvent } from "./events/event.ts";
@@ -160,3 +160,4 @@ export type { EventReader } from "./events/event-reader.ts";
 export { KeyEvents, type KeyEventsOptions, watchedShards, type WatchedShards } from "./events/key-events.ts";
 export { WriteGate } from "./write-gate.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
+export { isStoredMap } from "./cell/stored-map.ts";

@@ -106,9 +106,9 @@ export type Input<Message> =
   | { readonly type: "trim"; readonly upTo: LogIndex }
   /**
    * A state snapshot of exactly `start.index` is durable on this member. The log restarts after it, unless it has a
-   * matching entry there and continues further.
+   * matching entry there and continues further. `isOwn`: the state was computed from this member's log, before a restart.
    */
-  | { readonly type: "installed"; readonly start: LogStart }
+  | { readonly type: "installed"; readonly start: LogStart; readonly isOwn?: boolean }
   /** A hint: a message to that member was certainly lost. */
   | { readonly type: "peerUnreachable"; readonly member: MemberId };
 

@@ -72,7 +72,9 @@ export const commandHasOutcome = 1;
 export const commandWaits = 2;
 
 /** More than any lock can have had since a backup: a thousand in a second, for thirty years. */
-const tokensSkipped = 1_000_000_000_000;
+const tokensSkippedMin = 1_000_000_000_000;
+/** A date that is centuries ahead must not use up the tokens. */
+const tokensSkippedMax = 4 * tokensSkippedMin;
 
 /** What the machine does before the first command of a record, and after the last one. */
 const endingWork = "the removal of expired entries";
@@ -498,13 +500,20 @@ export class CounterMachine extends MachineView {
 
   /**
    * Forgets all locks and skips fencing tokens: others may have held the locks after the moment to which the state was restored
-   * (decision 0049).
+   * (decision 0049). New tokens are far above `highestToken`, the highest that any cell is known to have given out. The skip is the date `nowMs`:
+   * so a second restore stays ahead of a first one of which nothing is known, unless that gave out more than a token per ms in one slot.
    */
-  forgetLocks(): void {
+  forgetLocks(highestToken: number = 0, nowMs: number = 0): void {
     invariant(!this.#inRecord, "locks forgotten inside a record");
     const { locks, fencingTokens } = this.state;
     for (let id = 0; id < locks.entries.idLimit; id++) if (locks.entries.isPresent(id)) locks.drop(id);
-    if (this.state.mutation !== "restore-repeats-tokens") fencingTokens.skip(tokensSkipped);
+    const skipped = Math.min(Math.max(Math.floor(nowMs), tokensSkippedMin), tokensSkippedMax);
+    if (this.state.mutation !== "restore-repeats-tokens") fencingTokens.skip(highestToken, skipped);
+  }
+
+  /** The highest fencing token of any lock; 0: there was none. */
+  get highestToken(): number {
+    return this.state.fencingTokens.highestOfAll;
   }
 
   /** All entries in key order. */

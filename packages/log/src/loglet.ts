@@ -132,9 +132,9 @@ export interface LogReplication {
   /**
    * A state snapshot of exactly the position for which `start` was made is durable on this node. The log restarts above
    * it, unless it already reaches that position. Durable when it resolves. Rejects with LOG_CORRUPT if `start` does not
-   * decode.
+   * decode. `isOwn`: this node has computed the state from this log, so the log keeps the records below it.
    */
-  installed(start: Uint8Array): Promise<void>;
+  installed(start: Uint8Array, isOwn?: boolean): Promise<void>;
   /** The members that currently decide on this log, as far as this node knows. */
   configuration(): Configuration;
   /**

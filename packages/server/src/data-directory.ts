@@ -299,3 +299,6 @@ function unusable(directory: string, error: unknown): QuipuError {
     cause: error,
   });
 }
+
+/** What a new volume has although it is empty. They belong to the file system, and often only root may read them. */
+export const volumeEntries: ReadonlySet<string> = new Set(["lost+found", ".snapshot", ".zfs"]);

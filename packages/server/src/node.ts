@@ -203,6 +203,7 @@ function archiveLogs(
   const archiver = new ServerArchive(() => archive.follow(core, log, cell, () => successor.lastChangeMs), ports.clock);
   metrics.watchArchive(archiver);
   if (history !== undefined) history.archiveNow = () => archiver.archiveNow();
+  if (history !== undefined) history.cell = () => core.backup?.cellId;
   closers.add("the archive", () => archiver.close());
   return archiver;
 }

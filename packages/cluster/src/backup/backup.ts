@@ -8,11 +8,15 @@ export interface BackupShard {
   readonly position: number;
   /** Of the state, as {@link CounterMachine.stateHash} has it. */
   readonly stateHash: string;
+  /** About so many keys it has: operators tell cells apart by that. */
+  readonly keys?: number | undefined;
 }
 
 export interface BackupDescription {
-  /** Hexadecimal; null: from nodes in front of a service. */
-  readonly cell: string | null;
+  /** Id of the cell, or of the log that nodes in front of a service share. */
+  readonly cell: string;
+  /** The cells from which it was restored, the oldest first. Absent: none. */
+  readonly ancestors?: readonly string[] | undefined;
   /** The moment that a restore goes back to, in log time. */
   readonly cutMs: number;
   readonly map: StoredMap;
@@ -33,7 +37,7 @@ export interface OpenedState extends Omit<BackupShard, "shard"> {
 
 /** The cell, while clients write. */
 export interface BackupSource {
-  cell(): Promise<Pick<BackupDescription, "cell" | "map">>;
+  cell(): Promise<Pick<BackupDescription, "cell" | "ancestors" | "map">>;
   /** A state that has everything acknowledged before the call. */
   openState(shard: number): Promise<OpenedState>;
   /**
@@ -82,8 +86,10 @@ export interface StoredBackup {
   requireArchived?(shard: number, timeMs: number): void;
 }
 
-/** A state from after the restored moment. A restore reads only its counters with the rule ONLYUP. */
+/** The last state of a cell. A restore reads only which numbers and fencing tokens it has given out. */
 export interface LaterBackup extends StoredBackup {
+  /** Its cell may belong to another application. So its counters count only where the restored state has a rule ONLYUP. */
+  readonly isUnrelated?: boolean;
   /** The restore fails with this error, because it cannot read this backup. */
   onFailure?(error: unknown): void;
 }

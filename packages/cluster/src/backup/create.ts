@@ -20,7 +20,7 @@ const openingMax = 4;
 
 /** Rejects with CONFLICT if a shard was split meanwhile: try again. */
 export async function createBackup(source: BackupSource, sink: BackupSink): Promise<BackupDescription> {
-  const { cell, map } = await source.cell();
+  const { cell, ancestors, map } = await source.cell();
   const shards = [...new Set(map.ranges.map(([shard]) => shard))].sort((left, right) => left - right);
   const states = new Map<number, OpenedState>();
   try {
@@ -33,11 +33,12 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
     }
     const description: BackupDescription = {
       cell,
+      ancestors,
       cutMs,
       map,
       shards: shards.map((shard) => {
-        const { position, stateHash } = states.get(shard) as OpenedState;
-        return { shard, position, stateHash };
+        const { position, stateHash, keys } = states.get(shard) as OpenedState;
+        return { shard, position, stateHash, keys };
       }),
     };
     for (const shard of shards) await sink.write(stateName(shard), (states.get(shard) as OpenedState).chunks);

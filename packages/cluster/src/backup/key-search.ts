@@ -10,9 +10,9 @@ export interface HistorySource {
   /** Complete backups, the oldest first. */
   readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
   /** The cell and shard whose archived log begins with the first record of the cell and has the key. */
-  readonly beginning: { readonly cell: string | null; readonly shard: number } | undefined;
+  readonly beginning: { readonly cell: string; readonly shard: number } | undefined;
   /** The archived records above a position, as far as there is no gap. */
-  logAfter(cell: string | null, shard: number, position: number): Chunks;
+  logAfter(cell: string, shard: number, position: number): Chunks;
 }
 
 export interface HistoryQuery extends KeyName {
@@ -54,7 +54,7 @@ class KeySearch {
   readonly #query: HistoryQuery;
   readonly #isWhole: boolean;
   #history: KeyHistory | undefined;
-  #cell: string | null = null;
+  #cell = "";
   #shard = 0;
   #fromMs = 0;
   #before: KeyChange["before"] = null;

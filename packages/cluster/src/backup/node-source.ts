@@ -6,6 +6,7 @@ import { toStoredMap } from "../cell/stored-map.ts";
 import { notYet, replicaStopped } from "../log-errors.ts";
 import type { Replica } from "../replica.ts";
 import type { FollowedCell, OpenedState } from "./backup.ts";
+import { ancestorsOf } from "./ancestors.ts";
 import { LogArchiver, type LogArchiverOptions } from "./archiver.ts";
 import { ChunkBuilder } from "./content.ts";
 import { readSome } from "./log-reader.ts";
@@ -19,7 +20,7 @@ const patienceMs = 10_000;
 const aheadBytesMax = 4 * 1024 * 1024;
 
 export interface NodeBackupOptions {
-  readonly cell: string | null;
+  readonly cell: string;
   readonly shards: NodeShards;
   readonly logOf: (shard: number) => VirtualLog;
   /** Whether this node leads the log of the shard, and so archives it. */
@@ -34,7 +35,7 @@ export class NodeBackupSource implements FollowedCell {
     this.#options = options;
   }
 
-  get cellId(): string | null {
+  get cellId(): string {
     return this.#options.cell;
   }
 
@@ -50,7 +51,7 @@ export class NodeBackupSource implements FollowedCell {
 
   cell(): ReturnType<FollowedCell["cell"]> {
     const { cell, shards } = this.#options;
-    return Promise.resolve({ cell, map: toStoredMap(shards.map) });
+    return Promise.resolve({ cell, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
   }
 
   async openState(shard: number): Promise<OpenedState> {
@@ -69,7 +70,8 @@ export class NodeBackupSource implements FollowedCell {
       // The other tables are small.
       const entries =
         statistics.keys + statistics.idempotencyEntries + statistics.sessions + statistics.openHolds + statistics.locks;
-      return { position, stateHash, logTimeMs, entries, chunks };
+      const keys = replica.machine.databases.reduce((sum, database) => sum + database.keys, 0);
+      return { position, stateHash, keys, logTimeMs, entries, chunks };
     } catch (error) {
       release();
       throw error;

@@ -18,7 +18,7 @@ import { putStateHash } from "../state-keys.ts";
 import { hasState } from "../state-store.ts";
 import type { LaterBackup, StoredBackup } from "./backup.ts";
 import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
-import { laterNumbers, restoreMachines, type Skipped } from "./restored-machine.ts";
+import { givenOutBy, restoreMachines, type Skipped } from "./restored-machine.ts";
 
 /** Entries in one batch: some megabytes. */
 const batchEntries = 20_000;
@@ -35,10 +35,12 @@ export interface RestoreBackupOptions {
   readonly random: Random;
   /** How far counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
-  /** Later states, of this cell or of those that were restored from it: the numbers that they have given out are not given out again. */
+  /** The last states of this cell and of others: the numbers and fencing tokens that they have given out are not given out again. */
   readonly later?: readonly LaterBackup[];
   /** Keys of the old cell that the new one must not have. */
   readonly forgotten: readonly KeyName[];
+  /** Gets the restored state of the first shard, which has the system database. */
+  readonly onSystemState?: ((machine: CounterMachine) => void) | undefined;
   /** How many shards the new cell has, at least as many as the old one. Default: as many. */
   readonly shardCount?: number;
 }
@@ -62,14 +64,16 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const stores = new ShardStores(store);
   const generation = newGeneration(random, undefined);
   const founder = memberOf(node, generation);
-  const ageMs = Math.max(0, clock.wallMs() - cutMs);
+  const nowMs = clock.wallMs();
+  const ageMs = Math.max(0, nowMs - cutMs);
   const positions = new Map<number, Lsn>();
   const skipped: Skipped[] = [];
   // Also if the backup has no rule ONLYUP: it may have come later.
-  const later = await laterNumbers(skip > 0 ? (options.later ?? []) : [], clock);
+  const later = await givenOutBy(options.later ?? [], clock);
   let keys = 0;
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
     await writeState(stores.of(shard), machine, shard, founder);
+    if (shard === 0) options.onSystemState?.(machine);
     positions.set(shard, machine.appliedLsn);
     for (const database of machine.databases) keys += database.keys;
   };
@@ -80,6 +84,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       clock,
       founder,
       ageMs,
+      nowMs,
       skip,
       later,
       forgotten: shard.shard === 0 ? forgotten : [],

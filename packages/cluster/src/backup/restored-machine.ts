@@ -14,6 +14,7 @@ import { fromStoredMap } from "../cell/stored-map.ts";
 import { recordNotUnderstood } from "../log-errors.ts";
 import { divideState } from "../taken-back.ts";
 import type { BackupMutation } from "../mutation.ts";
+import { addAncestor } from "./ancestors.ts";
 import {
   type BackupShard,
   type Chunks,
@@ -40,6 +41,15 @@ export interface Skipped extends KeyName {
 /** Counters that may only grow, by database and key, with the highest value that they have had. */
 type Numbers = ReadonlyMap<string, OnlyUpCounter>;
 
+/** What was given out after the restored moment, and must not be given out again. */
+export interface GivenOut {
+  readonly numbers: Numbers;
+  /** Those of cells that may belong to another application. */
+  readonly unrelatedNumbers: Numbers;
+  /** The highest fencing token. */
+  readonly token: number;
+}
+
 export interface RestoredMachinesOptions {
   readonly backup: StoredBackup;
   readonly shard: BackupShard;
@@ -50,8 +60,10 @@ export interface RestoredMachinesOptions {
   readonly ageMs: number;
   /** How far counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
-  /** Numbers that were given out after this backup, by the same cell or later ones. */
-  readonly later?: Numbers;
+  /** By the same cell after this backup, or by other ones. */
+  readonly later?: GivenOut;
+  /** The date, in ms since the epoch: later restores skip more fencing tokens. */
+  readonly nowMs?: number;
   /** Keys of the old cell that the new one must not have. */
   readonly forgotten: readonly KeyName[];
   /** Tests only. */
@@ -82,12 +94,16 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
     if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
-    machine.forgetLocks();
+    machine.forgetLocks(options.later?.token, options.nowMs);
     const own = split === undefined ? forgotten : [];
     if (own.length > 0) writer.write(own.map(({ database, key }) => ({ type: "delete", database, keys: [key] })));
+    if (shard === 0) writer.write([addAncestor(machine, backup.description.cell)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
-    const given = withOwnLog ?? options.later ?? new Map();
+    const given = new Map(withOwnLog ?? options.later?.numbers);
+    for (const counter of options.later?.unrelatedNumbers.values() ?? []) {
+      if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
+    }
     const slots = machine.slots ?? fromStoredMap(backup.description.map).slotsOf(shard);
     const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots }) : [];
     yield { shard, machine, writer, skipped, split };
@@ -96,33 +112,61 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
 
 /** The later numbers, and those at the end of the log of this shard. It replays the shard a second time. */
 async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
-  const numbers = new Map(options.later);
-  await noteNumbers(numbers, options);
+  const numbers = new Map(options.later?.numbers);
+  await noteGivenOut(numbers, options);
   return numbers;
 }
 
-async function noteNumbers(numbers: Map<string, OnlyUpCounter>, shard: Parameters<typeof replayed>[0]): Promise<void> {
+/** Resolves to the highest fencing token. */
+async function noteGivenOut(numbers: Map<string, OnlyUpCounter>, shard: Parameters<typeof replayed>[0]): Promise<number> {
+  let token = 0;
   for await (const { machine } of replayed(shard, Infinity)) {
-    for (const counter of onlyUpCounters(machine)) {
-      const name = nameOf(counter);
-      const before = numbers.get(name);
-      if (before === undefined || BigInt(before.value) < BigInt(counter.value)) numbers.set(name, counter);
-    }
+    for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
+    token = Math.max(token, machine.highestToken);
   }
+  return token;
 }
 
-/** The numbers that these states have given out. They must not be given out again. */
-export async function laterNumbers(backups: readonly LaterBackup[], clock: Pick<Clock, "endOfTurn">): Promise<Numbers> {
-  const numbers = new Map<string, OnlyUpCounter>();
+function noteNumber(numbers: Map<string, OnlyUpCounter>, counter: OnlyUpCounter): void {
+  const before = numbers.get(nameOf(counter));
+  if (before === undefined || BigInt(before.value) < BigInt(counter.value)) numbers.set(nameOf(counter), counter);
+}
+
+function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boolean {
+  return machine.rules.list.rules.some(
+    (rule) => rule.onlyUp === true && rule.database === database && rule.prefix.every((byte, at) => key[at] === byte),
+  );
+}
+
+/** What these states have given out. */
+export async function givenOutBy(backups: readonly LaterBackup[], clock: Pick<Clock, "endOfTurn">): Promise<GivenOut> {
+  const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
+  let token = 0;
   for (const backup of backups) {
+    const noted = backup.isUnrelated === true ? unrelatedNumbers : numbers;
     try {
-      for (const shard of backup.description.shards) await noteNumbers(numbers, { backup, shard, clock });
+      for (const shard of backup.description.shards) {
+        token = Math.max(token, await noteGivenOut(noted, { backup, shard, clock }));
+      }
     } catch (error) {
       backup.onFailure?.(error);
       throw error;
     }
   }
-  return numbers;
+  return { numbers, unrelatedNumbers, token };
+}
+
+/** The first shard, which has the system database, at the end of its log. Rejects with BACKUP_CORRUPT. */
+export async function lastSystemState(backup: LaterBackup, clock: Pick<Clock, "endOfTurn">): Promise<CounterMachine> {
+  try {
+    const shard = backup.description.shards.find((each) => each.shard === 0);
+    const first = shard && (await replayed({ backup, shard, clock }, Infinity).next()).value;
+    if (first === undefined) throw damaged("it lacks the first shard");
+    return first.machine;
+  } catch (error) {
+    backup.onFailure?.(error);
+    throw error;
+  }
 }
 
 export interface Born {

@@ -225,6 +225,11 @@ export class CellNode {
     await started;
   }
 
+  /** Only for a node in front of a service: the id of the log that the nodes share. */
+  get logId(): string | undefined {
+    return this.#home?.logId;
+  }
+
   /** Only for a node in front of a service. */
   get stopReports(): StopReports | undefined {
     return this.#home?.stopReports;

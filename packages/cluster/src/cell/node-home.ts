@@ -20,6 +20,8 @@ export interface NodeHome {
   readonly isAlone: () => boolean;
   /** The shards with their logs. Pending until a quorum, or the service, has answered. */
   readonly opened: Promise<ShardLogs>;
+  /** Only in front of a service: the id of the log that the nodes share. */
+  readonly logId?: string;
   /** Only in front of a service, where nodes cannot ask each other. */
   readonly stopReports?: StopReports;
   /** Where the shard sends and fetches states. */

@@ -45,3 +45,13 @@ function toStored(split: ShardSplit): StoredSplit {
 function fromStored(split: StoredSplit): ShardSplit {
   return { ...split, leaving: SlotSet.of(split.leaving) };
 }
+
+/** For what comes from outside. */
+export function isStoredMap(value: unknown): value is StoredMap {
+  try {
+    fromStoredMap(value as StoredMap);
+    return true;
+  } catch {
+    return false;
+  }
+}

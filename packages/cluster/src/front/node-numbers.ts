@@ -63,6 +63,11 @@ export class NodeNumbers {
     return node;
   }
 
+  /** Tells this log from all others. Once {@link NodeNumbers.node} has resolved. */
+  async logId(): Promise<string> {
+    return (await this.#own()).identity.log;
+  }
+
   /** Raised and durable, in the service and here. Once {@link NodeNumbers.node} has resolved. */
   async nextIdentity(): Promise<WriterIdentity> {
     const own = await this.#own();

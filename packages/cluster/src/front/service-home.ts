@@ -90,6 +90,7 @@ export async function openServiceHome(home: ServiceHomeOptions, surroundings: Su
   const checks = new Recurring({ clock, random, everyMs: retirementCheckMs, run: checkRetirement });
   return {
     member,
+    logId: await numbers.logId(),
     stopReports,
     isAlone: () => false,
     opened: Promise.resolve({ map: ShardMap.even(1), logs: new Map([[0, log]]) }),

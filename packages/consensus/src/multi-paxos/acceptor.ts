@@ -227,13 +227,18 @@ function answerHeartbeat(
 }
 
 /** A snapshot of exactly `start.index` is durable on this member. */
-export function installed(state: PaxosState, start: LogStart): void {
+export function installed(state: PaxosState, start: LogStart, isOwn: boolean): void {
   const isNewcomer = state.voters.length === 0;
   if (isNewcomer) state.join(start);
   if (start.index <= state.log.committed) return;
   // A leader that lacks a chosen entry has been replaced.
   if (state.role.role === "leader") state.becomeFollower(undefined);
-  state.restart(start);
+  // What this member has delivered was chosen and durable, and later ballots write the same values. So the log stays, for readers such as an archive.
+  // Below the state of another member, it may have values that were never chosen.
+  if (isOwn && state.log.isFilledUpTo(start.index)) {
+    state.commitTo(start.index);
+    state.advance();
+  } else state.restart(start);
   onInstalled(state);
   const { leader, accepted } = state;
   if (leader === undefined || leader === state.member) return;

@@ -78,7 +78,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
         this.#trim(input.upTo);
         break;
       case "installed":
-        installed(state, input.start);
+        installed(state, input.start, input.isOwn === true);
         break;
       case "peerUnreachable":
         if (state.role.role === "leader") onPeerUnreachable(state.role, input.member);

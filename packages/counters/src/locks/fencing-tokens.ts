@@ -39,9 +39,15 @@ export class FencingTokens implements StateTable, TrackedEntries {
     return token;
   }
 
-  /** All later tokens are higher by at least this. */
-  skip(count: number): void {
-    for (let slot = 0; slot < slotCount; slot++) this.#set(slot, this.highest(slot) + count);
+  get highestOfAll(): number {
+    let highest = 0;
+    for (let slot = 0; slot < slotCount; slot++) highest = Math.max(highest, this.highest(slot));
+    return highest;
+  }
+
+  /** All later tokens are higher by at least `count` than the earlier ones, and than `above`. */
+  skip(above: number, count: number): void {
+    for (let slot = 0; slot < slotCount; slot++) this.#set(slot, Math.max(this.highest(slot), above) + count);
   }
 
   #set(slot: number, token: number): void {

@@ -40,7 +40,7 @@ export class ChainReplication implements LogReplication {
     return segment === undefined || words === undefined ? undefined : encodeLogWords({ ...segment.name, words });
   }
 
-  async installed(start: Uint8Array): Promise<void> {
+  async installed(start: Uint8Array, isOwn?: boolean): Promise<void> {
     const decoded = decodeLogWords(start);
     if (decoded === undefined) throw new QuipuError("LOG_CORRUPT", "the log position in the snapshot does not decode");
     let segment = this.#options.segments().find((each) => each.is(decoded));
@@ -52,7 +52,7 @@ export class ChainReplication implements LogReplication {
     // If the segment is still unknown, it was dropped, and the state covers at least its end, so the next segment needs
     // no information. A reader that continues above an older state gets a gap.
     try {
-      await segment?.replication?.installed(decoded.words);
+      await segment?.replication?.installed(decoded.words, isOwn);
     } catch (error) {
       // A newer chain has dropped the segment meanwhile, so it needs no information either.
       if (segment === undefined || this.#options.segments().includes(segment)) throw error;

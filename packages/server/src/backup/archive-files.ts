@@ -9,7 +9,7 @@ import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
 import { chainFrom, followed, lastStampMs, type StoredPiece } from "./archive-chain.ts";
-import { type BackupKey, chunksOfPart, damaged, isEncrypted, type OnRead, PartWriter } from "./part-format.ts";
+import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
 
 /** Positions in names have so many digits, so names are in their order. */
 const positionDigits = 16;
@@ -36,8 +36,8 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
 export interface ArchiveFilesOptions {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Id of the cell. Null: of servers in front of a service. */
-  readonly cell: string | null;
+  /** Id of the cell. */
+  readonly cell: string;
   /** Hears how far each file is read. */
   readonly onRead?: OnRead;
 }
@@ -57,14 +57,21 @@ export class ArchiveFiles {
   /** Log times of splits whose new shards turned out to have nothing in the archive yet. The archive ends before them. */
   readonly #unarchivedSplitsMs = new Set<number>();
 
+  readonly #plain = new Set<string>();
+
   constructor(options: ArchiveFilesOptions) {
     this.#options = options;
-    this.#prefix = `log/${options.cell ?? "service"}/`;
+    this.#prefix = `log/${options.cell}/`;
   }
 
   /** Files that turned out to be damaged or missing so far. If it has grown, {@link since} has another answer. */
   get damageCount(): number {
     return this.#damages.size + this.#unarchivedSplitsMs.size;
+  }
+
+  /** Files read so far that are not encrypted, although there is a key. Anybody who can write to the place may have made them. */
+  get plainCount(): number {
+    return this.#plain.size;
   }
 
   /** What the node `member` archives. */
@@ -101,6 +108,7 @@ export class ArchiveFiles {
       if (bytes === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
       const { key, onRead } = this.#options;
       // Servers may have been started without the key of the backups.
+      if (key !== undefined && !isEncrypted(bytes)) this.#plain.add(name);
       yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? key : undefined, { onRead });
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
@@ -128,7 +136,7 @@ export class ArchiveFiles {
 
   #reachesIn(name: string, bytes: Uint8Array | undefined): readonly ArchiveReach[] {
     const chunks = [...this.#chunksOf(name, bytes)];
-    const read = reachSchema.safeParse(JSON.parse(Buffer.concat(chunks).toString()));
+    const read = reachSchema.safeParse(jsonOf(chunks));
     if (!read.success) throw damaged(name, "it does not say how far the archive reaches");
     return read.data;
   }
@@ -250,15 +258,8 @@ export class ArchiveFiles {
     return (await this.#pieces(shard))[0]?.after === 0;
   }
 
-  /** Whether no node has archived anything since `beforeMs`. False if that is not known: it is damaged, or has another key. */
-  async hasEnded(beforeMs: number): Promise<boolean> {
-    const reaches = await this.#reaches();
-    return this.damageCount === 0 && reaches.length > 0 && reaches.every(({ untilMs }) => untilMs < beforeMs);
-  }
-
-  /** Removes everything, unless a node has archived something since `beforeMs`: then a backup may still come. */
-  async removeIfEnded(beforeMs: number): Promise<void> {
-    if (!(await this.hasEnded(beforeMs))) return;
+  /** Removes the whole archive of the cell. */
+  async remove(): Promise<void> {
     for (const name of await this.#options.blobs.list(this.#prefix)) await this.#options.blobs.remove(name);
   }
 

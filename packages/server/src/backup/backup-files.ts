@@ -4,20 +4,24 @@
  *     backups/ID              manifest: what the backup is, and its parts. Written last, so without it there is no backup
  *     parts/ID/NAME/000000 …  data
  *
- * An id begins with the time, so names are in the order of time.
+ * An id begins with the date of the machine that made the backup. That is for people: the order of backups is that of their log positions.
  */
 import { randomBytes } from "node:crypto";
-import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "@quipu/cluster";
+import { type BackupDescription, type BackupSink, type Chunks, isStoredMap, type StoredBackup } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
-import { type BackupKey, chunksOfPart, damaged, type OnRead, PartWriter } from "./part-format.ts";
+import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
 
 /** A part is in memory while it is written or read. */
 const partBytesMax = 16 * 1024 * 1024;
 
+/** A store may take 50 ms for each. */
+const manifestsAtOnce = 16;
+
 const manifests = "backups/";
 const idPattern = /^\d{8}T\d{6}Z-[0-9a-f]{6}$/;
+const partPattern = /^parts\/([^/]+)\/shard-\d+\/[a-z0-9-]+\/\d+$/;
 
 /** Up to {@link partBytesMax}, and a chunk. */
 interface Part {
@@ -34,20 +38,48 @@ export interface BackupManifest {
   readonly parts: readonly Part[];
 }
 
+/** Of a JavaScript date. */
+const dateMsMax = 8.64e15;
 const count = z.number().int().min(0);
+/** It is a part of the names of files. */
+const cellId = z.string().regex(/^[0-9a-z-]{1,64}$/);
 const manifestSchema: z.ZodType<BackupManifest> = z.object({
   version: z.string(),
-  createdAt: z.string(),
+  createdAt: z.iso.datetime(),
   description: z.object({
-    cell: z.string().nullable(),
-    cutMs: count,
-    map: z.custom<BackupDescription["map"]>((value) => typeof value === "object" && value !== null),
-    shards: z.array(z.object({ shard: count, position: count, stateHash: z.string() })),
+    cell: cellId,
+    ancestors: z.array(cellId).optional(),
+    cutMs: count.max(dateMsMax),
+    map: z.custom<BackupDescription["map"]>(isStoredMap),
+    shards: z.array(z.object({ shard: count, position: count, stateHash: z.string(), keys: count.optional() })),
   }),
   parts: z.array(z.object({ name: z.string(), bytes: count })),
 });
 
-/** When the backup with this id began, in ms since the epoch. */
+export interface ListedBackup extends BackupManifest {
+  readonly id: string;
+}
+
+/** All complete backups in a place. */
+export interface Catalog {
+  /** By cell, in the order of their log positions: the newest last. */
+  readonly cells: ReadonlyMap<string, readonly ListedBackup[]>;
+  /** By id, why a manifest cannot be read. Nobody knows whose these backups are. */
+  readonly unreadable: ReadonlyMap<string, QuipuError>;
+}
+
+/** Grows with every record of the cell, and with every split. */
+function positionOf({ description }: BackupManifest): bigint {
+  return description.shards.reduce((sum, { position }) => sum + BigInt(position), 0n);
+}
+
+/** The moment that a backup shows, for people. Log time stands still while nobody writes, so the date is better unless it is surely wrong. */
+export function momentOf({ createdAt, description: { cutMs } }: Omit<BackupManifest, "version" | "parts">): string {
+  const createdMs = Date.parse(createdAt);
+  return createdMs >= cutMs && createdMs <= Date.now() ? createdAt : new Date(cutMs).toISOString();
+}
+
+/** The date in an id, in ms since the epoch. It may be wrong. */
 export function timeOf(id: string): number {
   return Date.parse(id.replace(/^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z.*$/, "$1-$2-$3T$4:$5:$6Z"));
 }
@@ -76,21 +108,57 @@ export class BackupFiles {
     this.#options = options;
   }
 
-  /** Of complete backups, the oldest first. */
+  /** Of complete backups, in the order of their names. {@link catalog} has their real order. */
   async ids(): Promise<readonly string[]> {
     const names = await this.#options.blobs.list(manifests);
     return names.map((name) => name.slice(manifests.length)).filter((id) => idPattern.test(id));
   }
 
+  /** Reads all manifests. */
+  async catalog(): Promise<Catalog> {
+    const cells = new Map<string, ListedBackup[]>();
+    const unreadable = new Map<string, QuipuError>();
+    const ids = await this.ids();
+    for (let from = 0; from < ids.length; from += manifestsAtOnce) {
+      const some = ids.slice(from, from + manifestsAtOnce);
+      for (const [at, read] of (await Promise.allSettled(some.map((id) => this.manifest(id)))).entries()) {
+        const id = some[at] as string;
+        if (read.status === "fulfilled") {
+          const { cell } = read.value.description;
+          cells.set(cell, [...(cells.get(cell) ?? []), { id, ...read.value }]);
+        } else if (!isUnreadable(read.reason)) throw read.reason;
+        // Otherwise it was removed meanwhile.
+        else if (read.reason.code !== "NOT_FOUND") unreadable.set(id, read.reason);
+      }
+    }
+    const inOrder = (left: ListedBackup, right: ListedBackup): number =>
+      Number(positionOf(left) - positionOf(right)) || left.description.cutMs - right.description.cutMs;
+    for (const backups of cells.values()) backups.sort(inOrder);
+    return { cells, unreadable };
+  }
+
+  /** Rejects with INVALID_CONFIGURATION if there is no key, although other backups here have one: the flag was forgotten. */
+  async requireKeyIfUsed(): Promise<void> {
+    if (this.#options.key !== undefined) return;
+    for (const id of await this.ids()) {
+      if (!isEncrypted((await this.#options.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
+      const how = "add --key-file, or choose another place for backups without encryption";
+      throw new QuipuError("INVALID_CONFIGURATION", `backup ${id} in this place is encrypted, so no plain one is added: ${how}`);
+    }
+  }
+
   /** Rejects with NOT_FOUND, BACKUP_CORRUPT, or INVALID_CONFIGURATION if a key is missing. */
   async manifest(id: string): Promise<BackupManifest> {
     const name = manifests + id;
-    const bytes = await this.#options.blobs.get(name);
+    const bytes = idPattern.test(id) ? await this.#options.blobs.get(name) : undefined;
     if (bytes === undefined) throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all`);
     const chunks: Uint8Array[] = [];
     for (const chunk of chunksOfPart(name, bytes, this.#options.key)) chunks.push(chunk);
-    const manifest = manifestSchema.safeParse(JSON.parse(Buffer.concat(chunks).toString()));
+    const manifest = manifestSchema.safeParse(jsonOf(chunks));
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
+    // Without a key, anybody who can write to the place can make a manifest.
+    const foreign = manifest.data.parts.find((part) => partPattern.exec(part.name)?.[1] !== id);
+    if (foreign !== undefined) throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is no part of this backup`);
     return manifest.data;
   }
 
@@ -125,14 +193,16 @@ export class BackupFiles {
     }
   }
 
-  /** Removes the parts of backups that never became complete, because the command was killed. */
-  async removeIncomplete(beforeMs: number): Promise<void> {
+  /** Removes the parts of backups that never became complete, because the command was killed. Resolves to their number. */
+  async removeIncomplete(beforeMs: number): Promise<number> {
     const { blobs } = this.#options;
     const complete = new Set(await this.ids());
-    for (const name of await blobs.list("parts/")) {
+    const left = (await blobs.list("parts/")).filter((name) => {
       const id = name.split("/")[1] ?? "";
-      if (idPattern.test(id) && !complete.has(id) && timeOf(id) < beforeMs) await blobs.remove(name);
-    }
+      return idPattern.test(id) && !complete.has(id) && timeOf(id) < beforeMs;
+    });
+    for (const name of left) await blobs.remove(name);
+    return left.length;
   }
 
   /** What is wrong with each damaged file. Reads all of them. */
@@ -204,6 +274,13 @@ export class BackupWriter implements BackupSink {
   }
 
   async finish(description: BackupDescription): Promise<void> {
+    // If the date of this machine is far behind, a schedule takes the parts for old leftovers.
+    const stored = new Set(await this.#options.blobs.list(`parts/${this.id}/`));
+    const lost = this.#parts.find(({ name }) => !stored.has(name));
+    if (lost !== undefined) {
+      const text = `${lost.name} was removed before the backup was complete; check the date of this machine, and start again`;
+      throw new QuipuError("BACKUP_CORRUPT", text);
+    }
     const manifest: BackupManifest = { ...this.#head, description, parts: this.#parts };
     const part = new PartWriter(manifests + this.id, this.#options.key);
     await part.add(Buffer.from(JSON.stringify(manifest)));

@@ -2,12 +2,12 @@
  * An archive is of no use without a backup of the same cell to begin with. So a server with --archive makes one if there is none: for a new
  * cell, a restored one, a replica that has taken over, and after a gap.
  */
-import { type BackupSink, type BackupSource, type Chunks, createBackup, type StoredBackup } from "@quipu/cluster";
+import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { Log } from "../log.ts";
 import { version } from "../version.ts";
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, type BackupWriter, isUnreadable, timeOf } from "./backup-files.ts";
+import { BackupFiles, type BackupFilesOptions, type BackupWriter } from "./backup-files.ts";
 
 /** After a failure: it reads the whole state. */
 const retryMs = 60_000;
@@ -25,8 +25,8 @@ type Found = "sound" | "gap" | "none" | "hidden";
 
 export interface BaseBackupOptions {
   readonly place: BackupFilesOptions;
-  /** Id of the cell. Null: of servers in front of a service. */
-  readonly cell: string | null;
+  /** Id of the cell. */
+  readonly cell: string;
   readonly source: BackupSource;
   /** Whether this node makes the first backup. One of them is enough. */
   readonly isMaker: () => boolean;
@@ -38,10 +38,8 @@ export class BaseBackup {
   readonly #files: BackupFiles;
   /** Since then, changes cannot be restored. Undefined: there is a backup of this cell, and the archive goes on from it. */
   #neededSinceMs: number | undefined = performance.now();
-  /** Only a backup that began after this moment helps. */
-  #afterMs = 0;
-  /** Other backups that were looked at. */
-  readonly #others = new Set<string>();
+  /** Gaps that this node has found, and no backup has closed: only a backup that begins later helps. */
+  #gaps = 0;
   #looking: Promise<void> | undefined;
   #notBeforeMs = 0;
   #isClosed = false;
@@ -62,8 +60,7 @@ export class BaseBackup {
   /** The archive has a gap: this node makes a backup. */
   needNew(): void {
     this.#neededSinceMs ??= performance.now();
-    // Ids have whole seconds.
-    this.#afterMs = Date.now() + 1_000;
+    this.#gaps += 1;
     this.#notBeforeMs = 0;
   }
 
@@ -84,7 +81,7 @@ export class BaseBackup {
       const isWholeDue = isMaker() && nowMs - base.wholeMs >= wholeEveryMs;
       if (!isWholeDue && (await this.#files.ids()).includes(base.id)) return;
       // A schedule removes old backups when there is a newer one.
-      if ((await this.#find(0)) === "sound") return;
+      if ((await this.#find()) === "sound") return;
     } catch {
       // The archiver reports a place that does not answer.
       return;
@@ -110,15 +107,15 @@ export class BaseBackup {
   }
 
   async #lookOnce(): Promise<void> {
-    const afterMs = this.#afterMs;
+    const gaps = this.#gaps;
     try {
-      const found = await this.#find(afterMs);
+      const found = await this.#find();
       if (found === "hidden") {
         this.#notBeforeMs = performance.now() + retryMs;
         return;
       }
-      if (found !== "sound") {
-        if (!this.#isMine(found, afterMs)) {
+      if (found !== "sound" || gaps > 0) {
+        if (gaps === 0 && !this.#isMine(found)) {
           // To look for gaps, it lists the whole archive.
           if (found === "gap") this.#notBeforeMs = performance.now() + retryMs;
           return;
@@ -126,7 +123,8 @@ export class BaseBackup {
         await this.#make();
       }
       // Another gap may have come meanwhile.
-      if (this.#afterMs === afterMs) this.#neededSinceMs = undefined;
+      this.#gaps -= gaps;
+      if (this.#gaps === 0) this.#neededSinceMs = undefined;
     } catch (error) {
       this.#notBeforeMs = performance.now() + retryMs;
       if (this.#isClosed) return;
@@ -136,54 +134,40 @@ export class BaseBackup {
   }
 
   /** Whether this node makes the backup, and not another one. */
-  #isMine(found: "none" | "gap", afterMs: number): boolean {
-    if (afterMs > 0 || this.#options.isMaker()) return true;
+  #isMine(found: Found): boolean {
+    if (this.#options.isMaker()) return true;
     // The maker looks only after its own start, so it may not know of the gap.
     return found === "gap" && performance.now() - (this.#neededSinceMs ?? Infinity) > makerMsMax;
   }
 
   /** The newest backup of this cell, and what was archived after it. */
-  async #find(afterMs: number): Promise<Found> {
+  async #find(): Promise<Found> {
     const { place, cell } = this.#options;
-    let isHidden = false;
-    for (const id of (await this.#files.ids()).toReversed()) {
-      if (this.#others.has(id)) continue;
-      const backup = await this.#open(id);
-      if (backup === "hidden") isHidden = true;
-      else if (backup?.description.cell === cell) {
-        if (timeOf(id) < afterMs) break;
-        const { problems } = await new ArchiveFiles({ ...place, cell }).since(backup, Infinity);
-        if (problems.length > 0) return isHidden ? "hidden" : "gap";
-        this.#found(id);
+    const { cells, unreadable } = await this.#files.catalog();
+    const newest = cells.get(cell)?.at(-1);
+    if (newest !== undefined) {
+      const { problems } = await new ArchiveFiles({ ...place, cell }).since(await this.#files.open(newest.id), Infinity);
+      if (problems.length === 0) {
+        this.#found(newest.id);
         return "sound";
-      } else this.#others.add(id);
+      }
     }
-    return isHidden ? "hidden" : "none";
+    if (this.#warnOfKey(unreadable)) return "hidden";
+    return newest === undefined ? "none" : "gap";
   }
 
-  /** Undefined: it is damaged, or of no use with the key of the archive. Rejects if the place cannot be read. */
-  async #open(id: string): Promise<StoredBackup | "hidden" | undefined> {
+  /** Returns true if there are encrypted backups, and this server has no key. A backup without encryption is not what their owner wants. */
+  #warnOfKey(unreadable: ReadonlyMap<string, QuipuError>): boolean {
     const { place, log } = this.#options;
-    try {
-      return await this.#files.open(id);
-    } catch (error) {
-      if (!isUnreadable(error)) throw error;
-      if (error.code === "BACKUP_CORRUPT" && place.key !== undefined && !this.#isWarned) {
-        const text =
-          "a backup in the place of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it";
-        log.warn({ backup: id, error: error.message }, text);
-        this.#isWarned = true;
-      }
-      if (error.code !== "INVALID_CONFIGURATION" || place.key !== undefined) return undefined;
-      if (!this.#isWarned) {
-        const text =
-          "the backups in the place of the archive are encrypted, but the archive is not: set --archive-key-file";
-        log.warn({ backup: id }, text);
-      }
-      this.#isWarned = true;
-      // A backup without encryption is not what their owner wants, so nothing is added.
-      return "hidden";
-    }
+    const hasKey = place.key !== undefined;
+    const found = [...unreadable].findLast(([, { code }]) => code === (hasKey ? "BACKUP_CORRUPT" : "INVALID_CONFIGURATION"));
+    if (found === undefined) return false;
+    const text = hasKey
+      ? "a backup in the place of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it"
+      : "the backups in the place of the archive are encrypted, but the archive is not: set --archive-key-file";
+    if (!this.#isWarned) log.warn({ backup: found[0], error: found[1].message }, text);
+    this.#isWarned = true;
+    return !hasKey;
   }
 
   async #make(): Promise<void> {

@@ -18,8 +18,14 @@ export class DirectoryStore implements BlobStore {
     this.#root = path.resolve(root);
   }
 
+  /** Names may come from files that somebody else has written. */
+  #fileOf(name: string): string {
+    if (!name.split(/[/\\]/).includes("..")) return path.join(this.#root, name);
+    throw new QuipuError("BACKUP_CORRUPT", `${JSON.stringify(name)} would lead out of ${this.#root}`);
+  }
+
   async put(name: string, bytes: Uint8Array): Promise<void> {
-    const file = path.join(this.#root, name);
+    const file = this.#fileOf(name);
     const temporary = `${file}-${randomBytes(4).toString("hex")}${temporarySuffix}`;
     try {
       await makeDirectory(path.dirname(file));
@@ -33,7 +39,7 @@ export class DirectoryStore implements BlobStore {
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {
-    const file = path.join(this.#root, name);
+    const file = this.#fileOf(name);
     try {
       return await readFile(file).catch(undefinedIfMissing);
     } catch (cause) {
@@ -42,14 +48,14 @@ export class DirectoryStore implements BlobStore {
   }
 
   async remove(name: string): Promise<void> {
-    const file = path.join(this.#root, name);
+    const file = this.#fileOf(name);
     await rm(file, { force: true }).catch((cause: unknown) => {
       throw problem("remove", file, cause);
     });
   }
 
   async list(prefix: string): Promise<readonly string[]> {
-    const directory = path.join(this.#root, path.dirname(`${prefix}x`));
+    const directory = path.dirname(this.#fileOf(`${prefix}x`));
     return (await entriesOf(directory))
       .filter((entry) => entry.isFile() && !entry.name.endsWith(temporarySuffix))
       .map((entry) => path.relative(this.#root, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, "/"))
@@ -102,7 +108,7 @@ async function syncDirectory(directory: string): Promise<void> {
 }
 
 function problem(verb: string, file: string, cause: unknown): QuipuError {
-  const isFull = (cause as NodeJS.ErrnoException | null)?.code === "ENOSPC";
+  const isFull = ["ENOSPC", "EDQUOT"].includes((cause as NodeJS.ErrnoException | null)?.code ?? "");
   const text = `cannot ${verb} ${file}: ${fileProblem(cause)}`;
   return new QuipuError(isFull ? "DISK_FULL" : "BACKUP_PLACE_UNUSABLE", text, { cause });
 }

@@ -5,7 +5,7 @@
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
-import { deflateRaw, inflateRawSync } from "node:zlib";
+import { deflateRaw, inflateRawSync, type ZlibOptions } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 
 const compress = promisify(deflateRaw);
@@ -168,8 +168,25 @@ export function* chunksOfPart(
     if (isLast && at < file.length) throw damaged(name, `${file.length - at} bytes follow after its end`);
     // In one buffer: by default, Node.js joins pieces of 16 KiB. A full buffer would make it allocate the next one.
     const chunkSize = Math.max(chunkSizeMin, fullLength + 1);
-    yield inflateRawSync(body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
+    yield inflated(name, body, { maxOutputLength: Math.max(1, fullLength), chunkSize });
     onRead?.(name, at);
+  }
+}
+
+function inflated(name: string, body: Uint8Array, options: ZlibOptions): Uint8Array {
+  try {
+    return inflateRawSync(body, options);
+  } catch {
+    throw damaged(name, "it has its checksum, but cannot be decompressed");
+  }
+}
+
+/** The JSON document in these chunks. Undefined: they have none. */
+export function jsonOf(chunks: readonly Uint8Array[]): unknown {
+  try {
+    return JSON.parse(Buffer.concat(chunks).toString());
+  } catch {
+    return undefined;
   }
 }
 

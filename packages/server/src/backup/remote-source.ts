@@ -11,22 +11,22 @@ const silenceMsMax = 20_000;
 export class RemoteSource implements FollowedCell {
   readonly #endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
-  /** Undefined: any. Null: of servers in front of a service. */
-  readonly #cell: string | null | undefined;
+  /** Undefined: any. */
+  readonly #cell: string | undefined;
   /** By shard: the positions of its log are the same everywhere, but not how much is left of it. */
   readonly #nodes = new Map<number, string>();
   /** By shard: the node whose answer failed last. It may be cut off from its cell, so others come first. */
   readonly #failed = new Map<number, string>();
 
   /** `endpoints`: of nodes of the cell. One that answers is enough. */
-  constructor(endpoints: readonly string[], environment: ClientEnvironment, cell?: string | null) {
+  constructor(endpoints: readonly string[], environment: ClientEnvironment, cell?: string) {
     this.#endpoints = endpoints;
     this.#environment = environment;
     this.#cell = cell;
   }
 
   /** The same, but refuses to read from another cell than this one. */
-  ofCell(cell: string | null): RemoteSource {
+  ofCell(cell: string): RemoteSource {
     return new RemoteSource(this.#endpoints, this.#environment, cell);
   }
 
@@ -63,7 +63,7 @@ export class RemoteSource implements FollowedCell {
 
   async *#frames(shard: number, what: string): AsyncGenerator<Uint8Array, void> {
     const node = await this.#nodeOf(shard);
-    const cell = this.#cell === undefined ? "" : `${what.includes("?") ? "&" : "?"}cell=${this.#cell ?? "none"}`;
+    const cell = this.#cell === undefined ? "" : `${what.includes("?") ? "&" : "?"}cell=${this.#cell}`;
     try {
       const path = `/v1/backup/shards/${shard}/${what}${cell}`;
       yield* readFrames(await openStream(node, path, this.#environment, silenceMsMax));

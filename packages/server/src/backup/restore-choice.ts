@@ -5,39 +5,42 @@
 import type { LaterBackup, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, isUnreadable, timeOf } from "./backup-files.ts";
-import { requireOneCell } from "./other-cells.ts";
+import { BackupFiles, type BackupFilesOptions, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "./backup-files.ts";
+import { backupsOfCell, type CellWish } from "./cell-choice.ts";
 
-export interface RestoreWish {
-  /** The place, as the operator names it. */
-  readonly from: string;
+export interface RestoreWish extends CellWish {
   /** Id. Without `at`, this backup alone. */
   readonly backup?: string;
   /** Wall clock, ms since the epoch. */
   readonly at?: number;
+  /** Ids of cells whose numbers and fencing tokens are not read. */
+  readonly ignoreCell?: readonly string[];
 }
 
 export interface Chosen {
   readonly id: string;
   readonly moment: string;
   readonly backup: StoredBackup;
-  /** The last states of the same cell and of later ones, if the backup does not have them: they may have given out more numbers. */
+  /** The last state of the same cell, if the backup does not have it, and of all other cells: they may have given out more numbers. */
   readonly later: readonly LaterBackup[];
+  /** The states that came after the moment, of the same cell and of those that were restored from it. */
+  readonly successors: readonly LaterBackup[];
   /** What the operator should know of it. */
   readonly notes: readonly string[];
 }
 
-type Choice = Omit<Chosen, "later"> & { readonly hasArchive: boolean };
+type OpenedBackup = StoredBackup & { readonly createdAt: string };
+type Choice = Omit<Chosen, "later" | "successors"> & { readonly hasArchive: boolean };
 
 export class RestoreChoice {
   readonly #place: BackupFilesOptions;
   readonly #files: BackupFiles;
   readonly #wish: RestoreWish;
-  /** Damaged backups, by their ids. */
+  /** Backups whose parts turned out to be damaged, by their ids. */
   readonly #damaged = new Map<string, QuipuError>();
   /** Later backups whose numbers cannot be read. */
   readonly #unread = new Map<string, QuipuError>();
-  readonly #archives = new Map<string | null, ArchiveFiles>();
+  readonly #archives = new Map<string, ArchiveFiles>();
 
   constructor(place: BackupFilesOptions, wish: RestoreWish) {
     this.#place = place;
@@ -47,21 +50,49 @@ export class RestoreChoice {
 
   /** Calls `action` with what is to be restored; once more after each damage that can be avoided. */
   async use<Result>(action: (chosen: Chosen) => Promise<Result>): Promise<Result> {
+    const catalog = await this.#files.catalog();
+    const backups = await this.#candidates(catalog);
     for (;;) {
       const damageCount = this.#damageCount;
-      const { hasArchive, ...chosen } = await this.#choose();
-      const later = await this.#laterThan(chosen, hasArchive);
-      const unread = [...this.#unread].map(
-        ([id, { message }]) => `Numbers given out until backup ${id} are unknown: ${message}.`,
-      );
+      const choice = await this.#choose(backups, catalog);
+      const { id, moment, backup } = choice;
+      const { later, successors } = await this.#lastStates(choice, catalog);
+      const notes = [...choice.notes, ...this.#numberNotes(catalog, backup)];
       try {
-        return await action({ ...chosen, later, notes: [...chosen.notes, ...unread] });
+        return await action({ id, moment, backup, later, successors, notes });
       } catch (error) {
         if (isUnreadable(error) && this.#damageCount > damageCount) continue;
         if (!isDamage(error) || this.#wish.backup !== undefined) throw error;
-        this.#damaged.set(chosen.id, error);
+        this.#damaged.set(id, error);
       }
     }
+  }
+
+  /** What the operator should know of the files that were read until now. */
+  get readNotes(): readonly string[] {
+    const plain = [...this.#archives.values()].reduce((sum, { plainCount }) => sum + plainCount, 0);
+    if (plain === 0) return [];
+    const why = "A server had no --archive-key-file, or somebody without the key has written them";
+    return [`Warning: ${plain} of the archive's files are not encrypted. ${why}.`];
+  }
+
+  /** The backups with which the restore may begin, the oldest first. */
+  async #candidates(catalog: Catalog): Promise<readonly ListedBackup[]> {
+    const { backup: id, cell, at, ignoreCell = [], from } = this.#wish;
+    const unknown = ignoreCell.find((each) => !catalog.cells.has(each));
+    if (unknown !== undefined) {
+      throw new QuipuError("INVALID_CONFIGURATION", `--ignore-cell: ${from} has no cell ${unknown}; see quipu backup list`);
+    }
+    if (id !== undefined) {
+      const manifest = await this.#files.manifest(id);
+      if (cell === undefined || cell === manifest.description.cell) return [{ id, ...manifest }];
+      const text = `backup ${id} is of cell ${manifest.description.cell}, not of ${cell}; leave out --cell or --backup`;
+      throw new QuipuError("INVALID_CONFIGURATION", text);
+    }
+    // The key was forgotten. What can be read without it may be of another cell.
+    const encrypted = [...catalog.unreadable.values()].find(({ code }) => code === "INVALID_CONFIGURATION");
+    if (this.#place.key === undefined && encrypted !== undefined && (cell ?? at) === undefined) throw encrypted;
+    return await backupsOfCell(this.#place, catalog, this.#wish);
   }
 
   /** Of files without which a restore can do. */
@@ -69,29 +100,35 @@ export class RestoreChoice {
     return [...this.#archives.values()].reduce((sum, { damageCount }) => sum + damageCount, this.#unread.size);
   }
 
-  async #laterThan(
-    { id, backup }: Pick<Chosen, "id" | "backup">,
-    hasArchive: boolean,
-  ): Promise<readonly LaterBackup[]> {
+  /** Of every cell in the place, whatever its dates say. */
+  async #lastStates({ id, backup, hasArchive }: Choice, { cells }: Catalog): Promise<Pick<Chosen, "later" | "successors">> {
     const { cell } = backup.description;
     // The restore reads the archive to its end, also beyond the moment. But later backups may be from a time when nothing was archived any more.
     const archived = hasArchive ? (await this.#archiveOf(backup).since(backup, Infinity)).later : undefined;
     const archivedMs = hasArchive ? (archived ?? backup).description.cutMs : 0;
-    const cells = new Map<string | null, LaterBackup | undefined>();
-    for (const each of (await this.#files.ids()).filter((other) => other >= id).toReversed()) {
-      if (this.#unread.has(each) || this.#damaged.has(each)) continue;
-      try {
-        const found = await this.#files.open(each);
-        const of = found.description.cell;
-        if (cells.has(of) || (of === cell && found.description.cutMs <= archivedMs)) continue;
-        const { later } = await this.#archiveOf(found).since(found, Infinity);
-        cells.set(of, each === id && later === undefined ? undefined : this.#noting(each, later ?? found));
-      } catch (error) {
-        if (!isUnreadable(error)) throw error;
-        this.#unread.set(each, error);
-      }
+    const later: LaterBackup[] = [];
+    const successors: LaterBackup[] = [];
+    for (const [each, backups] of cells) {
+      if (each !== cell && this.#wish.ignoreCell?.includes(each) === true) continue;
+      const since = each === cell ? backups.slice(backups.findIndex((other) => other.id === id)) : backups;
+      const newest = since.findLast((other) => !this.#unread.has(other.id) && !this.#damaged.has(other.id));
+      if (newest === undefined) continue;
+      const found = await this.#files.open(newest.id);
+      const { later: withArchive } = await this.#archiveOf(found).since(found, Infinity);
+      const state = { ...this.#noting(newest.id, withArchive ?? found), isUnrelated: originOf(found) !== originOf(backup) };
+      const isKnown = each === cell && (found.description.cutMs <= archivedMs || (newest.id === id && !withArchive));
+      if (!isKnown) later.push(state);
+      const isAfter = each === cell && (!isKnown || state.description.cutMs > backup.description.cutMs);
+      if (isAfter || found.description.ancestors?.includes(cell) === true) successors.push(state);
     }
-    return [...cells.values()].filter((found) => found !== undefined);
+    return { later, successors };
+  }
+
+  #numberNotes({ unreadable }: Catalog, backup: StoredBackup): readonly string[] {
+    const isNamed = (this.#wish.at ?? this.#wish.backup) !== undefined;
+    // Otherwise they are reported as not used. Ids have whole seconds.
+    const hidden = [...unreadable].filter(([id]) => isNamed && timeOf(id) + 1_000 > backup.description.cutMs);
+    return [...hidden, ...this.#unread].map(([id, { message }]) => `Numbers given out until backup ${id} are unknown: ${message}.`);
   }
 
   /** The same. If it turns out to be damaged, or a later version of Quipu has written it, the restore can do without it. */
@@ -105,41 +142,34 @@ export class RestoreChoice {
   }
 
   /** The newest sound backup before the moment, with what was archived until then. */
-  async #choose(): Promise<Choice> {
+  async #choose(backups: readonly ListedBackup[], catalog: Catalog): Promise<Choice> {
     const { from, at, backup: given } = this.#wish;
     if (given !== undefined && at === undefined) return alone(given, await this.#files.open(given), []);
-    const ids = given === undefined ? await this.#files.ids() : [given];
-    for (const id of ids.filter((each) => at === undefined || timeOf(each) <= at).toReversed()) {
-      const backup = await this.#open(id);
-      // Log time may be ahead of the clock by which the backup has its name.
-      if (backup === undefined || (at !== undefined && backup.description.cutMs > at)) continue;
-      if (given === undefined) await requireOneCell(this.#place, from, { id, backup }, at);
-      return await this.#withArchive(id, backup);
-    }
+    const newest = backups.findLast(({ id, description }) => !this.#damaged.has(id) && description.cutMs <= (at ?? Infinity));
+    if (newest !== undefined) return await this.#withArchive(newest.id, await this.#files.open(newest.id), catalog);
     for (const error of this.#damaged.values()) throw error;
-    if (at === undefined) throw new QuipuError("NOT_FOUND", `there is no complete backup in ${from}`);
     const what = given === undefined ? `there is no backup in ${from}` : `backup ${given} is not`;
-    throw new QuipuError("NOT_FOUND", `${what} from before ${new Date(at).toISOString()}`);
+    const earliest = new Date(Math.min(...backups.map(({ description }) => description.cutMs))).toISOString();
+    const key = catalog.unreadable.size === 0 ? "" : ". Some backups cannot be read; see quipu backup list";
+    const text = `${what} from before ${new Date(at ?? 0).toISOString()}: the earliest moment is ${earliest}${key}`;
+    throw new QuipuError("NOT_FOUND", text);
   }
 
-  /** Undefined: it is damaged. */
-  async #open(id: string): Promise<Awaited<ReturnType<BackupFiles["open"]>> | undefined> {
-    if (this.#damaged.has(id)) return undefined;
-    try {
-      return await this.#files.open(id);
-    } catch (error) {
-      if (!isDamage(error) || this.#wish.backup !== undefined) throw error;
-      this.#damaged.set(id, error);
-      return undefined;
-    }
-  }
-
-  async #withArchive(id: string, backup: StoredBackup & { readonly createdAt: string }): Promise<Choice> {
+  async #withArchive(id: string, backup: OpenedBackup, { cells, unreadable }: Catalog): Promise<Choice> {
     const { from, at } = this.#wish;
+    const cuts = new Map(cells.get(backup.description.cell)?.map((each) => [each.id, each.description.cutMs]));
     const { later, problems } = await this.#archiveOf(backup).since(backup, at ?? Infinity);
     const latestMs = later?.description.cutMs;
-    const isReached = at === undefined ? this.#hasEverything(latestMs ?? 0, problems) : latestMs === at;
+    // The position of an unreadable backup is not known. Its date can be a reason to ask, but only an archive is one to go on.
+    const mayBeLater = [
+      ...[...this.#damaged].filter(([each]) => (cuts.get(each) ?? Infinity) > (latestMs ?? 0)),
+      ...[...unreadable].filter(([each]) => timeOf(each) > (latestMs ?? -Infinity)),
+    ];
+    const isReached = at === undefined ? problems.length === 0 && mayBeLater.length === 0 : (latestMs ?? backup.description.cutMs) === at;
     const notes = [...this.#damaged].map(([each, { message }]) => `Backup ${each} was not used: ${message}.`);
+    if (at === undefined && unreadable.size > 0) {
+      notes.push(`Not used, because they cannot be read: ${unreadable.size} of the backups; see quipu backup list.`);
+    }
     if (isReached) {
       if (at !== undefined && problems.length > 0) notes.push(numbersUnknown(problems));
       if (later === undefined)
@@ -152,8 +182,8 @@ export class RestoreChoice {
         hasArchive: problems.length === 0,
       };
     }
-    const latest = latestMs === undefined ? backup.createdAt : new Date(latestMs).toISOString();
-    const damages = [...[...this.#damaged.values()].map(({ message }) => message), ...problems];
+    const latest = latestMs === undefined ? momentOf(backup) : new Date(latestMs).toISOString();
+    const damages = [...mayBeLater.map(([each, { message }]) => `backup ${each}: ${message}`), ...problems];
     const why = damages.length === 0 ? "" : `\n  ${damages.join("\n  ")}`;
     if (at !== undefined) {
       const what = `${from} has nothing of ${new Date(at).toISOString()}: the latest moment before is ${latest}`;
@@ -168,11 +198,6 @@ export class RestoreChoice {
     );
   }
 
-  /** Nothing is given up that the place once had. */
-  #hasEverything(latestMs: number, problems: readonly string[]): boolean {
-    return problems.length === 0 && [...this.#damaged.keys()].every((id) => timeOf(id) <= latestMs);
-  }
-
   #archiveOf({ description: { cell } }: StoredBackup): ArchiveFiles {
     const archive = this.#archives.get(cell) ?? new ArchiveFiles({ ...this.#place, cell });
     this.#archives.set(cell, archive);
@@ -180,8 +205,13 @@ export class RestoreChoice {
   }
 }
 
-function alone(id: string, backup: StoredBackup & { readonly createdAt: string }, notes: readonly string[]): Choice {
-  return { id, moment: backup.createdAt, backup, notes, hasArchive: false };
+function alone(id: string, backup: OpenedBackup, notes: readonly string[]): Choice {
+  return { id, moment: momentOf(backup), backup, notes, hasArchive: false };
+}
+
+/** The cell with which its line of restores began. */
+function originOf({ description: { cell, ancestors = [] } }: StoredBackup): string {
+  return ancestors[0] ?? cell;
 }
 
 function isDamage(error: unknown): error is QuipuError {

@@ -1,5 +1,6 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/cluster";
+import type { CounterMachine } from "@quipu/counters";
 import { rosterName } from "../cell/roster.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory.ts";
 import { CryptoRandom } from "../ports/crypto-random.ts";
@@ -11,11 +12,13 @@ export interface RestoreIntoOptions {
   readonly skip: number;
   /** Default: as many as the backup has. */
   readonly shards?: number;
+  /** Gets the restored state of the first shard, which has the system database. */
+  readonly onSystemState?: (machine: CounterMachine) => void;
 }
 
 /** Until it is done, no server starts on the directory. */
 export async function restoreInto(
-  { data, skip, shards: shardCount }: RestoreIntoOptions,
+  { data, skip, shards: shardCount, onSystemState }: RestoreIntoOptions,
   backup: StoredBackup,
   later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
@@ -27,7 +30,7 @@ export async function restoreInto(
     const { store } = directory;
     restoreBegun(directory);
     const report = await restoreBackup({
-      ...{ backup, disk, store, clock: ports.clock, random, skip, later },
+      ...{ backup, disk, store, clock: ports.clock, random, skip, later, onSystemState },
       forgotten: [rosterName],
       ...(shardCount === undefined ? {} : { shardCount }),
     });

@@ -2,6 +2,8 @@
  * Named values as objects of an S3-compatible store. Credentials, region and address come from where all AWS tools have them:
  * environment, profile, or the role of the machine.
  */
+import { createHash } from "node:crypto";
+import type { Readable } from "node:stream";
 import {
   DeleteObjectCommand,
   GetObjectCommand,
@@ -25,6 +27,8 @@ export interface S3Place {
   readonly silenceMsMax?: number;
 }
 
+/** The SDK repeats a request only until the answer begins. */
+const downloadsMax = 3;
 const connectionMsMax = 10_000;
 /** Longer than a store takes to answer when it has a part of 16 MiB. */
 const silenceMsDefault = 30_000;
@@ -55,21 +59,43 @@ export class S3Store implements BlobStore {
   }
 
   async put(name: string, bytes: Uint8Array): Promise<void> {
-    await this.#asked(`write ${name}`, () =>
-      this.#client.send(new PutObjectCommand({ ...this.#object(name), Body: bytes, ContentLength: bytes.length })),
-    );
+    // A bucket with Object Lock refuses uploads without a checksum. All stores know this one.
+    const ContentMD5 = createHash("md5").update(bytes).digest("base64");
+    const upload = new PutObjectCommand({ ...this.#object(name), Body: bytes, ContentLength: bytes.length, ContentMD5 });
+    await this.#asked(`write ${name}`, () => this.#client.send(upload));
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {
     return await this.#asked(`read ${name}`, async () => {
-      try {
-        const { Body } = await this.#client.send(new GetObjectCommand(this.#object(name)));
-        return await Body?.transformToByteArray();
-      } catch (error) {
-        if (error instanceof NoSuchKey) return undefined;
-        throw error;
+      for (let download = 1; ; download++) {
+        const answer = await this.#client.send(new GetObjectCommand(this.#object(name))).catch((error: unknown) => {
+          if (error instanceof NoSuchKey) return undefined;
+          throw error;
+        });
+        if (answer?.Body === undefined) return undefined;
+        try {
+          return await this.#download(answer.Body as Readable);
+        } catch (error) {
+          if (download === downloadsMax) throw error;
+        }
       }
     });
+  }
+
+  /** Rejects if the connection is cut, or falls silent. */
+  async #download(body: Readable): Promise<Uint8Array> {
+    const { silenceMsMax = silenceMsDefault } = this.#place;
+    const timer = setTimeout(() => body.destroy(new Error(`nothing came for ${silenceMsMax} ms`)), silenceMsMax);
+    try {
+      const pieces: Uint8Array[] = [];
+      for await (const piece of body) {
+        pieces.push(piece as Uint8Array);
+        timer.refresh();
+      }
+      return Buffer.concat(pieces);
+    } finally {
+      clearTimeout(timer);
+    }
   }
 
   async remove(name: string): Promise<void> {
@@ -139,5 +165,8 @@ function problem(what: string, bucket: string, error: Partial<S3ServiceException
     : (advice[name] ?? (name === "" || name === "Error" ? message : `${message} (${name})`));
   const isSetting = isRegionMissing || name in advice;
   const text = `s3://${bucket}: cannot ${what}: ${reason}`;
+  // Stores have no common name for it.
+  const isFull = error.$metadata?.httpStatusCode === 507 || /Quota.*Exceeded|StorageFull/.test(name);
+  if (isFull) return new QuipuError("DISK_FULL", text, { cause: error });
   return new QuipuError(isSetting ? "BACKUP_PLACE_UNUSABLE" : "CONNECTION_LOST", text, { cause: error });
 }

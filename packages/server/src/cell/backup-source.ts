@@ -3,6 +3,9 @@ import { type CellNode, NodeBackupSource, watchedShards, type WatchedShards } fr
 import type { Clock } from "@quipu/core";
 import { cellText } from "../peers/handshake.ts";
 
+/** Nodes in front of a service are no cell. In backups, their id is this and the id of their log. */
+export const serviceIdPrefix = "service-";
+
 /** `cell`: as for {@link backupSourceOf}. */
 export function isLedBy(node: CellNode | undefined, cell: number | undefined, shard: number): boolean {
   return node !== undefined && (cell === undefined || node.leads(shard));
@@ -19,7 +22,8 @@ export function backupSourceOf(
   const logOf = (shard: number): ReturnType<CellNode["logOf"]>["log"] => node.logOf(shard).log;
   // Servers in front of a service have no leader: each archives everything.
   const leads = (shard: number): boolean => isLedBy(node, cell, shard);
-  return new NodeBackupSource({ cell: cell === undefined ? null : cellText(cell), shards, logOf, leads, clock });
+  const id = cell === undefined ? `${serviceIdPrefix}${node.logId}` : cellText(cell);
+  return new NodeBackupSource({ cell: id, shards, logOf, leads, clock });
 }
 
 /** `node`: if it serves. `cell`: as for {@link backupSourceOf}. */

@@ -1,10 +1,10 @@
 /** `quipu backup …`: flags and help. */
-import { Command, InvalidArgumentError } from "commander";
+import { Command, InvalidArgumentError, Option } from "commander";
 import { endpointOption, outputOption } from "./output.ts";
 
 export function backupCommand(): Command {
   return new Command("backup")
-    .description("make backups while clients write, list and check them")
+    .description("make backups while clients write, list, check and remove them")
     .addHelpText(
       "after",
       `
@@ -23,7 +23,8 @@ Examples:
     .addCommand(createCommand())
     .addCommand(scheduleCommand())
     .addCommand(listCommand())
-    .addCommand(verifyCommand());
+    .addCommand(verifyCommand())
+    .addCommand(removeCommand());
 }
 
 /** Where backups are, and how to read them. */
@@ -31,6 +32,10 @@ export function placeOptions(command: Command): Command {
   return command
     .requiredOption("--from <PLACE>", "directory or s3://BUCKET/PREFIX with the backups")
     .option("--key-file <FILE>", "file with the key of encrypted backups");
+}
+
+export function cellOption(): Option {
+  return new Option("--cell <ID>", "which cell, if the place has several; quipu backup list shows them");
 }
 
 function createCommand(): Command {
@@ -52,7 +57,7 @@ function scheduleCommand(): Command {
     )
     .option(
       "--keep <TIME>",
-      "remove backups and archived changes that are older; the newest backup stays",
+      "remove backups and archived changes of this cell that no moment within this time needs",
       parseDuration,
       parseDuration("14d"),
     )
@@ -79,7 +84,7 @@ function makingOptions(command: Command): Command {
 }
 
 function listCommand(): Command {
-  return placeOptions(new Command("list").description("list the complete backups, the newest last"))
+  return placeOptions(new Command("list").description("list the complete backups by cell, the newest of each last"))
     .addOption(outputOption())
     .action(async (options) => {
       const { runList } = await import("./run-backup.ts");
@@ -89,10 +94,22 @@ function listCommand(): Command {
 
 function verifyCommand(): Command {
   return placeOptions(new Command("verify").description("read every byte of a backup, and load its data"))
-    .argument("[ID]", "id of the backup; default: the newest")
+    .argument("[ID]", "id of the backup; default: the newest, with the archive after it")
+    .addOption(cellOption())
     .addOption(outputOption())
     .action(async (id: string | undefined, options) => {
       const { runVerify } = await import("./run-backup.ts");
       await runVerify(id, options);
+    });
+}
+
+function removeCommand(): Command {
+  return placeOptions(new Command("remove").description("remove backups, or all that the place has of one cell"))
+    .argument("[ID...]", "ids of backups, also of those that cannot be read")
+    .option("--cell <ID>", "remove all backups and the archive of this cell")
+    .option("--yes", "really remove; without it, the command only says what would go")
+    .action(async (ids: readonly string[], options) => {
+      const { runRemove } = await import("./run-backup.ts");
+      await runRemove(ids, options);
     });
 }

@@ -1,22 +1,24 @@
 /** `quipu backup`: what the commands do. */
-import { setPriority } from "node:os";
 import { setTimeout as pause } from "node:timers/promises";
 import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { ArchiveFiles } from "../backup/archive-files.ts";
+import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import {
   BackupFiles,
   type BackupFilesOptions,
   type BackupWriter,
-  isUnreadable,
+  type ListedBackup,
   timeOf,
 } from "../backup/backup-files.ts";
+import { backupsOfCell, type CellWish } from "../backup/cell-choice.ts";
 import { openPlace, readKey } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
+import { clockDifferenceMsMax } from "../backup/retention.ts";
 import { NodeClock } from "../ports/node-clock.ts";
 import { version } from "../version.ts";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
+import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 import { formatCount, formatTable } from "./terminal/table.ts";
 
@@ -31,18 +33,16 @@ interface CreateOptions extends Omit<PlaceOptions, "from"> {
   readonly endpoint: string;
 }
 
-/** Some less time of the processor than a server, if both want it. */
-const niceness = 5;
-/** If a shard is split while a backup is made, it begins again. */
+/** If a shard is split while a backup is made, or a connection is cut, it begins again. */
 const attemptsMax = 3;
 const splitMsMax = 120_000;
 const splitLookMs = 200;
 
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
-  // A server on the same machine comes first.
-  setPriority(niceness);
+  lowerPriority();
   const progress = new CreateProgress();
   const files = new BackupFiles({ blobs: await openPlace(to), key: readKey(keyFile) });
+  await files.requireKeyIfUsed();
   const source = progress.counting(new RemoteSource([endpoint], process.env));
   const startMs = performance.now();
   const { id, createdAt, byteLength: bytes, shards } = await create(files, source);
@@ -70,7 +70,7 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
     return { id, createdAt, byteLength, shards: shards.length };
   } catch (error) {
     await remove();
-    const isAgain = error instanceof QuipuError && error.code === "CONFLICT" && attempt < attemptsMax;
+    const isAgain = error instanceof QuipuError && ["CONFLICT", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
     if (!isAgain) throw error;
     await untilNoSplit(source);
     return await create(files, source, attempt + 1);
@@ -85,21 +85,22 @@ async function untilNoSplit(source: BackupSource): Promise<void> {
 
 export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {
   const files = new BackupFiles({ blobs: await openPlace(from), key: readKey(keyFile) });
-  const backups: Summary[] = [];
-  for (const id of await files.ids()) backups.push(await summaryOf(files, id));
+  const { cells, unreadable } = await files.catalog();
+  const backups = [...[...cells.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
   printResult(output, { backups }, () => {
     if (backups.length === 0) return `There are no complete backups in ${from}.`;
     const columns = [
       { title: "id" },
       { title: "made at" },
       { title: "cell" },
+      { title: "restored from" },
       { title: "shards", align: "right" },
       { title: "size", align: "right" },
       { title: "" },
     ] as const;
-    const rows = backups.map(({ id, createdAt, cell, shards, bytes, problem }) => {
+    const rows = backups.map(({ id, createdAt, cell, restoredFrom, shards, bytes, problem }) => {
       const size = [shards === null ? "" : String(shards), bytes === null ? "" : sizeText(bytes)];
-      return [id, createdAt, cell ?? "", ...size, problem ?? ""];
+      return [id, createdAt, cell ?? "", restoredFrom ?? "", ...size, problem ?? ""];
     });
     return formatTable(columns, rows);
   });
@@ -108,38 +109,63 @@ export async function runList({ from, keyFile, output }: PlaceOptions): Promise<
 interface Summary {
   readonly id: string;
   readonly createdAt: string;
-  /** Null: of servers in front of a service, or it cannot be read. */
+  /** Null: it cannot be read. */
   readonly cell: string | null;
+  /** Id of a cell. Null: none, or it cannot be read. */
+  readonly restoredFrom: string | null;
   /** Null: it cannot be read. */
   readonly shards: number | null;
   readonly bytes: number | null;
   readonly problem?: string;
 }
 
-/** Of a backup that is damaged or has another key, only its name is known. */
-async function summaryOf(files: BackupFiles, id: string): Promise<Summary> {
-  try {
-    const { createdAt, description, parts } = await files.manifest(id);
-    const bytes = parts.reduce((sum, part) => sum + part.bytes, 0);
-    return { id, createdAt, cell: description.cell, shards: description.shards.length, bytes };
-  } catch (error) {
-    if (!isUnreadable(error)) throw error;
-    return {
-      id,
-      createdAt: new Date(timeOf(id)).toISOString(),
-      cell: null,
-      shards: null,
-      bytes: null,
-      problem: error.message,
-    };
-  }
+function summaryOf({ id, createdAt, description: { cell, ancestors, shards }, parts }: ListedBackup): Summary {
+  const bytes = parts.reduce((sum, part) => sum + part.bytes, 0);
+  const summary = { id, createdAt, cell, restoredFrom: ancestors?.at(-1) ?? null, shards: shards.length, bytes };
+  const isAhead = Date.parse(createdAt) > Date.now() + clockDifferenceMsMax;
+  return isAhead ? { ...summary, problem: "its date is in the future" } : summary;
 }
 
-export async function runVerify(given: string | undefined, { from, keyFile, output }: PlaceOptions): Promise<void> {
+/** Of a backup that is damaged or has another key, only its name is known. */
+function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): Summary {
+  const createdAt = new Date(timeOf(id) || 0).toISOString();
+  return { id, createdAt, cell: null, restoredFrom: null, shards: null, bytes: null, problem: message };
+}
+
+interface RemoveOptions extends Omit<PlaceOptions, "output">, CellWish {
+  readonly yes?: boolean;
+}
+
+export async function runRemove(given: readonly string[], { from, keyFile, cell, yes }: RemoveOptions): Promise<void> {
+  if ((cell === undefined) === (given.length === 0)) {
+    throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cell; quipu backup list shows them");
+  }
+  const place = { blobs: await openPlace(from), key: readKey(keyFile) };
+  const files = new BackupFiles(place);
+  const present = await files.ids();
+  const missing = given.find((id) => !present.includes(id));
+  if (missing !== undefined) throw new QuipuError("NOT_FOUND", `${from} has no backup ${missing}. Nothing was removed`);
+  const { cells, unreadable } = await files.catalog();
+  const ids = cell === undefined ? given : (cells.get(cell) ?? []).map(({ id }) => id);
+  if (cell !== undefined && ids.length === 0) {
+    // They may be its backups, and need its archive.
+    for (const error of unreadable.values()) throw error;
+    const isArchived = (await archivedShards(place.blobs)).has(cell);
+    if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cell ${cell}. Nothing was removed`);
+  }
+  const what = countOf(ids.length, "backup") + (cell === undefined ? "" : ` and the archive of cell ${cell}`);
+  if (yes !== true) throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
+  for (const id of ids) await files.remove(id);
+  if (cell !== undefined) await new ArchiveFiles({ ...place, cell }).remove();
+  process.stdout.write(`Removed ${what}.\n`);
+}
+
+export async function runVerify(given: string | undefined, options: PlaceOptions & CellWish): Promise<void> {
+  const { from, keyFile, output } = options;
   const progress = new ReadProgress();
   const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
   const files = new BackupFiles(place);
-  const id = given ?? (await newestOf(files, from));
+  const id = given ?? (await newestOf(place, options));
   const result =
     given === undefined
       ? await loadedWithArchive(files, place, id, progress)
@@ -209,10 +235,14 @@ async function loaded(files: BackupFiles, id: string, backup: StoredBackup, prog
   }
 }
 
-export async function newestOf(files: BackupFiles, place: string): Promise<string> {
-  const newest = (await files.ids()).at(-1);
-  if (newest === undefined) throw new QuipuError("NOT_FOUND", `there is no complete backup in ${place}`);
-  return newest;
+/** Rejects if a backup that cannot be read may be the newest one. */
+async function newestOf(place: BackupFilesOptions, wish: CellWish): Promise<string> {
+  const catalog = await new BackupFiles(place).catalog();
+  const newest = (await backupsOfCell(place, catalog, wish)).at(-1) as ListedBackup;
+  for (const [id, error] of catalog.unreadable) {
+    if (timeOf(id) + 1_000 > Math.min(timeOf(newest.id), newest.description.cutMs)) throw error;
+  }
+  return newest.id;
 }
 
 export function countOf(count: number, what: string): string {

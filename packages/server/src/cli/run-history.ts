@@ -1,5 +1,4 @@
 /** `quipu history`: what the command does. */
-import { setPriority } from "node:os";
 import { QuipuError } from "@quipu/core";
 import { openPlace, readKey } from "../backup/place.ts";
 import { readHistory } from "../history/archived-history.ts";
@@ -7,6 +6,7 @@ import { type HistoryDocument, historyDocument, historyTable } from "../history/
 import { archivedName, wrongName } from "../history/history-name.ts";
 import { openStream } from "./endpoint.ts";
 import { describeError, exitFailure } from "./exit.ts";
+import { lowerPriority } from "./low-priority.ts";
 import { type OutputForm, printResult } from "./output.ts";
 
 interface HistoryOptions {
@@ -18,6 +18,8 @@ interface HistoryOptions {
   readonly field?: string;
   readonly from?: string;
   readonly keyFile?: string;
+  /** Id. Only with `from`. */
+  readonly cell?: string;
   /** More than this in use ends the command. */
   readonly memory?: number;
   /** Key and field are in Base64. Only with `from`. */
@@ -28,8 +30,6 @@ interface HistoryOptions {
   readonly output: OutputForm;
 }
 
-/** A server on the same machine comes first. */
-const niceness = 5;
 const memoryLookMs = 100;
 
 export async function runHistory(key: string, options: HistoryOptions): Promise<void> {
@@ -38,10 +38,10 @@ export async function runHistory(key: string, options: HistoryOptions): Promise<
 }
 
 async function read(text: string, from: string, options: HistoryOptions): Promise<HistoryDocument> {
-  setPriority(niceness);
+  lowerPriority();
   if (options.memory !== undefined) limitMemory(options.memory);
   const { since: sinceMs, until: untilMs = Infinity, limit, database, keyFile, step: stepMs } = options;
-  const place = { name: from, blobs: await openPlace(from), key: readKey(keyFile) };
+  const place = { name: from, blobs: await openPlace(from), key: readKey(keyFile), cell: options.cell };
   const bytesOf = (each: string): Buffer => Buffer.from(each, options.base64 === true ? "base64" : "utf8");
   const key = bytesOf(text);
   const field = options.field === undefined ? undefined : bytesOf(options.field);

@@ -1,22 +1,24 @@
 /** `quipu restore`: what the command does. */
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
-import type { RestoreReport, Skipped } from "@quipu/cluster";
+import { lastSystemState, type RestoreReport, type Skipped } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { openPlace, readKey } from "../backup/place.ts";
-import { RestoreChoice } from "../backup/restore-choice.ts";
+import { type Chosen, RestoreChoice, type RestoreWish } from "../backup/restore-choice.ts";
 import { restoreInto } from "../backup/restore-into.ts";
+import { userNotes } from "../backup/restored-users.ts";
+import { volumeEntries } from "../data-directory.ts";
+import { fileProblem } from "../file-problem.ts";
+import { NodeClock } from "../ports/node-clock.ts";
+import { type StoredUser, usersIn } from "../users/users.ts";
 import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { printResult } from "./output.ts";
 import { countOf, type PlaceOptions } from "./run-backup.ts";
 import { formatCount, formatTable } from "./terminal/table.ts";
 
-interface RestoreOptions extends PlaceOptions {
+interface RestoreOptions extends PlaceOptions, RestoreWish {
   readonly data: string;
-  readonly backup?: string;
-  /** Wall clock, ms since the epoch. */
-  readonly at?: number;
   readonly skip: number;
   readonly shards?: number;
 }
@@ -31,33 +33,56 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
   const wasThere = existsSync(data);
   const choice = new RestoreChoice(place, options);
-  const { report, id, moment, notes } = await choice.use(async ({ backup, later, ...chosen }) => {
-    progress.begin(options.skip > 0 ? [backup, ...later] : [backup]);
+  const { report, id, cell, moment, notes } = await choice.use(async (chosen) => {
     // No server would start on what is left of a failed restore.
     const restored = await undoneIfInterrupted(
-      () => restoreInto(options, backup, later),
+      () => restoreChosen(options, chosen, progress),
       () => empty(data, !wasThere),
     ).catch((error: unknown) => {
       empty(data, !wasThere);
       throw error;
     });
-    return { report: restored, ...chosen };
+    return { ...restored, id: chosen.id, cell: chosen.backup.description.cell, moment: chosen.moment };
   });
   progress.finish();
   const skipped = report.skipped.map(textsOf);
   const result = {
+    cell,
     backup: id,
     moment,
     data: path.resolve(data),
     keys: report.keys,
     shards: report.shards,
     skipped,
-    notes: [...notes, ...missingRuleNotes(skipped)],
+    notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped)],
   };
   printResult(output, result, () => textOf(result));
 }
 
+async function restoreChosen(
+  options: RestoreOptions,
+  { backup, later, successors, notes }: Chosen,
+  progress: ReadProgress,
+): Promise<{ readonly report: RestoreReport; readonly notes: readonly string[] }> {
+  // Other cells are read for their fencing tokens too.
+  const read = later.filter(({ description }) => options.skip > 0 || description.cell !== backup.description.cell);
+  progress.begin([backup, ...read]);
+  let users: readonly StoredUser[] = [];
+  const report = await restoreInto({ ...options, onSystemState: (machine) => (users = usersIn(machine)) }, backup, read);
+  const laterUsers: (readonly StoredUser[])[] = [];
+  for (const state of users.length > 0 ? successors : []) {
+    laterUsers.push(usersIn(await lastSystemState(state, new NodeClock())));
+  }
+  const unrelated = read
+    .filter(({ isUnrelated }) => isUnrelated === true && report.skipped.length > 0)
+    .map(({ description: { cell } }) => {
+      return `Counters with the rule ONLYUP also go on above those of cell ${cell}. If that belongs to another application, restore again with --ignore-cell ${cell}.`;
+    });
+  return { report, notes: [...notes, ...unrelated, ...userNotes(users, laterUsers)] };
+}
+
 type Result = Pick<RestoreReport, "keys" | "shards"> & {
+  readonly cell: string;
   readonly backup: string;
   /** That it shows. */
   readonly moment: string;
@@ -69,12 +94,20 @@ type Result = Pick<RestoreReport, "keys" | "shards"> & {
 /** The directory was empty before. */
 function empty(directory: string, isRemoved: boolean): void {
   if (!existsSync(directory)) return;
-  for (const name of readdirSync(directory)) rmSync(path.join(directory, name), { recursive: true, force: true });
+  for (const name of contentOf(directory)) rmSync(path.join(directory, name), { recursive: true, force: true });
   if (isRemoved) rmSync(directory, { recursive: true, force: true });
 }
 
+function contentOf(directory: string): readonly string[] {
+  try {
+    return readdirSync(directory).filter((name) => !volumeEntries.has(name));
+  } catch (cause) {
+    throw new QuipuError("INVALID_CONFIGURATION", `--data ${directory} cannot be used: ${fileProblem(cause)}`, { cause });
+  }
+}
+
 function requireEmpty(data: string): void {
-  if (!existsSync(data) || readdirSync(data).length === 0) return;
+  if (!existsSync(data) || contentOf(data).length === 0) return;
   const text = `${path.resolve(data)} is not empty: restore into a new directory. Nothing was changed`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
@@ -101,9 +134,9 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   ];
 }
 
-function textOf({ backup, moment, data, keys, shards, skipped, notes }: Result): string {
+function textOf({ cell, backup, moment, data, keys, shards, skipped, notes }: Result): string {
   const lines = [
-    `${data} has the ${countOf(keys, "key")} of backup ${backup}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+    `${data} has the ${countOf(keys, "key")} of backup ${backup} of cell ${cell}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
     ...notes,
   ];
   if (skipped.length > 0) {

@@ -32,6 +32,8 @@ export class HistoryReader {
   readonly #archive: ArchiveSettings;
   /** The answer is to have the changes that the client has just made. */
   archiveNow: () => Promise<void> = () => Promise.resolve();
+  /** Id of the node's cell. Other cells may use the same place, and clients must not see their counters. */
+  cell: () => string | undefined = () => undefined;
   readonly #timeoutMs: number;
   #running: ChildProcess | undefined;
   #last: Promise<unknown> = Promise.resolve();
@@ -76,10 +78,12 @@ export class HistoryReader {
 
   #words({ database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion): readonly string[] {
     const { place, keyFile } = this.#archive;
+    const cell = this.cell();
     const time = (ms: number): string => new Date(ms).toISOString();
     return [
       ...["history", "--output", "json", "--from", place, "--memory", String(memoryMebibytes), "--base64"],
       ...(keyFile === undefined ? [] : ["--key-file", keyFile]),
+      ...(cell === undefined ? [] : ["--cell", cell]),
       ...["--database", String(database), "--limit", String(limit), "--since", time(sinceMs)],
       ...(untilMs === undefined ? [] : ["--until", time(untilMs)]),
       ...(stepMs === undefined ? [] : ["--step", String(stepMs)]),

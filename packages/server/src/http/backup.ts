@@ -22,8 +22,8 @@ export function registerBackup(application: HttpApplication, present: () => Node
         "the node has no log of its own at present: it is starting, or follows another cell; see quipu status";
       throw new QuipuError("OVERLOADED", text);
     }
-    if (meant !== undefined && meant !== (found.cellId ?? "none")) {
-      const text = `this node belongs to cell ${found.cellId ?? "none"} and not to ${meant}: it was restored, or is another one`;
+    if (meant !== undefined && meant !== found.cellId) {
+      const text = `this node belongs to cell ${found.cellId} and not to ${meant}: it was restored, or is another one`;
       throw new QuipuError("CONFLICT", text);
     }
     return found;

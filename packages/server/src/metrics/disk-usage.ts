@@ -1,9 +1,10 @@
 /** How full the disk is, and what of it this node uses. */
 import type { Stats } from "node:fs";
-import { lstat, readdir, statfs } from "node:fs/promises";
+import { lstat, readdir, stat, statfs } from "node:fs/promises";
 import path from "node:path";
 import type { Clock } from "@quipu/core";
 import type { Family, Sample } from "./families.ts";
+import { volumeEntries } from "../data-directory.ts";
 
 export interface DiskFigures {
   readonly sizeBytes: number;
@@ -62,13 +63,26 @@ export class DiskUsage {
 
   async #used(): Promise<Readonly<Record<string, number>>> {
     const used: Record<string, number> = { wal: 0, store: 0, other: 0 };
-    for (const name of await readdir(this.#directory, { recursive: true })) {
+    for (const name of await this.#names()) {
       const [top = ""] = name.split(path.sep);
       const part = parts.has(top) ? top : "other";
       const bytes = ((await statsOf(path.join(this.#directory, name)))?.blocks ?? 0) * blockBytes;
       used[part] = (used[part] ?? 0) + bytes;
     }
     return used;
+  }
+
+  async #names(): Promise<readonly string[]> {
+    const names: string[][] = [];
+    for (const top of await readdir(this.#directory)) {
+      if (volumeEntries.has(top)) continue;
+      const file = path.join(this.#directory, top);
+      // It follows a link, which may lead to another disk.
+      const isDirectory = (await stat(file).catch(() => undefined))?.isDirectory() === true;
+      const below = isDirectory ? await readdir(file, { recursive: true }) : [];
+      names.push([top, ...below.map((name) => path.join(top, name))]);
+    }
+    return names.flat();
   }
 }
 

@@ -7,6 +7,7 @@ import { QuipuError } from "@quipu/core";
 import type { ClientEnvironment } from "../cli/endpoint.ts";
 import type { Configuration } from "../config/settings.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
+import { serviceIdPrefix } from "../cell/backup-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
 import { openCellCore } from "../cell/cell-core.ts";
@@ -74,8 +75,8 @@ async function tellReplaced(
   files: ReplicaFiles,
 ): Promise<void> {
   const { untold: cell, id: by } = await files.tookOver();
-  // Servers in front of a service have no id by which they could be told.
-  if (cell === null) return;
+  // Servers in front of a service are no cell that could be told.
+  if (cell === null || cell.startsWith(serviceIdPrefix)) return;
   const onTold = (): void => {
     files.told().catch((error: unknown) => log.warn({ error: String(error) }, "this could not be stored"));
   };
@@ -197,7 +198,7 @@ class ReplicaCore implements NodeCore {
   }
 
   /** A start would have to replay a log that is longer than the state. If it fails, the old copy and the log since go on to count. */
-  async #renew(follower: CellFollower, cell: string | null): Promise<void> {
+  async #renew(follower: CellFollower, cell: string): Promise<void> {
     if (follower.storedBytes - this.#copiedAtBytes < Math.max(logBytesMin, this.#stateBytes)) return;
     try {
       this.#stateBytes = await this.#files.copy(this.#source.ofCell(cell));
@@ -225,7 +226,7 @@ class ReplicaCore implements NodeCore {
   }
 
   /** The log of the other cell begins later than this one has come. Clients go on reading the old state meanwhile. */
-  async #copyAgain(follower: CellFollower, cell: string | null, error: unknown): Promise<void> {
+  async #copyAgain(follower: CellFollower, cell: string, error: unknown): Promise<void> {
     if (!(error instanceof QuipuError) || error.code !== "NOT_FOUND") throw error;
     this.#options.log.warn(
       { error: error.message },

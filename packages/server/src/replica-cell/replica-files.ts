@@ -26,6 +26,7 @@ import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles } from "../backup/backup-files.ts";
 import { DirectoryStore } from "../backup/directory-store.ts";
 import { metadataDirectory } from "../data-directory.ts";
+import { volumeEntries } from "../data-directory.ts";
 import { version } from "../version.ts";
 
 const replicaDirectory = "replica";
@@ -65,7 +66,10 @@ export class ReplicaFiles {
 
   /** What can be restored from here. Undefined: nothing yet. */
   async stored(): Promise<StoredBackup | undefined> {
-    const id = (await this.#files.ids()).at(-1);
+    const { cells, unreadable } = await this.#files.catalog();
+    for (const error of unreadable.values()) throw error;
+    // After a crash, the copy before may still be there. It is of the same cell.
+    const id = [...cells.values()].flat().at(-1)?.id;
     if (id === undefined) return undefined;
     const backup = await this.#files.open(id);
     return (await this.#archive(backup.description.cell).since(backup, Infinity)).later ?? backup;
@@ -132,11 +136,11 @@ export class ReplicaFiles {
   }
 
   /** For the logs of this cell. */
-  sink(cell: string | null): ArchiveSink {
+  sink(cell: string): ArchiveSink {
     return this.#archive(cell).sink(1);
   }
 
-  #archive(cell: string | null): ArchiveFiles {
+  #archive(cell: string): ArchiveFiles {
     return new ArchiveFiles({ ...this.#place, cell });
   }
 
@@ -156,7 +160,7 @@ export class ReplicaFiles {
   /** Removes what an interrupted restore has left beside the copy. */
   clearData(): void {
     for (const name of readdirSync(this.data)) {
-      if (name !== replicaDirectory) rmSync(path.join(this.data, name), { recursive: true, force: true });
+      if (name !== replicaDirectory && !volumeEntries.has(name)) rmSync(path.join(this.data, name), { recursive: true, force: true });
     }
   }
 

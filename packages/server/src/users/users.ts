@@ -7,6 +7,7 @@
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type CounterDoor, machinesOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import type { CounterMachine } from "@quipu/counters";
 import { z } from "zod";
 import { SystemEntry } from "../system-entry.ts";
 import { allRights, everyone, type Rights, User } from "./rights.ts";
@@ -37,9 +38,17 @@ const storedUser = z.object({
   /** SHA-256 in hexadecimal digits, the newest last. */
   tokenHashes: z.array(z.string()),
 });
-type StoredUser = z.infer<typeof storedUser>;
+export interface StoredUser extends Rights {
+  readonly name: string;
+  readonly tokenHashes: readonly string[];
+}
 
 const entry = new SystemEntry<readonly StoredUser[]>("users", z.array(storedUser));
+
+/** The users in a state of the first shard. */
+export function usersIn(machine: CounterMachine): readonly StoredUser[] {
+  return entry.knownTo(machine) ?? [];
+}
 
 /** How often the replica's document is looked at. With the replication, changes take effect well within a second. */
 const lookMs = 200;

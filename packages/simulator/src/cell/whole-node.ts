@@ -172,7 +172,7 @@ export class WholeNode implements NodeUnderTest {
     if (node === undefined || shards === undefined) return undefined;
     const { clock } = this.#options;
     const leads = (shard: number): boolean => node.leads(shard);
-    return new NodeBackupSource({ cell: null, shards, logOf: (shard) => node.logOf(shard).log, leads, clock });
+    return new NodeBackupSource({ cell: "simulated", shards, logOf: (shard) => node.logOf(shard).log, leads, clock });
   }
 
   get machines(): readonly (CounterMachine | undefined)[] {

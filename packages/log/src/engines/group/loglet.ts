@@ -64,12 +64,12 @@ function replicationOf(group: AnyGroup): LogReplication {
       const start = group.startAt(logIndex(position));
       return start === undefined ? undefined : encodeLogStart(start);
     },
-    installed(bytes: Uint8Array): Promise<void> {
+    installed(bytes: Uint8Array, isOwn = false): Promise<void> {
       const start = decodeLogStart(bytes);
       if (start === undefined) {
         return Promise.reject(new QuipuError("LOG_CORRUPT", "the log position in the snapshot does not decode"));
       }
-      return group.isOpen ? group.stepDurably({ type: "installed", start }) : Promise.reject(closed());
+      return group.isOpen ? group.stepDurably({ type: "installed", start, isOwn }) : Promise.reject(closed());
     },
     agreedUpTo: () => lsn(group.agreedUpTo()),
     configuration: () => group.inspect().configuration,

@@ -1,0 +1,36 @@
+/** Tells the operator which users a restore brings back: their tokens work again, also those that were revoked after the restored moment. */
+import type { StoredUser } from "../users/users.ts";
+
+/** More would hide the rest of the answer; quipu user list has all. */
+const namesShownMax = 20;
+
+/** `later`: the users at the end of the restored cell, and of each cell that was restored from it. */
+export function userNotes(restored: readonly StoredUser[], later: readonly (readonly StoredUser[])[]): readonly string[] {
+  if (restored.length === 0) return [];
+  const since = (holds: (user: StoredUser, last: StoredUser | undefined) => boolean): readonly StoredUser[] =>
+    restored.filter((user) => later.some((users) => holds(user, users.find(({ name }) => name === user.name))));
+  const rightsOf = ({ read, write, isAdmin }: StoredUser): string => JSON.stringify([read, write, isAdmin]);
+  const changes = [
+    [since((_, last) => last === undefined), "were removed after this moment, and are back", "quipu user remove NAME"],
+    [
+      since((user, last) => last !== undefined && user.tokenHashes.some((hash) => !last.tokenHashes.includes(hash))),
+      "have tokens again that were revoked after this moment",
+      "quipu user renew NAME, twice",
+    ],
+    [
+      since((user, last) => last !== undefined && rightsOf(user) !== rightsOf(last)),
+      "have their earlier rights again",
+      "quipu user add NAME, with the right flags",
+    ],
+  ] as const;
+  const shown = restored.slice(0, namesShownMax).map(({ name }) => name);
+  const more = restored.length > shown.length ? ` and ${restored.length - shown.length} more` : "";
+  return [
+    `These users can log in with the tokens and rights of that moment: ${shown.join(", ")}${more}. Check them with quipu user list.`,
+    ...changes
+      .filter(([users]) => users.length > 0)
+      .map(([users, what, how]) => {
+        return `Warning: these users ${what}: ${users.map(({ name }) => name).join(", ")}. Before clients connect: ${how}.`;
+      }),
+  ];
+}
