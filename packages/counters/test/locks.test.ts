@@ -219,3 +219,17 @@ test("a restore forgets who held the locks, and its tokens are higher than any f
     expect(Number(taken.run(lock(name)))).toBeGreaterThan(1_000_000_000);
   }
 });
+
+test("a second restore of the same state stays ahead of the first one: by the date, or by its highest token", () => {
+  const tokenAfter = (highestToken: number, nowMs: number): number => {
+    const taken = twoClients().restored();
+    taken.machine.forgetLocks(highestToken, nowMs);
+    const token = Number(taken.run(lock("job")));
+    expect(taken.machine.highestToken).toBe(token);
+    return token;
+  };
+  const nowMs = Date.parse("2026-12-24T18:00:00Z");
+  const first = tokenAfter(0, nowMs);
+  expect(tokenAfter(0, nowMs + 60_000)).toBe(first + 60_000);
+  expect(tokenAfter(first, 0)).toBeGreaterThan(first + 1_000_000_000);
+});

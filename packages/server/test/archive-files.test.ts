@@ -7,13 +7,10 @@ import type { BlobStore } from "@quipu/log";
 import { isFullEffort } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import { removeOld } from "../src/cli/run-schedule.ts";
 import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
-const hourMs = 3_600_000;
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
 
 const descriptionOf = (...positions: readonly number[]): BackupDescription => ({
@@ -169,76 +166,13 @@ test("a directory that cannot be listed is an expected failure", async () => {
   await expect(store.get(name)).rejects.toMatchObject({ code: "BACKUP_PLACE_UNUSABLE" });
 });
 
-test("old backups go, with the changes that only they need", async () => {
-  const blobs = new DirectoryStore(path.join(root, "old"));
-  const place = { blobs, key: undefined };
-  const files = new BackupFiles(place);
-  const ids: string[] = [];
-  for (const hours of [0, 1, 2, 3]) {
-    const writer = files.create("1.0.0", new Date(cutMs + hours * hourMs));
-    await writer.write("shard-0/state", nothing());
-    await writer.finish(descriptionOf(10 * (hours + 1)));
-    ids.push(writer.id);
-  }
-  const killed = files.create("1.0.0", new Date(cutMs));
-  await killed.write(
-    "shard-0/state",
-    (async function* () {
-      yield Buffer.from("x");
-    })(),
-  );
-  const pieces = [
-    [0, 10],
-    [10, 20],
-    [20, 25],
-    [25, 35],
-  ] as const;
-  await archive("old", pieces, []);
-  // A restore to two and a half hours needs the backup from before that.
-  expect(await removeOld(files, place, cutMs + 2.5 * hourMs)).toBe(2);
-  expect(await files.ids()).toEqual(ids.slice(2));
-  expect(await blobs.list("parts/")).toEqual([]);
-  expect(await blobs.list("log/")).toEqual(["log/7/shard-0/0000000000000025-0000000000000035"]);
-  expect(await removeOld(files, place, cutMs + 2.5 * hourMs)).toBe(0);
-});
-
-test("the archive of a cell without backups goes when it has ended, and not before", async () => {
-  const blobs = new DirectoryStore(path.join(root, "ended"));
-  const place = { blobs, key: undefined };
-  const files = new BackupFiles(place);
-  const [oldMs, nowMs] = [cutMs, cutMs + 10 * hourMs];
-  for (const [hours, cell] of [
-    [0, "7"],
-    [1, "8"],
-    [9, "8"],
-  ] as const) {
-    const writer = files.create("1.0.0", new Date(cutMs + hours * hourMs));
-    await writer.finish({ ...descriptionOf(10), cell });
-  }
-  const piecesOf = async (cell: string, untilMs: number): Promise<void> => {
-    const sink = new ArchiveFiles({ ...place, cell }).sink(1);
-    await sink.write(0, { after: 5, end: 9 }, []);
-    await sink.write(0, { after: 9, end: 20 }, []);
-    await sink.reaches([{ shard: 0, position: 20, untilMs }]);
-  };
-  await piecesOf("7", oldMs);
-  await piecesOf("8", nowMs);
-  // Another cell, which has only just begun.
-  await piecesOf("9", nowMs);
-  expect(await removeOld(files, place, cutMs + 5 * hourMs)).toBe(1);
-  const left = (await blobs.list("log/")).filter((name) => name.includes("/shard-"));
-  expect(left.map((name) => name.replaceAll(/0{5,}/g, ""))).toEqual([
-    "log/8/shard-0/9-20",
-    "log/9/shard-0/5-9",
-    "log/9/shard-0/9-20",
-  ]);
-});
-
 test("pieces without encryption are read also if the backups have a key", async () => {
   await archive("plain", [[8, 40]], [{ shard: 0, position: 40, untilMs: cutMs + 60_000 }]);
   const key = Buffer.from("a key of more than thirty-two characters");
   const files = new ArchiveFiles({ blobs: new DirectoryStore(path.join(root, "plain")), key, cell: "7" });
   expect(await logOf((await files.since(backupOf(8), Infinity)).later)).toBe("8-40");
+  // A restore warns of them.
+  expect(files.plainCount).toBe(2);
 });
 
 test("the archive ends before a split whose new shard has nothing there yet", async () => {

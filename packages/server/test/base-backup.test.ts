@@ -54,7 +54,7 @@ async function placeWith(
   const blobs = new DirectoryStore(path.join(root, name));
   const place = { blobs, key: backupKey };
   await new BackupFiles(place).create("1.0.0", new Date(cutMs)).finish({
-    ...{ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 0]] } },
+    ...{ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] } },
     shards: [{ shard: 0, position: 8, stateHash: "0" }],
   });
   const sink = new ArchiveFiles({ ...place, cell }).sink(1);

@@ -80,6 +80,7 @@ class Shard {
     );
     const description: BackupDescription = {
       cell: this.#place.cell,
+      ancestors: this.#place.ancestors,
       cutMs: machine.logTimeMs,
       map: { epoch: 1, ranges: [[this.#shard, 0, slotCount - 1]] },
       shards: [{ shard: this.#shard, position: machine.appliedLsn, stateHash: machine.stateHash() }],
@@ -93,6 +94,7 @@ interface Place {
   readonly blobs: DirectoryStore;
   readonly key: undefined;
   readonly cell: string;
+  readonly ancestors?: readonly string[];
 }
 
 const placeOf = (name: string, cell: string = "7"): Place => ({
@@ -245,7 +247,7 @@ test("a history follows its key to the shard that gets it, and to a restored cel
   await child.archive();
   expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8"]);
 
-  const restored = new Shard({ ...place, cell: "8" });
+  const restored = new Shard({ ...place, cell: "8", ancestors: ["7"] });
   restored.write(5, add(7));
   await restored.backup(5);
   restored.write(6, add(1));

@@ -1,4 +1,4 @@
-/** What a restore takes if a place has several backups, also of several cells, and what the schedule of one cell leaves of the others. */
+/** What a restore takes if a place has several backups, also of several cells or with wrong dates. */
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/cluster";
 import { lsn } from "@quipu/core";
@@ -6,13 +6,13 @@ import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
+import { PartWriter } from "../src/backup/part-format.ts";
 import { RestoreChoice, type RestoreWish } from "../src/backup/restore-choice.ts";
-import { removeOld } from "../src/cli/run-schedule.ts";
 import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const hourMs = 3_600_000;
-const beginMs = Date.parse("2026-12-24T08:00:00Z");
+const beginMs = Date.parse("2025-12-24T08:00:00Z");
 const momentOf = (hours: number): string => new Date(beginMs + hours * hourMs).toISOString();
 
 interface Life {
@@ -20,6 +20,9 @@ interface Life {
   /** Hours. It has one backup, from its beginning. Without `until`, nothing was archived after it. */
   readonly from: number;
   readonly until?: number;
+  /** Hours by which the date of the backup is wrong. */
+  readonly ahead?: number;
+  readonly position?: number;
 }
 
 interface Filled {
@@ -32,11 +35,11 @@ async function placeOf(name: string, lives: readonly Life[]): Promise<Filled> {
   const place = { blobs: new DirectoryStore(path.join(root, name)), key: undefined };
   const files = new BackupFiles(place);
   const ids: string[] = [];
-  for (const { cell, from, until } of lives) {
+  for (const { cell, from, until, ahead = 0, position = 8 } of lives) {
     const cutMs = beginMs + from * hourMs;
-    const writer = files.create("1.0.0", new Date(cutMs));
-    const shards = [{ shard: 0, position: 8, stateHash: "0" }];
-    await writer.finish({ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 0]] }, shards });
+    const writer = files.create("1.0.0", new Date(cutMs + ahead * hourMs));
+    const shards = [{ shard: 0, position, stateHash: "0" }];
+    await writer.finish({ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
     ids.push(writer.id);
     if (until === undefined) continue;
     const sink = new ArchiveFiles({ ...place, cell }).sink(1);
@@ -57,35 +60,64 @@ function chosenFrom({ place }: Filled, wish: Omit<RestoreWish, "from"> = {}): Pr
   return choice.use(({ backup, moment }) => Promise.resolve(`${backup.description.cell} ${moment}`));
 }
 
-test("a restore asks which cell is meant if two ran at the same time", async () => {
-  const filled = await placeOf("drill", [production, drill]);
-  const [first = "", second = ""] = filled.ids;
+test.each([
+  ["a drill that ran at the same time", drill],
+  ["a server that began later, perhaps on an empty disk", { cell: "2", from: 11, until: 12 }],
+  ["one without an archive", { cell: "2", from: 11 }],
+])("a restore asks which cell is meant if the place also has %s", async (name, other) => {
+  const filled = await placeOf(name, [production, other]);
   const error = await chosenFrom(filled).catch((cause: unknown) => cause as Error);
   expect(error).toMatchObject({ code: "INVALID_CONFIGURATION" });
-  const lines = String(error).split("\n  ").slice(1);
-  expect(lines).toEqual([
-    `cell 2, as it was at ${momentOf(4)}: --backup ${second} --at ${momentOf(4)}`,
-    `cell 1, as it was at ${momentOf(10)}: --backup ${first} --at ${momentOf(10)}`,
+  expect(String(error).split("\n  ").slice(1)).toEqual([
+    expect.stringContaining(`--cell 1: from ${momentOf(0)} to ${momentOf(10)}`),
+    expect.stringContaining(`--cell 2: from ${momentOf(other.from)}`),
   ]);
-  expect(await chosenFrom(filled, { backup: first, at: Date.parse(momentOf(10)) })).toBe(`1 ${momentOf(10)}`);
-  await expect(chosenFrom(filled, { at: Date.parse(momentOf(3.5)) })).rejects.toThrow("several cells");
-  // The other one did not exist yet.
-  expect(await chosenFrom(filled, { at: Date.parse(momentOf(2)) })).toBe(`1 ${momentOf(2)}`);
+  await expect(chosenFrom(filled, { at: Date.parse(momentOf(2)) })).rejects.toThrow("several cells");
+  expect(await chosenFrom(filled, { cell: "1" })).toBe(`1 ${momentOf(10)}`);
+  await expect(chosenFrom(filled, { cell: "3" })).rejects.toThrow("no backup of cell 3");
+  await expect(chosenFrom(filled, { cell: "2", backup: filled.ids[0] ?? "" })).rejects.toThrow("is of cell 1");
 });
 
-test("a cell that was restored from another one follows it", async () => {
-  const filled = await placeOf("restored", [production, { cell: "3", from: 11, until: 12 }]);
-  expect(await chosenFrom(filled)).toBe(`3 ${momentOf(12)}`);
+test("a cell whose backups are lost is a reason to ask too", async () => {
+  const filled = await placeOf("lost", [production, drill]);
+  await filled.files.remove(filled.ids[0] ?? "");
+  await expect(chosenFrom(filled)).rejects.toThrow("--cell 1: an archive, but no backup");
 });
 
-test("the schedule of one cell leaves the only backup of another one", async () => {
-  const { files, place, ids } = await placeOf("schedule", [production, drill]);
-  expect(await removeOld(files, place, beginMs + 3.5 * hourMs)).toBe(0);
-  expect(await files.ids()).toEqual(ids);
-  // The drill has ended, and all that it had is old.
-  const later = await placeOf("ended", [drill, { ...production, from: 3.2 }]);
-  expect(await removeOld(later.files, later.place, beginMs + 5 * hourMs)).toBe(1);
-  expect(await later.files.ids()).toEqual(later.ids.slice(1));
+test.each([
+  ["an earlier one has a date in the future", 1_000_000, 0],
+  ["its own date is in the past", 0, -1_000],
+])("the backup with the highest position is the newest one, also if %s", async (name, first, second) => {
+  const filled = await placeOf(name, [
+    { cell: "1", from: 0, ahead: first },
+    { cell: "1", from: 1, ahead: second, position: 20 },
+  ]);
+  expect(await chosenFrom(filled)).toBe(`1 ${momentOf(1)}`);
+  expect(await chosenFrom(filled, { at: Date.parse(momentOf(0)) })).toBe(`1 ${momentOf(0)}`);
+});
+
+test.each([
+  ["a part of another backup", { parts: [{ name: "parts/20200101T000000Z-000000/shard-0/state/000000", bytes: 1 }] }],
+  ["a file outside the place", { parts: [{ name: "parts/ID/shard-0/state/../../../../../secret", bytes: 1 }] }],
+  ["an archive outside the place", { cell: "../../elsewhere" }],
+  ["no map", { map: {} }],
+])("a forged manifest that names %s is damaged", async (name, { parts = [], ...forged }: { parts?: unknown[]; cell?: string; map?: object }) => {
+  const { files, place, ids } = await placeOf(name, [production]);
+  const [id = ""] = ids;
+  const manifest = await files.manifest(id);
+  const text = JSON.stringify({ ...manifest, parts, description: { ...manifest.description, ...forged } });
+  const part = new PartWriter(`backups/${id}`, undefined);
+  await part.add(Buffer.from(text.replace("/ID/", `/${id}/`)));
+  await place.blobs.put(part.name, await part.finish());
+  await expect(files.open(id)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
+});
+
+test("no name leads out of the place", async () => {
+  const { files, place } = await placeOf("names", []);
+  await expect(files.open("../../secret")).rejects.toMatchObject({ code: "NOT_FOUND" });
+  for (const request of ["get", "list", "remove"] as const) {
+    await expect(place.blobs[request]("log/../../secret")).rejects.toThrow("would lead out of");
+  }
 });
 
 test("numbers in a backup from after the end of the archive are not given out again", async () => {
@@ -96,8 +128,8 @@ test("numbers in a backup from after the end of the archive are not given out ag
     );
   };
   const first: Life = { cell: "1", from: 0, until: 1 };
-  expect(await laterThan(await placeOf("archived", [first, { cell: "1", from: 0.8 }]))).toEqual([]);
-  const lives = [first, { cell: "1", from: 0.8 }, { cell: "1", from: 5 }];
+  expect(await laterThan(await placeOf("archived", [first, { cell: "1", from: 0.8, position: 20 }]))).toEqual([]);
+  const lives = [first, { cell: "1", from: 0.8, position: 20 }, { cell: "1", from: 5, position: 90 }];
   expect(await laterThan(await placeOf("switched off", lives))).toEqual([momentOf(5)]);
 });
 

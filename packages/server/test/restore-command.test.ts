@@ -1,8 +1,11 @@
 /** `quipu restore` to an earlier moment: what came after it, and what the operator is told. */
-import { writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import type { Command } from "@quipu/counters";
+import { type Command, systemDatabase } from "@quipu/counters";
 import { expect, test } from "vitest";
+import { BackupFiles } from "../src/backup/backup-files.ts";
+import { DirectoryStore } from "../src/backup/directory-store.ts";
+import { runRemove } from "../src/cli/run-backup.ts";
 import { runRestore } from "../src/cli/run-restore.ts";
 import { temporaryDirectory } from "./temporary.ts";
 import { add, printedBy, secondMs, WrittenCell } from "./written-cell.ts";
@@ -120,4 +123,80 @@ test("a later backup that cannot be loaded does not stop a restore", async () =>
     keys: 1,
     notes: [expect.stringContaining(`Numbers given out until backup ${later} are unknown`)],
   });
+});
+
+function set(database: number, key: string, value: string): Command {
+  const bytes = { key: Buffer.from(key), value: Buffer.from(value) };
+  return { type: "set", database, ...bytes, condition: "always", returnPrevious: false, expiry: { type: "clear" } };
+}
+
+test("a restore names the users that it brings back, and warns of what was taken from them later", async () => {
+  const from = path.join(root, "users");
+  const user = (name: string, more: object = {}): object => {
+    return { name, read: [], write: ["a"], isAdmin: false, tokenHashes: [name], ...more };
+  };
+  const users = (...all: readonly object[]): Command => set(systemDatabase, "users", JSON.stringify(all));
+  const cell = new WrittenCell(from);
+  cell.apply(0, users(user("fired"), user("leaked"), user("same"), user("wide")));
+  const backup = await cell.backUp();
+  await cell.archive(10, add("a", 1));
+  await cell.archive(20, users(user("leaked", { tokenHashes: ["new"] }), user("same"), user("wide", { write: [] })));
+  const notes = [
+    expect.stringContaining("fired, leaked, same, wide."),
+    expect.stringContaining("are back: fired."),
+    expect.stringContaining("revoked after this moment: leaked."),
+    expect.stringContaining("earlier rights again: wide."),
+  ];
+  expect(await restore(from, { at: secondMs(15) })).toMatchObject({ notes });
+  expect(await restore(from, { backup, skip: 0 })).toMatchObject({ notes });
+  expect(await restore(from, {})).toMatchObject({ notes: [expect.stringContaining(": leaked, same, wide.")] });
+});
+
+test("numbers of a related cell count whatever its dates say; of any other cell, only under the restored rules", async () => {
+  const from = path.join(root, "neighbours");
+  const [own, drill, other] = [new WrittenCell(from), new WrittenCell(from, "8", ["7"]), new WrittenCell(from, "9")];
+  own.apply(100, ...onlyUp("invoice:"), add("invoice:1", 7));
+  drill.apply(0, ...onlyUp("order:"), add("order:1", 5));
+  other.apply(0, ...onlyUp("invoice:", "ticket:"), add("invoice:1", 50), add("ticket:1", 5));
+  for (const cell of [own, drill, other]) await cell.backUp();
+  const order = { key: "order:1", to: "105" };
+  expect(await restore(from, { cell: "7" })).toMatchObject({
+    skipped: [{ key: "invoice:1", to: "150" }, order],
+    notes: expect.arrayContaining([expect.stringContaining("--ignore-cell 9")]),
+  });
+  expect(await restore(from, { cell: "7", ignoreCell: ["9"] })).toMatchObject({ skipped: [{ to: "107" }, order] });
+
+  await expect(runRemove([], { from, cell: "9" })).rejects.toThrow("would remove 1 backup");
+  await printedBy(() => runRemove([], { from, cell: "9", yes: true }));
+  expect(readdirSync(path.join(from, "backups"))).toHaveLength(2);
+  expect(await restore(from, { cell: "7" })).toMatchObject({ skipped: [{ to: "107" }, order] });
+});
+
+test("a plain backup is not added to encrypted ones, and one that is there does not keep the archive from being restored", async () => {
+  const from = path.join(root, "mixed");
+  const [keyFile, key] = [path.join(root, "mixed-key"), Buffer.from("k".repeat(32))];
+  writeFileSync(keyFile, key, { mode: 0o600 });
+  const cell = new WrittenCell(from);
+  cell.key = key;
+  cell.apply(0, add("a", 1));
+  await cell.backUp();
+  await cell.archive(10, add("b", 1));
+  cell.key = undefined;
+  await cell.backUp();
+  cell.key = key;
+  await cell.archive(20, add("c", 1));
+  expect(await restore(from, { keyFile })).toMatchObject({ keys: 3 });
+  await expect(restore(from, {})).rejects.toThrow("set --key-file");
+  await expect(new BackupFiles({ blobs: new DirectoryStore(from), key: undefined }).requireKeyIfUsed()).rejects.toThrow("add --key-file");
+});
+
+test("a new volume counts as empty, and keeps its lost+found if the restore fails", async () => {
+  const [from, data] = [path.join(root, "for a volume"), path.join(root, "volume")];
+  mkdirSync(path.join(data, "lost+found"), { recursive: true });
+  const cell = new WrittenCell(from);
+  cell.apply(0, add("a", 1));
+  const [wrong, sound] = [await cell.backUp("0"), await cell.backUp()];
+  await expect(restore(from, { data, backup: wrong })).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
+  expect(readdirSync(data)).toEqual(["lost+found"]);
+  expect(await restore(from, { data, backup: sound })).toMatchObject({ keys: 1 });
 });

@@ -1,47 +1,163 @@
-/** `quipu backup schedule`: when a backup is due, and what happens if the store or the server is away. */
-import path from "node:path";
-import type { BackupDescription } from "@quipu/cluster";
+/** `quipu backup schedule`: when a backup is due and which ones go, with wrong dates, and with stores that are full or refuse. */
 import { QuipuError } from "@quipu/core";
+import type { BlobStore } from "@quipu/log";
 import { expect, test } from "vitest";
+import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
-import { DirectoryStore } from "../src/backup/directory-store.ts";
-import { dueAtMs, repeat } from "../src/cli/run-schedule.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { Schedule } from "../src/cli/run-schedule.ts";
+import { chunksOf } from "./written-cell.ts";
 
-const root = temporaryDirectory();
 const hourMs = 3_600_000;
+const yearMs = 365 * 24 * hourMs;
 
-test("goes on after errors that may go away, and ends with others", async () => {
-  const ends: (number | Error)[] = [
-    new QuipuError("CONNECTION_LOST", "the store is away"),
-    5_000,
-    new QuipuError("INVALID_CONFIGURATION", "no credentials"),
-  ];
-  const waits: number[] = [];
-  const step = async (): Promise<number> => {
-    const end = ends.shift() ?? 0;
-    if (end instanceof Error) throw end;
-    return end;
+/** A cell with a schedule that makes a backup every hour and keeps three hours, and their place in memory. */
+class World {
+  readonly contents = new Map<string, Uint8Array>();
+  readonly warnings: string[] = [];
+  /** The true time. */
+  nowMs = Date.parse("2026-12-24T00:00:00Z");
+  /** How wrong the clock of the schedule's machine is, and that of the cell. */
+  ahead = { machineMs: 0, cellMs: 0 };
+  cell = "1";
+  position = 0;
+  backupsMax = Infinity;
+  refused: Partial<Record<keyof BlobStore, Error>> = {};
+  readonly blobs: BlobStore = {
+    put: async (name, bytes) => {
+      if (name.startsWith("backups/") && (await this.files.ids()).length >= this.backupsMax) {
+        throw new QuipuError("DISK_FULL", "the disk is full");
+      }
+      this.contents.set(name, bytes);
+    },
+    get: (name) => Promise.resolve(this.contents.get(name)),
+    remove: (name) => this.#unless("remove", () => void this.contents.delete(name)),
+    list: (prefix) => this.#unless("list", () => [...this.contents.keys()].filter((name) => name.startsWith(prefix)).sort()),
   };
-  await expect(repeat(step, async (ms) => void waits.push(ms))).rejects.toThrow("no credentials");
-  expect(waits).toEqual([60_000, 5_000]);
+  readonly place = { blobs: this.blobs, key: undefined };
+  readonly files = new BackupFiles(this.place);
+  readonly schedule = new Schedule({
+    place: this.place,
+    retention: { everyMs: hourMs, keepMs: 3 * hourMs },
+    cell: () => Promise.resolve(this.cell),
+    create: () => this.backUp(),
+    nowMs: () => this.nowMs + this.ahead.machineMs,
+    say: () => undefined,
+    warn: (text) => void this.warnings.push(text),
+  });
+
+  #unless<Result>(request: keyof BlobStore, action: () => Result): Promise<Result> {
+    const refusal = this.refused[request];
+    return refusal === undefined ? Promise.resolve(action()) : Promise.reject(refusal);
+  }
+
+  /** Each backup is ten positions after the one before. */
+  async backUp(): Promise<void> {
+    const shards = [{ shard: 0, position: this.position + 10, stateHash: "0" }];
+    const [cutMs, map] = [this.nowMs + this.ahead.cellMs, { epoch: 1, ranges: [[0, 0, 16_383] as const] }];
+    await this.files.create("1.0.0", new Date(this.nowMs + this.ahead.machineMs)).finish({ cell: this.cell, cutMs, map, shards });
+    this.position += 10;
+  }
+
+  /** One step at the beginning of each hour. */
+  async runHours(hours: number): Promise<void> {
+    for (let hour = 0; hour < hours; hour++) {
+      await this.schedule.step();
+      this.nowMs += hourMs;
+    }
+  }
+
+  async positions(cell: string = this.cell): Promise<readonly unknown[]> {
+    return ((await this.files.catalog()).cells.get(cell) ?? []).map(({ description }) => description.shards[0]?.position);
+  }
+}
+
+test("old backups go, with the changes that only they need, and with the parts of backups that were killed", async () => {
+  const world = new World();
+  await world.files.create("1.0.0", new Date(world.nowMs)).write("shard-0/state", chunksOf(Buffer.from("x")));
+  const sink = new ArchiveFiles({ ...world.place, cell: "1" }).sink(1);
+  for (const after of [10, 20, 30]) await sink.write(0, { after, end: after + 10 }, []);
+  await world.runHours(7);
+  // A restore to three hours ago needs the backup from before that.
+  expect(await world.positions()).toEqual([30, 40, 50, 60, 70]);
+  expect(await world.blobs.list("parts/")).toEqual([]);
+  expect(await world.blobs.list("log/")).toEqual(["log/1/shard-0/0000000000000030-0000000000000040"]);
 });
 
-test("a cell without a backup of its own needs one at once, whatever others have in the same place", async () => {
-  const files = new BackupFiles({ blobs: new DirectoryStore(path.join(root, "due")), key: undefined });
-  const due = (cell: string): Promise<number> => dueAtMs(files, hourMs, () => Promise.resolve(cell));
-  expect(await due("1")).toBe(0);
-  const secondMs = Math.floor(Date.now() / 1_000) * 1_000;
-  const store = async (cell: string, atMs: number): Promise<void> => {
-    const description: BackupDescription = { cell, cutMs: atMs, map: { epoch: 1, ranges: [] }, shards: [] };
-    await files.create("1.0.0", new Date(atMs)).finish(description);
-  };
-  await store("1", secondMs - hourMs / 2);
-  expect(await due("1")).toBe(secondMs + hourMs / 2);
-  expect(await due("2")).toBe(0);
-  await store("2", secondMs);
-  expect(await due("2")).toBe(secondMs + hourMs);
-  expect(await due("1")).toBe(secondMs + hourMs / 2);
-  const away = (): Promise<never> => Promise.reject(new QuipuError("CONNECTION_LOST", "the server is away"));
-  expect(await dueAtMs(files, hourMs, away)).toBe(secondMs + hourMs);
+test("no backup is made before it is due", async () => {
+  const world = new World();
+  await world.backUp();
+  world.nowMs += hourMs - 1_000;
+  expect(await world.schedule.step()).toBe(1_000);
+  expect(await world.positions()).toEqual([10]);
 });
+
+test.each([yearMs, -yearMs])("a backup whose date is %d ms off stops no new ones, and goes in its turn", async (machineMs) => {
+  const world = new World();
+  world.ahead.machineMs = machineMs;
+  await world.backUp();
+  world.ahead.machineMs = 0;
+  await world.runHours(2);
+  expect(await world.positions()).toEqual([10, 20, 30]);
+  await world.runHours(4);
+  expect(await world.positions()).toEqual([30, 40, 50, 60, 70]);
+});
+
+test.each([
+  ["the machine", { machineMs: yearMs, cellMs: 0 }, [10, 20, 30, 40, 50]],
+  ["the cell", { machineMs: 0, cellMs: yearMs }, [10, 20, 30, 40, 50]],
+  // As many stay as three hours need.
+  ["both", { machineMs: yearMs, cellMs: yearMs }, [20, 30, 40, 50]],
+])("if the date of %s jumps a year ahead, fresh backups stay", async (_, ahead, kept) => {
+  const world = new World();
+  await world.runHours(4);
+  world.ahead = ahead;
+  await world.runHours(1);
+  expect(await world.positions()).toEqual(kept);
+});
+
+test("a cell without a backup gets one at once, and those of the cell before stay however old they are", async () => {
+  const world = new World();
+  await world.runHours(2);
+  world.nowMs -= hourMs / 2;
+  world.cell = "2";
+  await world.runHours(1);
+  expect(await world.positions()).toEqual([30]);
+  await world.runHours(10);
+  expect(await world.positions("1")).toEqual([10, 20]);
+});
+
+test("in a full place, old backups go one by one, but neither fresh ones nor the last one", async () => {
+  const world = new World();
+  await world.runHours(3);
+  world.backupsMax = 3;
+  await world.runHours(1);
+  expect(await world.positions()).toEqual([10, 20, 30]);
+  expect(world.warnings).toEqual([expect.stringContaining("the disk is full")]);
+  await world.runHours(1);
+  expect(await world.positions()).toEqual([20, 30, 40]);
+  world.nowMs += 100 * hourMs;
+  world.backupsMax = 1;
+  await world.runHours(1);
+  expect(await world.positions()).toEqual([40]);
+});
+
+test("a store that lets nothing be removed gets its backups", async () => {
+  const world = new World();
+  world.refused.remove = new QuipuError("BACKUP_PLACE_UNUSABLE", "these credentials have no permission");
+  await world.runHours(8);
+  expect(await world.positions()).toHaveLength(8);
+  expect(world.warnings.at(-1)).toContain("old backups stay");
+});
+
+test.each([new QuipuError("BACKUP_PLACE_UNUSABLE", "the store does not know the access key"), new TypeError("a bug")])(
+  "the schedule goes on after: $message",
+  async (error) => {
+    const world = new World();
+    world.refused.list = error;
+    expect(await world.schedule.step()).toBe(60_000);
+    expect(world.warnings).toEqual([expect.stringContaining(error.message)]);
+    world.refused = {};
+    await world.schedule.step();
+    expect(await world.positions()).toEqual([10]);
+  },
+);

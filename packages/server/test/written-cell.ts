@@ -7,8 +7,6 @@ import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 
-const cell = "7";
-
 /** So many seconds after the cell began. */
 export const secondMs = (second: number): number => Date.parse("2025-12-24T08:00:00Z") + second * 1_000;
 
@@ -29,7 +27,10 @@ export class WrittenCell {
   readonly #blobs: DirectoryStore;
   readonly #machine = new CounterMachine();
 
-  constructor(place: string) {
+  readonly #identity: { readonly cell: string; readonly ancestors: readonly string[] };
+
+  constructor(place: string, cell: string = "7", ancestors: readonly string[] = []) {
+    this.#identity = { cell, ancestors };
     this.#blobs = new DirectoryStore(place);
   }
 
@@ -49,7 +50,7 @@ export class WrittenCell {
     const end = this.#machine.appliedLsn;
     const chunk = new ChunkBuilder();
     chunk.record(end, record);
-    const sink = new ArchiveFiles({ blobs: this.#blobs, key: this.key, cell }).sink(1);
+    const sink = new ArchiveFiles({ blobs: this.#blobs, key: this.key, ...this.#identity }).sink(1);
     await sink.write(0, { after: end - 1, end }, [chunk.take()]);
     await sink.reaches([{ shard: 0, position: end, untilMs: secondMs(second) }]);
   }
@@ -62,7 +63,7 @@ export class WrittenCell {
     for (const { key, value } of this.#machine.snapshot()) chunk.entry(key, value);
     await writer.write(stateName(0), chunksOf(chunk.take()));
     const shards = [{ shard: 0, position, stateHash }];
-    await writer.finish({ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
+    await writer.finish({ ...this.#identity, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
     return writer.id;
   }
 }

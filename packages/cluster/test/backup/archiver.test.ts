@@ -12,6 +12,7 @@ class MemoryArchive implements SharedArchive {
   gaps = 0;
   untilMs = 0;
   isAway = false;
+  readonly #said: ArchiveReach[] = [];
 
   write(_: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void> {
     if (this.isAway) return Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away"));
@@ -21,8 +22,13 @@ class MemoryArchive implements SharedArchive {
   }
 
   reaches(reaches: readonly ArchiveReach[]): Promise<void> {
+    if (!this.isAway) this.#said.push(...reaches);
     this.untilMs = Math.max(this.untilMs, ...reaches.map(({ untilMs }) => untilMs));
     return this.isAway ? Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away")) : Promise.resolve();
+  }
+
+  readReaches(): Promise<readonly ArchiveReach[]> {
+    return Promise.resolve(this.#said);
   }
 
   /** Every position from the first one on is there, without a gap. */

@@ -1,10 +1,14 @@
 /** Backups in memory, and restores of them into the hosts of a test cell. */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import {
+  type ArchivedPiece,
+  type ArchiveReach,
   type BackupDescription,
   type BackupSink,
   type Chunks,
   createBackup,
+  type LogArchiverOptions,
+  mergeRanges,
   NodeBackupSource,
   prepareAlone,
   restoreBackup,
@@ -36,6 +40,33 @@ export class MemoryBackup implements BackupSink, StoredBackup {
 
   async *read(name: string): Chunks {
     yield* this.parts.get(name) ?? [];
+  }
+}
+
+/** The place to which the nodes of a cell archive. */
+export class MemoryPlace {
+  readonly pieces: (ArchivedPiece & { readonly shard: number })[] = [];
+  readonly failures: unknown[] = [];
+  readonly #reaches = new Map<string, ArchiveReach>();
+  gaps = 0;
+  isAway = false;
+
+  of(node: number): Pick<LogArchiverOptions, "sink" | "onFailure" | "onGap"> {
+    const request = <Result>(action: () => Result): Promise<Result> =>
+      this.isAway ? Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away")) : Promise.resolve(action());
+    return {
+      sink: {
+        write: (shard, piece) => request(() => void this.pieces.push({ shard, ...piece })),
+        reaches: (reaches) => request(() => reaches.forEach((each) => this.#reaches.set(`${node}/${each.shard}`, each))),
+        readReaches: () => request(() => [...this.#reaches.values()]),
+      },
+      onFailure: (error) => void this.failures.push(error),
+      onGap: () => void (this.gaps += 1),
+    };
+  }
+
+  rangesOf(shard: number): readonly ArchivedPiece[] {
+    return mergeRanges(this.pieces.filter((piece) => piece.shard === shard));
   }
 }
 

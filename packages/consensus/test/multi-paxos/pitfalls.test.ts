@@ -380,6 +380,17 @@ describe("logs", () => {
     expect([one.view.start.index, one.slots]).toEqual([3, ["-", "e"]]);
   });
 
+  test.each([
+    ["its own checkpoint keeps the log below it, which an archive may still need", true, 0],
+    ["the snapshot of another member replaces what it has accepted there", false, 2],
+  ])("after a restart, %s", (_, isOwn, begin) => {
+    const entries = [slot(1, [1, 1], "a"), slot(2, [1, 1], "b")];
+    const one = new Lone({ entries, accepted: { ballot: [1, 1], freeFrom: 1 } });
+    const start = { index: logIndex(2), term: ballot([1, 1]), configuration: one.view.configuration };
+    one.step({ type: "installed", start, isOwn });
+    expect([one.view.start.index, one.view.committed]).toEqual([begin, 2]);
+  });
+
   test("a member that needs trimmed slots fetches a snapshot and continues from there", () => {
     const cell = cellWith(2);
     cell.crash(memberId(3));

@@ -21,7 +21,7 @@ const manifestsAtOnce = 16;
 
 const manifests = "backups/";
 const idPattern = /^\d{8}T\d{6}Z-[0-9a-f]{6}$/;
-const partPattern = /^parts\/([^/]+)\/shard-\d+\/[a-z0-9-]+\/\d+$/;
+const partPattern = /^parts\/([^/]+)(?:\/[a-z0-9-]+)+$/;
 
 /** Up to {@link partBytesMax}, and a chunk. */
 interface Part {
