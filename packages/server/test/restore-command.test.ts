@@ -133,7 +133,7 @@ function set(database: number, key: string, value: string): Command {
 test("a restore names the users that it brings back, and warns of what was taken from them later", async () => {
   const from = path.join(root, "users");
   const user = (name: string, more: object = {}): object => {
-    return { name, read: [], write: ["a"], isAdmin: false, tokenHashes: [name], ...more };
+    return { name, read: [], write: ["a"], isAdmin: false, tokenHashes: [name], limits: {}, exhausted: [], disconnects: 0, ...more };
   };
   const users = (...all: readonly object[]): Command => set(systemDatabase, "users", JSON.stringify(all));
   const cell = new WrittenCell(from);

@@ -1,15 +1,15 @@
 /** Tells the operator which users a restore brings back: their tokens work again, also those that were revoked after the restored moment. */
-import type { StoredUser } from "../users/users.ts";
+import type { UserAccess } from "../users/users.ts";
 
 /** More would hide the rest of the answer; quipu user list has all. */
 const namesShownMax = 20;
 
 /** `later`: the users at the end of the restored cell, and of each cell that was restored from it. */
-export function userNotes(restored: readonly StoredUser[], later: readonly (readonly StoredUser[])[]): readonly string[] {
+export function userNotes(restored: readonly UserAccess[], later: readonly (readonly UserAccess[])[]): readonly string[] {
   if (restored.length === 0) return [];
-  const since = (holds: (user: StoredUser, last: StoredUser | undefined) => boolean): readonly StoredUser[] =>
+  const since = (holds: (user: UserAccess, last: UserAccess | undefined) => boolean): readonly UserAccess[] =>
     restored.filter((user) => later.some((users) => holds(user, users.find(({ name }) => name === user.name))));
-  const rightsOf = ({ read, write, isAdmin }: StoredUser): string => JSON.stringify([read, write, isAdmin]);
+  const rightsOf = ({ read, write, isAdmin }: UserAccess): string => JSON.stringify([read, write, isAdmin]);
   const changes = [
     [since((_, last) => last === undefined), "were removed after this moment, and are back", "quipu user remove NAME"],
     [

@@ -10,7 +10,7 @@ import { userNotes } from "../backup/restored-users.ts";
 import { volumeEntries } from "../data-directory.ts";
 import { fileProblem } from "../file-problem.ts";
 import { NodeClock } from "../ports/node-clock.ts";
-import { type StoredUser, usersIn } from "../users/users.ts";
+import { type UserAccess, usersIn } from "../users/users.ts";
 import { ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted } from "./interrupt.ts";
 import { printResult } from "./output.ts";
@@ -67,9 +67,9 @@ async function restoreChosen(
   // Other cells are read for their fencing tokens too.
   const read = later.filter(({ description }) => options.skip > 0 || description.cell !== backup.description.cell);
   progress.begin([backup, ...read]);
-  let users: readonly StoredUser[] = [];
+  let users: readonly UserAccess[] = [];
   const report = await restoreInto({ ...options, onSystemState: (machine) => (users = usersIn(machine)) }, backup, read);
-  const laterUsers: (readonly StoredUser[])[] = [];
+  const laterUsers: (readonly UserAccess[])[] = [];
   for (const state of users.length > 0 ? successors : []) {
     laterUsers.push(usersIn(await lastSystemState(state, new NodeClock())));
   }
