@@ -27,7 +27,8 @@ export { isTemporary } from "./log-errors.ts";
 export type { BusyKey } from "./key-sampler.ts";
 export { LogClock } from "./log-clock.ts";
 export type {
-  ArchiveMutation, BackupMutation,
+  ArchiveMutation,
+  BackupMutation,
   EventMutation,
   CellMutation,
   CheckpointerMutation,

@@ -252,5 +252,13 @@ test("a history follows its key to the shard that gets it, and to a restored cel
   await restored.backup(5);
   restored.write(6, add(1));
   await restored.archive();
-  expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8", "unknown 8 -> 7", "add 7 -> 8"]);
+  const whole = ["add 5 -> 6", "add 6 -> 8", "unknown 8 -> 7", "add 7 -> 8"];
+  expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
+  // Another application in the same place has a counter of the same name.
+  const other = new Shard({ ...place, cell: "9" });
+  other.write(7, add(100));
+  await other.backUp();
+  expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
+  const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 10 };
+  await expect(readHistory({ ...place, cell: undefined }, query)).rejects.toThrow("several cells");
 });

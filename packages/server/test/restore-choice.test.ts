@@ -101,16 +101,19 @@ test.each([
   ["a file outside the place", { parts: [{ name: "parts/ID/shard-0/state/../../../../../secret", bytes: 1 }] }],
   ["an archive outside the place", { cell: "../../elsewhere" }],
   ["no map", { map: {} }],
-])("a forged manifest that names %s is damaged", async (name, { parts = [], ...forged }: { parts?: unknown[]; cell?: string; map?: object }) => {
-  const { files, place, ids } = await placeOf(name, [production]);
-  const [id = ""] = ids;
-  const manifest = await files.manifest(id);
-  const text = JSON.stringify({ ...manifest, parts, description: { ...manifest.description, ...forged } });
-  const part = new PartWriter(`backups/${id}`, undefined);
-  await part.add(Buffer.from(text.replace("/ID/", `/${id}/`)));
-  await place.blobs.put(part.name, await part.finish());
-  await expect(files.open(id)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
-});
+])(
+  "a forged manifest that names %s is damaged",
+  async (name, { parts = [], ...forged }: { parts?: unknown[]; cell?: string; map?: object }) => {
+    const { files, place, ids } = await placeOf(name, [production]);
+    const [id = ""] = ids;
+    const manifest = await files.manifest(id);
+    const text = JSON.stringify({ ...manifest, parts, description: { ...manifest.description, ...forged } });
+    const part = new PartWriter(`backups/${id}`, undefined);
+    await part.add(Buffer.from(text.replace("/ID/", `/${id}/`)));
+    await place.blobs.put(part.name, await part.finish());
+    await expect(files.open(id)).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
+  },
+);
 
 test("no name leads out of the place", async () => {
   const { files, place } = await placeOf("names", []);

@@ -133,7 +133,17 @@ function set(database: number, key: string, value: string): Command {
 test("a restore names the users that it brings back, and warns of what was taken from them later", async () => {
   const from = path.join(root, "users");
   const user = (name: string, more: object = {}): object => {
-    return { name, read: [], write: ["a"], isAdmin: false, tokenHashes: [name], limits: {}, exhausted: [], disconnects: 0, ...more };
+    return {
+      name,
+      read: [],
+      write: ["a"],
+      isAdmin: false,
+      tokenHashes: [name],
+      limits: {},
+      exhausted: [],
+      disconnects: 0,
+      ...more,
+    };
   };
   const users = (...all: readonly object[]): Command => set(systemDatabase, "users", JSON.stringify(all));
   const cell = new WrittenCell(from);
@@ -187,7 +197,9 @@ test("a plain backup is not added to encrypted ones, and one that is there does 
   await cell.archive(20, add("c", 1));
   expect(await restore(from, { keyFile })).toMatchObject({ keys: 3 });
   await expect(restore(from, {})).rejects.toThrow("set --key-file");
-  await expect(new BackupFiles({ blobs: new DirectoryStore(from), key: undefined }).requireKeyIfUsed()).rejects.toThrow("add --key-file");
+  await expect(new BackupFiles({ blobs: new DirectoryStore(from), key: undefined }).requireKeyIfUsed()).rejects.toThrow(
+    "add --key-file",
+  );
 });
 
 test("a new volume counts as empty, and keeps its lost+found if the restore fails", async () => {

@@ -31,7 +31,8 @@ class World {
     },
     get: (name) => Promise.resolve(this.contents.get(name)),
     remove: (name) => this.#unless("remove", () => void this.contents.delete(name)),
-    list: (prefix) => this.#unless("list", () => [...this.contents.keys()].filter((name) => name.startsWith(prefix)).sort()),
+    list: (prefix) =>
+      this.#unless("list", () => [...this.contents.keys()].filter((name) => name.startsWith(prefix)).sort()),
   };
   readonly place = { blobs: this.blobs, key: undefined };
   readonly files = new BackupFiles(this.place);
@@ -54,7 +55,9 @@ class World {
   async backUp(): Promise<void> {
     const shards = [{ shard: 0, position: this.position + 10, stateHash: "0" }];
     const [cutMs, map] = [this.nowMs + this.ahead.cellMs, { epoch: 1, ranges: [[0, 0, 16_383] as const] }];
-    await this.files.create("1.0.0", new Date(this.nowMs + this.ahead.machineMs)).finish({ cell: this.cell, cutMs, map, shards });
+    await this.files
+      .create("1.0.0", new Date(this.nowMs + this.ahead.machineMs))
+      .finish({ cell: this.cell, cutMs, map, shards });
     this.position += 10;
   }
 
@@ -67,7 +70,9 @@ class World {
   }
 
   async positions(cell: string = this.cell): Promise<readonly unknown[]> {
-    return ((await this.files.catalog()).cells.get(cell) ?? []).map(({ description }) => description.shards[0]?.position);
+    return ((await this.files.catalog()).cells.get(cell) ?? []).map(
+      ({ description }) => description.shards[0]?.position,
+    );
   }
 }
 
@@ -91,16 +96,19 @@ test("no backup is made before it is due", async () => {
   expect(await world.positions()).toEqual([10]);
 });
 
-test.each([yearMs, -yearMs])("a backup whose date is %d ms off stops no new ones, and goes in its turn", async (machineMs) => {
-  const world = new World();
-  world.ahead.machineMs = machineMs;
-  await world.backUp();
-  world.ahead.machineMs = 0;
-  await world.runHours(2);
-  expect(await world.positions()).toEqual([10, 20, 30]);
-  await world.runHours(4);
-  expect(await world.positions()).toEqual([30, 40, 50, 60, 70]);
-});
+test.each([yearMs, -yearMs])(
+  "a backup whose date is %d ms off stops no new ones, and goes in its turn",
+  async (machineMs) => {
+    const world = new World();
+    world.ahead.machineMs = machineMs;
+    await world.backUp();
+    world.ahead.machineMs = 0;
+    await world.runHours(2);
+    expect(await world.positions()).toEqual([10, 20, 30]);
+    await world.runHours(4);
+    expect(await world.positions()).toEqual([30, 40, 50, 60, 70]);
+  },
+);
 
 test.each([
   ["the machine", { machineMs: yearMs, cellMs: 0 }, [10, 20, 30, 40, 50]],

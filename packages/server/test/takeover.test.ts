@@ -67,7 +67,7 @@ test("a cell that refuses the token is not lost", async () => {
 test("a new copy stays if what is older cannot be removed", async () => {
   async function* nothing(): AsyncGenerator<Uint8Array, void> {}
   const source: BackupSource = {
-    cell: () => Promise.resolve({ cell: "7", map: { epoch: 1, ranges: [[0, 16_383, 0]] } }),
+    cell: () => Promise.resolve({ cell: "7", map: { epoch: 1, ranges: [[0, 0, 16_383]] } }),
     openState: () => Promise.resolve({ position: 8, stateHash: "0", logTimeMs: 1, chunks: nothing() }),
     readLog: nothing,
   };

@@ -118,7 +118,10 @@ async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> 
 }
 
 /** Resolves to the highest fencing token. */
-async function noteGivenOut(numbers: Map<string, OnlyUpCounter>, shard: Parameters<typeof replayed>[0]): Promise<number> {
+async function noteGivenOut(
+  numbers: Map<string, OnlyUpCounter>,
+  shard: Parameters<typeof replayed>[0],
+): Promise<number> {
   let token = 0;
   for await (const { machine } of replayed(shard, Infinity)) {
     for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);

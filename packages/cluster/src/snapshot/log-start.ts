@@ -22,7 +22,12 @@ export interface StoredLogStart {
 }
 
 /** `bytes`: undefined if the log has none for this state. */
-export function putLogStart(batch: ChangeSink, member: number, bytes: Uint8Array | undefined, isOwn: boolean = false): void {
+export function putLogStart(
+  batch: ChangeSink,
+  member: number,
+  bytes: Uint8Array | undefined,
+  isOwn: boolean = false,
+): void {
   if (bytes === undefined) {
     batch.delete(logStartKey);
     return;

@@ -57,7 +57,8 @@ export class MemoryPlace {
     return {
       sink: {
         write: (shard, piece) => request(() => void this.pieces.push({ shard, ...piece })),
-        reaches: (reaches) => request(() => reaches.forEach((each) => this.#reaches.set(`${node}/${each.shard}`, each))),
+        reaches: (reaches) =>
+          request(() => reaches.forEach((each) => this.#reaches.set(`${node}/${each.shard}`, each))),
         readReaches: () => request(() => [...this.#reaches.values()]),
       },
       onFailure: (error) => void this.failures.push(error),

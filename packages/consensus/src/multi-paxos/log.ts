@@ -200,7 +200,8 @@ export class PaxosLog {
   /** The log start after `index`; undefined if the log does not reach it. */
   /** Whether no slot up to `index` is empty. */
   isFilledUpTo(index: LogIndex): boolean {
-    for (let at = moved(this.#persisted, 1); at <= index; at = moved(at, 1)) if (this.entry(at) === undefined) return false;
+    for (let at = moved(this.#persisted, 1); at <= index; at = moved(at, 1))
+      if (this.entry(at) === undefined) return false;
     return true;
   }
 

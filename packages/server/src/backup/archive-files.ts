@@ -30,7 +30,13 @@ const firstReadAhead = 4;
 
 const count = z.number().int().min(0);
 const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
-  z.object({ shard: count, position: count, untilMs: count, isPassed: z.boolean().optional(), ranges: z.array(z.object({ after: count, end: count })).optional() }),
+  z.object({
+    shard: count,
+    position: count,
+    untilMs: count,
+    isPassed: z.boolean().optional(),
+    ranges: z.array(z.object({ after: count, end: count })).optional(),
+  }),
 );
 
 export interface ArchiveFilesOptions {

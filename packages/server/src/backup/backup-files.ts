@@ -143,7 +143,10 @@ export class BackupFiles {
     for (const id of await this.ids()) {
       if (!isEncrypted((await this.#options.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
       const how = "add --key-file, or choose another place for backups without encryption";
-      throw new QuipuError("INVALID_CONFIGURATION", `backup ${id} in this place is encrypted, so no plain one is added: ${how}`);
+      throw new QuipuError(
+        "INVALID_CONFIGURATION",
+        `backup ${id} in this place is encrypted, so no plain one is added: ${how}`,
+      );
     }
   }
 
@@ -158,7 +161,8 @@ export class BackupFiles {
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
     // Without a key, anybody who can write to the place can make a manifest.
     const foreign = manifest.data.parts.find((part) => partPattern.exec(part.name)?.[1] !== id);
-    if (foreign !== undefined) throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is no part of this backup`);
+    if (foreign !== undefined)
+      throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is no part of this backup`);
     return manifest.data;
   }
 

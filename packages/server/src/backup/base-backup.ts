@@ -146,7 +146,10 @@ export class BaseBackup {
     const { cells, unreadable } = await this.#files.catalog();
     const newest = cells.get(cell)?.at(-1);
     if (newest !== undefined) {
-      const { problems } = await new ArchiveFiles({ ...place, cell }).since(await this.#files.open(newest.id), Infinity);
+      const { problems } = await new ArchiveFiles({ ...place, cell }).since(
+        await this.#files.open(newest.id),
+        Infinity,
+      );
       if (problems.length === 0) {
         this.#found(newest.id);
         return "sound";
@@ -160,7 +163,9 @@ export class BaseBackup {
   #warnOfKey(unreadable: ReadonlyMap<string, QuipuError>): boolean {
     const { place, log } = this.#options;
     const hasKey = place.key !== undefined;
-    const found = [...unreadable].findLast(([, { code }]) => code === (hasKey ? "BACKUP_CORRUPT" : "INVALID_CONFIGURATION"));
+    const found = [...unreadable].findLast(
+      ([, { code }]) => code === (hasKey ? "BACKUP_CORRUPT" : "INVALID_CONFIGURATION"),
+    );
     if (found === undefined) return false;
     const text = hasKey
       ? "a backup in the place of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it"

@@ -26,7 +26,9 @@ export async function backupsOfCell(
   if (named !== undefined) return named;
   const [first] = catalog.cells.values();
   if (first === undefined) {
-    throw [...catalog.unreadable.values()].at(-1) ?? new QuipuError("NOT_FOUND", `there is no complete backup in ${from}`);
+    throw (
+      [...catalog.unreadable.values()].at(-1) ?? new QuipuError("NOT_FOUND", `there is no complete backup in ${from}`)
+    );
   }
   // The backups of a cell may be lost, or have another key.
   const cells = new Set([...catalog.cells.keys(), ...(await archivedShards(place.blobs)).keys()]);
@@ -42,7 +44,8 @@ export async function backupsOfCell(
 
 async function describeCell(place: BackupFilesOptions, backups: readonly ListedBackup[]): Promise<string> {
   const [oldest, newest] = [backups[0], backups.at(-1)];
-  if (oldest === undefined || newest === undefined) return "an archive, but no backup that can be read; check --key-file";
+  if (oldest === undefined || newest === undefined)
+    return "an archive, but no backup that can be read; check --key-file";
   const { cell, ancestors = [], shards } = newest.description;
   const backup = await new BackupFiles(place).open(newest.id);
   const { later } = await new ArchiveFiles({ ...place, cell }).since(backup, Infinity);

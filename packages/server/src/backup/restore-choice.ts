@@ -5,7 +5,15 @@
 import type { LaterBackup, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "./backup-files.ts";
+import {
+  BackupFiles,
+  type BackupFilesOptions,
+  type Catalog,
+  isUnreadable,
+  type ListedBackup,
+  momentOf,
+  timeOf,
+} from "./backup-files.ts";
 import { backupsOfCell, type CellWish } from "./cell-choice.ts";
 
 export interface RestoreWish extends CellWish {
@@ -81,7 +89,10 @@ export class RestoreChoice {
     const { backup: id, cell, at, ignoreCell = [], from } = this.#wish;
     const unknown = ignoreCell.find((each) => !catalog.cells.has(each));
     if (unknown !== undefined) {
-      throw new QuipuError("INVALID_CONFIGURATION", `--ignore-cell: ${from} has no cell ${unknown}; see quipu backup list`);
+      throw new QuipuError(
+        "INVALID_CONFIGURATION",
+        `--ignore-cell: ${from} has no cell ${unknown}; see quipu backup list`,
+      );
     }
     if (id !== undefined) {
       const manifest = await this.#files.manifest(id);
@@ -101,7 +112,10 @@ export class RestoreChoice {
   }
 
   /** Of every cell in the place, whatever its dates say. */
-  async #lastStates({ id, backup, hasArchive }: Choice, { cells }: Catalog): Promise<Pick<Chosen, "later" | "successors">> {
+  async #lastStates(
+    { id, backup, hasArchive }: Choice,
+    { cells }: Catalog,
+  ): Promise<Pick<Chosen, "later" | "successors">> {
     const { cell } = backup.description;
     // The restore reads the archive to its end, also beyond the moment. But later backups may be from a time when nothing was archived any more.
     const archived = hasArchive ? (await this.#archiveOf(backup).since(backup, Infinity)).later : undefined;
@@ -115,7 +129,10 @@ export class RestoreChoice {
       if (newest === undefined) continue;
       const found = await this.#files.open(newest.id);
       const { later: withArchive } = await this.#archiveOf(found).since(found, Infinity);
-      const state = { ...this.#noting(newest.id, withArchive ?? found), isUnrelated: originOf(found) !== originOf(backup) };
+      const state = {
+        ...this.#noting(newest.id, withArchive ?? found),
+        isUnrelated: originOf(found) !== originOf(backup),
+      };
       const isKnown = each === cell && (found.description.cutMs <= archivedMs || (newest.id === id && !withArchive));
       if (!isKnown) later.push(state);
       const isAfter = each === cell && (!isKnown || state.description.cutMs > backup.description.cutMs);
@@ -128,7 +145,9 @@ export class RestoreChoice {
     const isNamed = (this.#wish.at ?? this.#wish.backup) !== undefined;
     // Otherwise they are reported as not used. Ids have whole seconds.
     const hidden = [...unreadable].filter(([id]) => isNamed && timeOf(id) + 1_000 > backup.description.cutMs);
-    return [...hidden, ...this.#unread].map(([id, { message }]) => `Numbers given out until backup ${id} are unknown: ${message}.`);
+    return [...hidden, ...this.#unread].map(
+      ([id, { message }]) => `Numbers given out until backup ${id} are unknown: ${message}.`,
+    );
   }
 
   /** The same. If it turns out to be damaged, or a later version of Quipu has written it, the restore can do without it. */
@@ -145,7 +164,9 @@ export class RestoreChoice {
   async #choose(backups: readonly ListedBackup[], catalog: Catalog): Promise<Choice> {
     const { from, at, backup: given } = this.#wish;
     if (given !== undefined && at === undefined) return alone(given, await this.#files.open(given), []);
-    const newest = backups.findLast(({ id, description }) => !this.#damaged.has(id) && description.cutMs <= (at ?? Infinity));
+    const newest = backups.findLast(
+      ({ id, description }) => !this.#damaged.has(id) && description.cutMs <= (at ?? Infinity),
+    );
     if (newest !== undefined) return await this.#withArchive(newest.id, await this.#files.open(newest.id), catalog);
     for (const error of this.#damaged.values()) throw error;
     const what = given === undefined ? `there is no backup in ${from}` : `backup ${given} is not`;
@@ -165,7 +186,10 @@ export class RestoreChoice {
       ...[...this.#damaged].filter(([each]) => (cuts.get(each) ?? Infinity) > (latestMs ?? 0)),
       ...[...unreadable].filter(([each]) => timeOf(each) > (latestMs ?? -Infinity)),
     ];
-    const isReached = at === undefined ? problems.length === 0 && mayBeLater.length === 0 : (latestMs ?? backup.description.cutMs) === at;
+    const isReached =
+      at === undefined
+        ? problems.length === 0 && mayBeLater.length === 0
+        : (latestMs ?? backup.description.cutMs) === at;
     const notes = [...this.#damaged].map(([each, { message }]) => `Backup ${each} was not used: ${message}.`);
     if (at === undefined && unreadable.size > 0) {
       notes.push(`Not used, because they cannot be read: ${unreadable.size} of the backups; see quipu backup list.`);

@@ -5,10 +5,20 @@ import type { UserAccess } from "../users/users.ts";
 const namesShownMax = 20;
 
 /** `later`: the users at the end of the restored cell, and of each cell that was restored from it. */
-export function userNotes(restored: readonly UserAccess[], later: readonly (readonly UserAccess[])[]): readonly string[] {
+export function userNotes(
+  restored: readonly UserAccess[],
+  later: readonly (readonly UserAccess[])[],
+): readonly string[] {
   if (restored.length === 0) return [];
   const since = (holds: (user: UserAccess, last: UserAccess | undefined) => boolean): readonly UserAccess[] =>
-    restored.filter((user) => later.some((users) => holds(user, users.find(({ name }) => name === user.name))));
+    restored.filter((user) =>
+      later.some((users) =>
+        holds(
+          user,
+          users.find(({ name }) => name === user.name),
+        ),
+      ),
+    );
   const rightsOf = ({ read, write, isAdmin }: UserAccess): string => JSON.stringify([read, write, isAdmin]);
   const changes = [
     [since((_, last) => last === undefined), "were removed after this moment, and are back", "quipu user remove NAME"],

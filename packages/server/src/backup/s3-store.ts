@@ -61,7 +61,12 @@ export class S3Store implements BlobStore {
   async put(name: string, bytes: Uint8Array): Promise<void> {
     // A bucket with Object Lock refuses uploads without a checksum. All stores know this one.
     const ContentMD5 = createHash("md5").update(bytes).digest("base64");
-    const upload = new PutObjectCommand({ ...this.#object(name), Body: bytes, ContentLength: bytes.length, ContentMD5 });
+    const upload = new PutObjectCommand({
+      ...this.#object(name),
+      Body: bytes,
+      ContentLength: bytes.length,
+      ContentMD5,
+    });
     await this.#asked(`write ${name}`, () => this.#client.send(upload));
   }
 

@@ -70,7 +70,8 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
     return { id, createdAt, byteLength, shards: shards.length };
   } catch (error) {
     await remove();
-    const isAgain = error instanceof QuipuError && ["CONFLICT", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
+    const isAgain =
+      error instanceof QuipuError && ["CONFLICT", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
     if (!isAgain) throw error;
     await untilNoSplit(source);
     return await create(files, source, attempt + 1);
@@ -154,7 +155,8 @@ export async function runRemove(given: readonly string[], { from, keyFile, cell,
     if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cell ${cell}. Nothing was removed`);
   }
   const what = countOf(ids.length, "backup") + (cell === undefined ? "" : ` and the archive of cell ${cell}`);
-  if (yes !== true) throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
+  if (yes !== true)
+    throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
   for (const id of ids) await files.remove(id);
   if (cell !== undefined) await new ArchiveFiles({ ...place, cell }).remove();
   process.stdout.write(`Removed ${what}.\n`);

@@ -68,7 +68,11 @@ async function restoreChosen(
   const read = later.filter(({ description }) => options.skip > 0 || description.cell !== backup.description.cell);
   progress.begin([backup, ...read]);
   let users: readonly UserAccess[] = [];
-  const report = await restoreInto({ ...options, onSystemState: (machine) => (users = usersIn(machine)) }, backup, read);
+  const report = await restoreInto(
+    { ...options, onSystemState: (machine) => (users = usersIn(machine)) },
+    backup,
+    read,
+  );
   const laterUsers: (readonly UserAccess[])[] = [];
   for (const state of users.length > 0 ? successors : []) {
     laterUsers.push(usersIn(await lastSystemState(state, new NodeClock())));
@@ -102,7 +106,9 @@ function contentOf(directory: string): readonly string[] {
   try {
     return readdirSync(directory).filter((name) => !volumeEntries.has(name));
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `--data ${directory} cannot be used: ${fileProblem(cause)}`, { cause });
+    throw new QuipuError("INVALID_CONFIGURATION", `--data ${directory} cannot be used: ${fileProblem(cause)}`, {
+      cause,
+    });
   }
 }
 

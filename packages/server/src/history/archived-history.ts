@@ -39,7 +39,10 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
 
 /** The ancestors of the cell that is meant, the oldest first, and that cell. Rejects with INVALID_CONFIGURATION if it is not clear which one that is. */
 async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly string[]): Promise<readonly string[]> {
-  const line = (cell: string): readonly string[] => [...(catalog.cells.get(cell)?.[0]?.description.ancestors ?? []), cell];
+  const line = (cell: string): readonly string[] => [
+    ...(catalog.cells.get(cell)?.[0]?.description.ancestors ?? []),
+    cell,
+  ];
   if (place.cell !== undefined) return line(place.cell);
   const all = [...new Set([...catalog.cells.keys(), ...archived])];
   const whole = all.map(line).find((cells) => all.every((cell) => cells.includes(cell)));

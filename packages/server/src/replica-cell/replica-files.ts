@@ -160,7 +160,8 @@ export class ReplicaFiles {
   /** Removes what an interrupted restore has left beside the copy. */
   clearData(): void {
     for (const name of readdirSync(this.data)) {
-      if (name !== replicaDirectory && !volumeEntries.has(name)) rmSync(path.join(this.data, name), { recursive: true, force: true });
+      if (name !== replicaDirectory && !volumeEntries.has(name))
+        rmSync(path.join(this.data, name), { recursive: true, force: true });
     }
   }
 

@@ -412,7 +412,10 @@ const archived: Favours = {
 
 const archive: Readonly<Record<ArchiveMutation, Trap>> = {
   "only-leaders-archive": ["archive", archived],
-  "segment-dropped-before-archived": ["archive", { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
+  "segment-dropped-before-archived": [
+    "archive",
+    { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] },
+  ],
 };
 
 /** Clients that take turns, and are paused, on shards that are split. Nothing else goes wrong, so that many get their turn. */
