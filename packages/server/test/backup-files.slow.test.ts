@@ -1,4 +1,5 @@
 /** The files of backups: every damage is found and named, and encrypted ones need their key. */
+import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -164,4 +165,11 @@ describe("a directory of backups", () => {
     const left = readdirSync(directory, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
     expect(left).toEqual([]);
   });
+});
+
+test("a command that was started with nice keeps that priority", () => {
+  const module = JSON.stringify(new URL("../src/cli/low-priority.ts", import.meta.url));
+  const script = `import(${module}).then(({ lowerPriority }) => (lowerPriority(), console.log(String(os.getPriority()))))`;
+  const printed = execFileSync("nice", ["-n", "10", process.execPath, "--import", "tsx", "-e", script]);
+  expect(Number(printed)).toBeGreaterThanOrEqual(10);
 });

@@ -257,7 +257,7 @@ test("a history follows its key to the shard that gets it, and to a restored cel
   // Another application in the same place has a counter of the same name.
   const other = new Shard({ ...place, cell: "9" });
   other.write(7, add(100));
-  await other.backUp();
+  await other.backup(7);
   expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
   const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 10 };
   await expect(readHistory({ ...place, cell: undefined }, query)).rejects.toThrow("several cells");

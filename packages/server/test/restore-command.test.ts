@@ -1,10 +1,12 @@
 /** `quipu restore` to an earlier moment: what came after it, and what the operator is told. */
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { type Command, systemDatabase } from "@quipu/counters";
+import { type Command, type CounterMachine, systemDatabase } from "@quipu/counters";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
+import { RestoreChoice } from "../src/backup/restore-choice.ts";
+import { restoreInto } from "../src/backup/restore-into.ts";
 import { runRemove } from "../src/cli/run-backup.ts";
 import { runRestore } from "../src/cli/run-restore.ts";
 import { temporaryDirectory } from "./temporary.ts";
@@ -211,4 +213,17 @@ test("a new volume counts as empty, and keeps its lost+found if the restore fail
   await expect(restore(from, { data, backup: wrong })).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
   expect(readdirSync(data)).toEqual(["lost+found"]);
   expect(await restore(from, { data, backup: sound })).toMatchObject({ keys: 1 });
+});
+
+test("fencing tokens go on above those of a cell that was restored from the same backup before", async () => {
+  const from = path.join(root, "tokens");
+  const [own, first] = [new WrittenCell(from), new WrittenCell(from, "8", ["7"])];
+  for (const cell of [own, first]) cell.apply(0, add("a", 1));
+  first.machine.forgetLocks(2 ** 45);
+  for (const cell of [own, first]) await cell.backUp();
+  let token = 0;
+  const onSystemState = (machine: CounterMachine): void => void (token = machine.highestToken);
+  const choice = new RestoreChoice({ blobs: new DirectoryStore(from), key: undefined }, { from, cell: "7" });
+  await choice.use(({ backup, later }) => restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later));
+  expect(token).toBeGreaterThan(first.machine.highestToken);
 });

@@ -25,7 +25,7 @@ export class WrittenCell {
   /** For what is stored from now on. */
   key: Uint8Array | undefined;
   readonly #blobs: DirectoryStore;
-  readonly #machine = new CounterMachine();
+  readonly machine: CounterMachine = new CounterMachine();
 
   readonly #identity: { readonly cell: string; readonly ancestors: readonly string[] };
 
@@ -38,16 +38,16 @@ export class WrittenCell {
   apply(second: number, ...commands: readonly Command[]): Uint8Array {
     const builder = new RecordBuilder();
     for (const command of commands) builder.command(command);
-    const position = lsn(this.#machine.appliedLsn + 1);
+    const position = lsn(this.machine.appliedLsn + 1);
     const record = builder.finish({ node: 1, incarnation: 1, number: position }, secondMs(second));
-    this.#machine.apply(position, record);
+    this.machine.apply(position, record);
     return record;
   }
 
   /** Applies a record, and archives it as a piece of its own. */
   async archive(second: number, ...commands: readonly Command[]): Promise<void> {
     const record = this.apply(second, ...commands);
-    const end = this.#machine.appliedLsn;
+    const end = this.machine.appliedLsn;
     const chunk = new ChunkBuilder();
     chunk.record(end, record);
     const sink = new ArchiveFiles({ blobs: this.#blobs, key: this.key, ...this.#identity }).sink(1);
@@ -56,11 +56,11 @@ export class WrittenCell {
   }
 
   /** Resolves to its id. `stateHash`: for a backup that is wrong although its files are sound. */
-  async backUp(stateHash: string = this.#machine.stateHash()): Promise<string> {
-    const { logTimeMs: cutMs, appliedLsn: position } = this.#machine;
+  async backUp(stateHash: string = this.machine.stateHash()): Promise<string> {
+    const { logTimeMs: cutMs, appliedLsn: position } = this.machine;
     const writer = new BackupFiles({ blobs: this.#blobs, key: this.key }).create("1.0.0", new Date(cutMs));
     const chunk = new ChunkBuilder();
-    for (const { key, value } of this.#machine.snapshot()) chunk.entry(key, value);
+    for (const { key, value } of this.machine.snapshot()) chunk.entry(key, value);
     await writer.write(stateName(0), chunksOf(chunk.take()));
     const shards = [{ shard: 0, position, stateHash }];
     await writer.finish({ ...this.#identity, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
