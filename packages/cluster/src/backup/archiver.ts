@@ -187,6 +187,8 @@ export class LogArchiver {
     };
     await this.#within(closeMsMax, finish());
     this.#isGivenUp = true;
+    // If the node goes on without an archive, its moves must not wait for ever.
+    this.#failingSinceMs ??= this.#options.clock.monotonicMs();
   }
 
   #enqueue(kind: Round["kind"]): Promise<void> {

@@ -46,6 +46,9 @@ export interface NodeShardsOptions {
   readonly mutation?: CellMutation | undefined;
 }
 
+/** An archiver that has not come so long after the start will not come, and moves go on without it. */
+const archiverMsMax = 60_000;
+
 export class NodeShards implements ShardSet {
   readonly #options: NodeShardsOptions;
   readonly #groupCommit: GroupCommit;
@@ -62,6 +65,8 @@ export class NodeShards implements ShardSet {
   readonly #awaited: Map<number, () => void> = new Map();
   readonly #keptLogs = new KeptLogs();
   #archiver: Pick<LogArchiver, "mayDrop" | "mayLeave"> | undefined;
+  /** When the node began to serve. */
+  #startedMs = Infinity;
   #isStopped = false;
 
   constructor(options: NodeShardsOptions) {
@@ -108,6 +113,7 @@ export class NodeShards implements ShardSet {
       else await Promise.race([started, new Promise<void>((resolve) => void this.#awaited.set(number, resolve))]);
     });
     await Promise.all(starting);
+    this.#startedMs = this.#options.common.clock.monotonicMs();
   }
 
   async stop(): Promise<void> {
@@ -328,12 +334,17 @@ export class NodeShards implements ShardSet {
 
   /** Whether the archive can do without a sealed segment of the log that ends at `upTo`. */
   mayDrop(shard: number, upTo: number): boolean {
-    return this.#archiver?.mayDrop(shard, upTo) ?? this.#options.isArchived !== true;
+    return this.#archiver?.mayDrop(shard, upTo) ?? !this.#awaitsArchiver;
   }
 
   /** Whether the archive can do without the replica on this node. If not, ask again within a second. */
   mayLeave(shard: number): boolean {
-    return this.#archiver?.mayLeave(shard) ?? this.#options.isArchived !== true;
+    return this.#archiver?.mayLeave(shard) ?? !this.#awaitsArchiver;
+  }
+
+  get #awaitsArchiver(): boolean {
+    const { isArchived, common } = this.#options;
+    return isArchived === true && common.clock.monotonicMs() - this.#startedMs < archiverMsMax;
   }
 
   /** Records above `position` are not trimmed until the returned function is called, or they are too many. */

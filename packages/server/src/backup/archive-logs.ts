@@ -52,7 +52,7 @@ export class Archive {
 
   /**
    * Begins when the core serves: its next checkpoint may trim the log. `cell`: for the shards that this node does not have. Undefined: the core has no
-   * logs of its own at present. `endMs`: when the cell has ended, because another one took over; a restore then chooses that one.
+   * logs of its own at present. `endMs`: when the cell has ended, because another one took over; the list of cells then shows that.
    */
   follow(core: NodeCore, log: Log, cell: BackupSource, endMs: () => number): FollowedArchive | undefined {
     const { backup } = core;
