@@ -224,6 +224,8 @@ test("fencing tokens go on above those of a cell that was restored from the same
   let token = 0;
   const onSystemState = (machine: CounterMachine): void => void (token = machine.highestToken);
   const choice = new RestoreChoice({ blobs: new DirectoryStore(from), key: undefined }, { from, cell: "7" });
-  await choice.use(({ backup, later }) => restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later));
+  await choice.use(({ backup, later }) =>
+    restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later),
+  );
   expect(token).toBeGreaterThan(first.machine.highestToken);
 });

@@ -35,11 +35,12 @@ export async function backupsOfCell(
   if (cell === undefined && cells.size === 1) return first;
   const lines: string[] = [];
   for (const each of cells) lines.push(`--cell ${each}: ${await describeCell(place, catalog.cells.get(each) ?? [])}`);
+  const hint = "The latest cell may be an empty server that was started after the disk was lost";
   const what =
     cell === undefined
-      ? `${from} has data of several cells, and only you know which one is meant. If a server was started after its disk was lost, the latest cell is that empty server`
+      ? `${from} has data of several cells, and only you know which one is meant`
       : `${from} has no backup of cell ${cell} that can be read`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}`);
+  throw new QuipuError("INVALID_CONFIGURATION", `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`);
 }
 
 async function describeCell(place: BackupFilesOptions, backups: readonly ListedBackup[]): Promise<string> {
