@@ -7,7 +7,7 @@
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";
-import { isLogBeginning } from "../cell/split-keeper.ts";
+import { isLogBeginning } from "../cell/log-beginning.ts";
 import type { ArchiveMutation } from "../mutation.ts";
 import { type ArchivedPiece, firstMissing, mergeRanges } from "./archived-ranges.ts";
 import { ChunkBuilder } from "./content.ts";

@@ -2,6 +2,12 @@
 import type { Clock } from "@quipu/core";
 import { defaultSnapshotSettings } from "../snapshot/settings.ts";
 
+/** What an archiver is asked before records are deleted in another way than by a trim. */
+export interface ArchiveNeeds {
+  mayDrop(shard: number, upTo: number): boolean;
+  mayLeave(shard: number): boolean;
+}
+
 interface KeptLog {
   readonly position: number;
   /** Size of the records that the replica had applied when this began. */

@@ -6,8 +6,7 @@ import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { OneShardDoor } from "../caller.ts";
-import type { LogArchiver } from "../backup/archiver.ts";
-import { KeptLogs } from "../backup/kept-logs.ts";
+import { type ArchiveNeeds, KeptLogs } from "../backup/kept-logs.ts";
 import { GroupCommit } from "../group-commit.ts";
 import type { Guests } from "../guest/guests.ts";
 import { stopping } from "../log-errors.ts";
@@ -64,7 +63,7 @@ export class NodeShards implements ShardSet {
   /** By shard whose replica the node waits for before it serves: ends the waiting. */
   readonly #awaited: Map<number, () => void> = new Map();
   readonly #keptLogs = new KeptLogs();
-  #archiver: Pick<LogArchiver, "mayDrop" | "mayLeave"> | undefined;
+  #archiver: ArchiveNeeds | undefined;
   /** When the node began to serve. */
   #startedMs = Infinity;
   #isStopped = false;
@@ -327,7 +326,7 @@ export class NodeShards implements ShardSet {
   }
 
   /** From now on, the log of each shard is kept whole until the archiver calls {@link keepLog} for it. */
-  archiveWith(archiver: Pick<LogArchiver, "mayDrop" | "mayLeave">): void {
+  archiveWith(archiver: ArchiveNeeds): void {
     this.#archiver = archiver;
     this.#keptLogs.keepsNew = true;
   }

@@ -15,6 +15,7 @@ import type { MetadataStore, VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Recurring } from "../recurring.ts";
 import { leadsLog } from "./leads-log.ts";
+import { firstPositionAbove } from "./log-beginning.ts";
 import type { LogView } from "./log-view.ts";
 import type { NodeShards } from "./node-shards.ts";
 import { isMoving, type Placement } from "./placement.ts";
@@ -46,13 +47,6 @@ export interface SplitKeeperOptions {
 const lookMs = 100;
 /** The other replicas open the log of the new shard meanwhile, so that clients wait for less. */
 const openedMs = 500;
-/** A new log begins above a multiple of this, and at least half of it above the old log, which cannot get there before the split. */
-const gap = 2 ** 36;
-
-/** Whether a log that begins above this position has never had an earlier record. */
-export function isLogBeginning(position: number): boolean {
-  return position % gap === 0;
-}
 
 export class SplitKeeper {
   readonly #options: SplitKeeperOptions;
@@ -166,7 +160,7 @@ export class SplitKeeper {
       if (!this.#hasLog(child))
         await placements.change(child, (present) => present ?? newbornPlacement(placement, shard));
     }
-    const { base } = await found(child, engine, (Math.round(replica.machine.appliedLsn / gap) + 1) * gap + 1);
+    const { base } = await found(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
     if (openedMsAgo < openedMs || !this.#prepare(split)) return;
     const { leaving } = split;

@@ -40,7 +40,10 @@ export async function backupsOfCell(
     cell === undefined
       ? `${from} has data of several cells, and only you know which one is meant`
       : `${from} has no backup of cell ${cell} that can be read`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`);
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`,
+  );
 }
 
 async function describeCell(place: BackupFilesOptions, backups: readonly ListedBackup[]): Promise<string> {
