@@ -110,7 +110,7 @@ describe.each([
     const archived: Uint8Array[] = [];
     const write = (_shard: number, _piece: unknown, chunks: readonly Uint8Array[]): Promise<void> =>
       Promise.resolve(void archived.push(...chunks));
-    const sink = { write, reaches: (): Promise<void> => Promise.resolve() };
+    const sink = { write, reaches: () => Promise.resolve(), readReaches: () => Promise.resolve([]) };
     await during(cell, source.archive({ sink, onFailure: () => undefined, onGap: () => undefined }).close());
     // What backups and replica cells get, and what restores and histories get from the archive.
     for (const chunks of [await during(cell, collect()), archived]) {
