@@ -32,7 +32,7 @@ export interface ArchivePlaceOptions {
 export type ArchiveAccess = Pick<LogArchiverOptions, "sink" | "times" | "onFailure" | "onGap">;
 
 /** A leader waits for longer than faults last, and a move for longer than any outage. */
-const times = { intervalMs: 1_000, gapMs: 25_000, handOverMs: 20_000 };
+const times = { intervalMs: 300, gapMs: 25_000, handOverMs: 20_000 };
 const latencyMsMax = 30;
 const outageUsMax = 2_000_000;
 /** One request in so many begins an outage. */
