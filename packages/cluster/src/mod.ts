@@ -27,6 +27,7 @@ export { isTemporary } from "./log-errors.ts";
 export type { BusyKey } from "./key-sampler.ts";
 export { LogClock } from "./log-clock.ts";
 export type {
+  ArchiveMutation,
   BackupMutation,
   EventMutation,
   CellMutation,
@@ -140,18 +141,19 @@ export {
   stateName,
   type StoredBackup,
 } from "./backup/backup.ts";
+export { type ArchivedPiece, firstMissing, mergeRanges } from "./backup/archived-ranges.ts";
 export {
-  type ArchivedPiece,
   type ArchiveReach,
   type ArchiveSink,
   LogArchiver,
   type LogArchiverOptions,
+  type SharedArchive,
 } from "./backup/archiver.ts";
 export { ChunkBuilder, entriesOf, lastPositionOf, recordsOf } from "./backup/content.ts";
 export { createBackup } from "./backup/create.ts";
 export { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "./backup/key-search.ts";
 export { NodeBackupSource } from "./backup/node-source.ts";
-export { type RestoredMachine, restoreMachines, type Skipped } from "./backup/restored-machine.ts";
+export { type RestoredMachine, lastSystemState, restoreMachines, type Skipped } from "./backup/restored-machine.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./backup/restore.ts";
 export { CellFollower, type CellFollowerOptions, mayAnswerLater } from "./replica-cell/cell-follower.ts";
 export { type ChangeEvent, type EventQuery, type GapEvent, parsePositions, type ReadEvent } from "./events/event.ts";
@@ -159,3 +161,4 @@ export type { EventReader } from "./events/event-reader.ts";
 export { KeyEvents, type KeyEventsOptions, watchedShards, type WatchedShards } from "./events/key-events.ts";
 export { WriteGate } from "./write-gate.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
+export { isStoredMap } from "./cell/stored-map.ts";

@@ -80,6 +80,7 @@ class Shard {
     );
     const description: BackupDescription = {
       cell: this.#place.cell,
+      ancestors: this.#place.ancestors,
       cutMs: machine.logTimeMs,
       map: { epoch: 1, ranges: [[this.#shard, 0, slotCount - 1]] },
       shards: [{ shard: this.#shard, position: machine.appliedLsn, stateHash: machine.stateHash() }],
@@ -93,6 +94,7 @@ interface Place {
   readonly blobs: DirectoryStore;
   readonly key: undefined;
   readonly cell: string;
+  readonly ancestors?: readonly string[];
 }
 
 const placeOf = (name: string, cell: string = "7"): Place => ({
@@ -245,10 +247,18 @@ test("a history follows its key to the shard that gets it, and to a restored cel
   await child.archive();
   expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8"]);
 
-  const restored = new Shard({ ...place, cell: "8" });
+  const restored = new Shard({ ...place, cell: "8", ancestors: ["7"] });
   restored.write(5, add(7));
   await restored.backup(5);
   restored.write(6, add(1));
   await restored.archive();
-  expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8", "unknown 8 -> 7", "add 7 -> 8"]);
+  const whole = ["add 5 -> 6", "add 6 -> 8", "unknown 8 -> 7", "add 7 -> 8"];
+  expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
+  // Another application in the same place has a counter of the same name.
+  const other = new Shard({ ...place, cell: "9" });
+  other.write(7, add(100));
+  await other.backup(7);
+  expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
+  const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 10 };
+  await expect(readHistory({ ...place, cell: undefined }, query)).rejects.toThrow("several cells");
 });

@@ -7,8 +7,6 @@ import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 
-const cell = "7";
-
 /** So many seconds after the cell began. */
 export const secondMs = (second: number): number => Date.parse("2025-12-24T08:00:00Z") + second * 1_000;
 
@@ -27,9 +25,12 @@ export class WrittenCell {
   /** For what is stored from now on. */
   key: Uint8Array | undefined;
   readonly #blobs: DirectoryStore;
-  readonly #machine = new CounterMachine();
+  readonly machine: CounterMachine = new CounterMachine();
 
-  constructor(place: string) {
+  readonly #identity: { readonly cell: string; readonly ancestors: readonly string[] };
+
+  constructor(place: string, cell: string = "7", ancestors: readonly string[] = []) {
+    this.#identity = { cell, ancestors };
     this.#blobs = new DirectoryStore(place);
   }
 
@@ -37,32 +38,32 @@ export class WrittenCell {
   apply(second: number, ...commands: readonly Command[]): Uint8Array {
     const builder = new RecordBuilder();
     for (const command of commands) builder.command(command);
-    const position = lsn(this.#machine.appliedLsn + 1);
+    const position = lsn(this.machine.appliedLsn + 1);
     const record = builder.finish({ node: 1, incarnation: 1, number: position }, secondMs(second));
-    this.#machine.apply(position, record);
+    this.machine.apply(position, record);
     return record;
   }
 
   /** Applies a record, and archives it as a piece of its own. */
   async archive(second: number, ...commands: readonly Command[]): Promise<void> {
     const record = this.apply(second, ...commands);
-    const end = this.#machine.appliedLsn;
+    const end = this.machine.appliedLsn;
     const chunk = new ChunkBuilder();
     chunk.record(end, record);
-    const sink = new ArchiveFiles({ blobs: this.#blobs, key: this.key, cell }).sink(1);
+    const sink = new ArchiveFiles({ blobs: this.#blobs, key: this.key, ...this.#identity }).sink(1);
     await sink.write(0, { after: end - 1, end }, [chunk.take()]);
     await sink.reaches([{ shard: 0, position: end, untilMs: secondMs(second) }]);
   }
 
   /** Resolves to its id. `stateHash`: for a backup that is wrong although its files are sound. */
-  async backUp(stateHash: string = this.#machine.stateHash()): Promise<string> {
-    const { logTimeMs: cutMs, appliedLsn: position } = this.#machine;
+  async backUp(stateHash: string = this.machine.stateHash()): Promise<string> {
+    const { logTimeMs: cutMs, appliedLsn: position } = this.machine;
     const writer = new BackupFiles({ blobs: this.#blobs, key: this.key }).create("1.0.0", new Date(cutMs));
     const chunk = new ChunkBuilder();
-    for (const { key, value } of this.#machine.snapshot()) chunk.entry(key, value);
+    for (const { key, value } of this.machine.snapshot()) chunk.entry(key, value);
     await writer.write(stateName(0), chunksOf(chunk.take()));
     const shards = [{ shard: 0, position, stateHash }];
-    await writer.finish({ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
+    await writer.finish({ ...this.#identity, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
     return writer.id;
   }
 }

@@ -6,6 +6,7 @@ import { toStoredMap } from "../cell/stored-map.ts";
 import { notYet, replicaStopped } from "../log-errors.ts";
 import type { Replica } from "../replica.ts";
 import type { FollowedCell, OpenedState } from "./backup.ts";
+import { ancestorsOf } from "./ancestors.ts";
 import { LogArchiver, type LogArchiverOptions } from "./archiver.ts";
 import { ChunkBuilder } from "./content.ts";
 import { readSome } from "./log-reader.ts";
@@ -19,7 +20,7 @@ const patienceMs = 10_000;
 const aheadBytesMax = 4 * 1024 * 1024;
 
 export interface NodeBackupOptions {
-  readonly cell: string | null;
+  readonly cell: string;
   readonly shards: NodeShards;
   readonly logOf: (shard: number) => VirtualLog;
   /** Whether this node leads the log of the shard, and so archives it. */
@@ -34,12 +35,12 @@ export class NodeBackupSource implements FollowedCell {
     this.#options = options;
   }
 
-  get cellId(): string | null {
+  get cellId(): string {
     return this.#options.cell;
   }
 
   /** Archives the logs from now on, until it is closed. */
-  archive(options: Pick<LogArchiverOptions, "sink" | "onFailure" | "onGap" | "onLateBeginning">): LogArchiver {
+  archive(options: Omit<LogArchiverOptions, keyof NodeBackupOptions | "catchUp">): LogArchiver {
     return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
   }
 
@@ -50,7 +51,7 @@ export class NodeBackupSource implements FollowedCell {
 
   cell(): ReturnType<FollowedCell["cell"]> {
     const { cell, shards } = this.#options;
-    return Promise.resolve({ cell, map: toStoredMap(shards.map) });
+    return Promise.resolve({ cell, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
   }
 
   async openState(shard: number): Promise<OpenedState> {
@@ -69,7 +70,8 @@ export class NodeBackupSource implements FollowedCell {
       // The other tables are small.
       const entries =
         statistics.keys + statistics.idempotencyEntries + statistics.sessions + statistics.openHolds + statistics.locks;
-      return { position, stateHash, logTimeMs, entries, chunks };
+      const keys = replica.machine.databases.reduce((sum, database) => sum + database.keys, 0);
+      return { position, stateHash, keys, logTimeMs, entries, chunks };
     } catch (error) {
       release();
       throw error;
@@ -105,7 +107,10 @@ export class NodeBackupSource implements FollowedCell {
   ): AsyncIterableIterator<Uint8Array> {
     const chunk = new ChunkBuilder();
     for (let next = after + 1; next <= end;) {
-      const { deliveries, trimmedUpTo } = await readSome(this.#options.logOf(shard), next, end, aheadBytesMax);
+      const { logOf, clock } = this.#options;
+      const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: patienceMs });
+      if (read === undefined) throw stalled(shard);
+      const { deliveries, trimmedUpTo } = read;
       if (trimmedUpTo !== undefined) throw trimmed(trimmedUpTo);
       for (const { first, records } of deliveries) {
         for (const [index, record] of records.entries()) {
@@ -139,13 +144,15 @@ export class NodeBackupSource implements FollowedCell {
     const { clock } = this.#options;
     const sinceMs = clock.monotonicMs();
     for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
-      if (clock.monotonicMs() - sinceMs > patienceMs) {
-        throw new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
-      }
+      if (clock.monotonicMs() - sinceMs > patienceMs) throw stalled(shard);
       push?.(replica);
       await new Promise<void>((resolve) => void clock.setTimer(lookMs, resolve));
     }
   }
+}
+
+function stalled(shard: number): QuipuError {
+  return new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
 }
 
 type Pages = AsyncIterableIterator<readonly (readonly [Uint8Array, Uint8Array])[]>;

@@ -6,7 +6,7 @@ import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { OneShardDoor } from "../caller.ts";
-import { KeptLogs } from "../backup/kept-logs.ts";
+import { type ArchiveNeeds, KeptLogs } from "../backup/kept-logs.ts";
 import { GroupCommit } from "../group-commit.ts";
 import type { Guests } from "../guest/guests.ts";
 import { stopping } from "../log-errors.ts";
@@ -38,10 +38,15 @@ export interface NodeShardsOptions {
   readonly takesPart: (shard: number) => boolean;
   /** Serve the clients of this node that use a shard whose replicas are on other nodes. */
   readonly guests: Pick<Guests, "of" | "find" | "commandsAnswered">;
+  /** An archiver will come when the node serves. Until then, all logs are kept for it. */
+  readonly isArchived?: boolean | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** Tests only. */
   readonly mutation?: CellMutation | undefined;
 }
+
+/** An archiver that has not come so long after the start will not come, and moves go on without it. */
+const archiverMsMax = 60_000;
 
 export class NodeShards implements ShardSet {
   readonly #options: NodeShardsOptions;
@@ -58,11 +63,15 @@ export class NodeShards implements ShardSet {
   /** By shard whose replica the node waits for before it serves: ends the waiting. */
   readonly #awaited: Map<number, () => void> = new Map();
   readonly #keptLogs = new KeptLogs();
+  #archiver: ArchiveNeeds | undefined;
+  /** When the node began to serve. */
+  #startedMs = Infinity;
   #isStopped = false;
 
   constructor(options: NodeShardsOptions) {
     this.#options = options;
     const { map, logs, store, common } = options;
+    this.#keptLogs.keepsNew = options.isArchived === true;
     this.#stores = new ShardStores(store);
     this.#splits = new NodeSplits({
       map,
@@ -103,6 +112,7 @@ export class NodeShards implements ShardSet {
       else await Promise.race([started, new Promise<void>((resolve) => void this.#awaited.set(number, resolve))]);
     });
     await Promise.all(starting);
+    this.#startedMs = this.#options.common.clock.monotonicMs();
   }
 
   async stop(): Promise<void> {
@@ -310,9 +320,30 @@ export class NodeShards implements ShardSet {
     this.#splits.doorsChanged();
   }
 
-  /** The same from the beginning on, for shards that this node gets from now on, until the first call for them. */
-  keepNewLogs(): void {
+  /** No other node has a replica of any shard. */
+  get isAlone(): boolean {
+    return this.#options.common.isAlone?.() === true;
+  }
+
+  /** From now on, the log of each shard is kept whole until the archiver calls {@link keepLog} for it. */
+  archiveWith(archiver: ArchiveNeeds): void {
+    this.#archiver = archiver;
     this.#keptLogs.keepsNew = true;
+  }
+
+  /** Whether the archive can do without a sealed segment of the log that ends at `upTo`. */
+  mayDrop(shard: number, upTo: number): boolean {
+    return this.#archiver?.mayDrop(shard, upTo) ?? !this.#awaitsArchiver;
+  }
+
+  /** Whether the archive can do without the replica on this node. If not, ask again within a second. */
+  mayLeave(shard: number): boolean {
+    return this.#archiver?.mayLeave(shard) ?? !this.#awaitsArchiver;
+  }
+
+  get #awaitsArchiver(): boolean {
+    const { isArchived, common } = this.#options;
+    return isArchived === true && common.clock.monotonicMs() - this.#startedMs < archiverMsMax;
   }
 
   /** Records above `position` are not trimmed until the returned function is called, or they are too many. */

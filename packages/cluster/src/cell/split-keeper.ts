@@ -15,6 +15,7 @@ import type { MetadataStore, VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Recurring } from "../recurring.ts";
 import { leadsLog } from "./leads-log.ts";
+import { firstPositionAbove } from "./log-beginning.ts";
 import type { LogView } from "./log-view.ts";
 import type { NodeShards } from "./node-shards.ts";
 import { isMoving, type Placement } from "./placement.ts";
@@ -46,8 +47,6 @@ export interface SplitKeeperOptions {
 const lookMs = 100;
 /** The other replicas open the log of the new shard meanwhile, so that clients wait for less. */
 const openedMs = 500;
-/** The new log begins so far above the old one that this cannot get there before the split. */
-const gap = 2 ** 36;
 
 export class SplitKeeper {
   readonly #options: SplitKeeperOptions;
@@ -161,7 +160,7 @@ export class SplitKeeper {
       if (!this.#hasLog(child))
         await placements.change(child, (present) => present ?? newbornPlacement(placement, shard));
     }
-    const { base } = await found(child, engine, replica.machine.appliedLsn + gap);
+    const { base } = await found(child, engine, firstPositionAbove(replica.machine.appliedLsn));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
     if (openedMsAgo < openedMs || !this.#prepare(split)) return;
     const { leaving } = split;

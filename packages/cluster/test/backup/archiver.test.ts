@@ -1,17 +1,18 @@
 /** The archive of the logs of a cell: complete also if the store is away or the leader fails. */
 import { QuipuError } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import type { ArchivedPiece, ArchiveReach, ArchiveSink, LogArchiver } from "../../src/mod.ts";
+import type { ArchivedPiece, ArchiveReach, LogArchiver, SharedArchive } from "../../src/mod.ts";
 import { recordsOf } from "../../src/backup/content.ts";
 import { TestCell } from "../test-cell.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 
-class MemoryArchive implements ArchiveSink {
+class MemoryArchive implements SharedArchive {
   readonly pieces: (ArchivedPiece & { readonly positions: readonly number[] })[] = [];
   readonly failures: unknown[] = [];
   gaps = 0;
   untilMs = 0;
   isAway = false;
+  readonly #said: ArchiveReach[] = [];
 
   write(_: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void> {
     if (this.isAway) return Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away"));
@@ -21,8 +22,13 @@ class MemoryArchive implements ArchiveSink {
   }
 
   reaches(reaches: readonly ArchiveReach[]): Promise<void> {
+    if (!this.isAway) this.#said.push(...reaches);
     this.untilMs = Math.max(this.untilMs, ...reaches.map(({ untilMs }) => untilMs));
     return this.isAway ? Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away")) : Promise.resolve();
+  }
+
+  readReaches(): Promise<readonly ArchiveReach[]> {
+    return Promise.resolve(this.#said);
   }
 
   /** Every position from the first one on is there, without a gap. */

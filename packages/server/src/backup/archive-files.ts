@@ -2,14 +2,14 @@
  * The archived logs of a cell, beside its backups:
  *
  *     log/CELL/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
- *     log/CELL/reach/MEMBER        up to when the archive is complete, as the node says that leads a shard
+ *     log/CELL/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
  */
-import type { ArchiveReach, ArchiveSink, Chunks, StoredBackup } from "@quipu/cluster";
+import type { ArchiveReach, Chunks, SharedArchive, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
 import { chainFrom, followed, lastStampMs, type StoredPiece } from "./archive-chain.ts";
-import { type BackupKey, chunksOfPart, damaged, isEncrypted, type OnRead, PartWriter } from "./part-format.ts";
+import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead, PartWriter } from "./part-format.ts";
 
 /** Positions in names have so many digits, so names are in their order. */
 const positionDigits = 16;
@@ -30,14 +30,20 @@ const firstReadAhead = 4;
 
 const count = z.number().int().min(0);
 const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
-  z.object({ shard: count, position: count, untilMs: count, isPassed: z.boolean().optional() }),
+  z.object({
+    shard: count,
+    position: count,
+    untilMs: count,
+    isPassed: z.boolean().optional(),
+    ranges: z.array(z.object({ after: count, end: count })).optional(),
+  }),
 );
 
 export interface ArchiveFilesOptions {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Id of the cell. Null: of servers in front of a service. */
-  readonly cell: string | null;
+  /** Id of the cell. */
+  readonly cell: string;
   /** Hears how far each file is read. */
   readonly onRead?: OnRead;
 }
@@ -57,9 +63,11 @@ export class ArchiveFiles {
   /** Log times of splits whose new shards turned out to have nothing in the archive yet. The archive ends before them. */
   readonly #unarchivedSplitsMs = new Set<number>();
 
+  readonly #plain = new Set<string>();
+
   constructor(options: ArchiveFilesOptions) {
     this.#options = options;
-    this.#prefix = `log/${options.cell ?? "service"}/`;
+    this.#prefix = `log/${options.cell}/`;
   }
 
   /** Files that turned out to be damaged or missing so far. If it has grown, {@link since} has another answer. */
@@ -67,8 +75,13 @@ export class ArchiveFiles {
     return this.#damages.size + this.#unarchivedSplitsMs.size;
   }
 
+  /** Files read so far that are not encrypted, although there is a key. Anybody who can write to the place may have made them. */
+  get plainCount(): number {
+    return this.#plain.size;
+  }
+
   /** What the node `member` archives. */
-  sink(member: number): ArchiveSink {
+  sink(member: number): SharedArchive {
     // By shard, also of those that it led once: perhaps no other node has said anything of them yet.
     let said: Map<number, ArchiveReach> | undefined;
     return {
@@ -82,17 +95,8 @@ export class ArchiveFiles {
         for (const reach of reaches) said.set(reach.shard, reach);
         await this.#put(this.#reachName(member), [Buffer.from(JSON.stringify([...said.values()]))]);
       },
-      endOf: (shard, enough) => this.#endOf(shard, enough),
+      readReaches: () => this.#reaches(),
     };
-  }
-
-  /** Nodes say how far they are, which is quicker than to list everything, but only of shards that they lead now. */
-  async #endOf(shard: number, enough: number): Promise<number | undefined> {
-    const reaches = (await this.#reaches()).filter((reach) => reach.shard === shard);
-    const said = Math.max(0, ...reaches.map(({ position }) => position));
-    if (said >= enough) return said;
-    const pieces = await this.#pieces(shard);
-    return pieces.length === 0 ? undefined : pieces.reduce((end, piece) => Math.max(end, piece.end), 0);
   }
 
   #reachName(member: number): string {
@@ -110,6 +114,7 @@ export class ArchiveFiles {
       if (bytes === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
       const { key, onRead } = this.#options;
       // Servers may have been started without the key of the backups.
+      if (key !== undefined && !isEncrypted(bytes)) this.#plain.add(name);
       yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? key : undefined, { onRead });
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
@@ -137,7 +142,7 @@ export class ArchiveFiles {
 
   #reachesIn(name: string, bytes: Uint8Array | undefined): readonly ArchiveReach[] {
     const chunks = [...this.#chunksOf(name, bytes)];
-    const read = reachSchema.safeParse(JSON.parse(Buffer.concat(chunks).toString()));
+    const read = reachSchema.safeParse(jsonOf(chunks));
     if (!read.success) throw damaged(name, "it does not say how far the archive reaches");
     return read.data;
   }
@@ -259,15 +264,8 @@ export class ArchiveFiles {
     return (await this.#pieces(shard))[0]?.after === 0;
   }
 
-  /** Whether no node has archived anything since `beforeMs`. False if that is not known: it is damaged, or has another key. */
-  async hasEnded(beforeMs: number): Promise<boolean> {
-    const reaches = await this.#reaches();
-    return this.damageCount === 0 && reaches.length > 0 && reaches.every(({ untilMs }) => untilMs < beforeMs);
-  }
-
-  /** Removes everything, unless a node has archived something since `beforeMs`: then a backup may still come. */
-  async removeIfEnded(beforeMs: number): Promise<void> {
-    if (!(await this.hasEnded(beforeMs))) return;
+  /** Removes the whole archive of the cell. */
+  async remove(): Promise<void> {
     for (const name of await this.#options.blobs.list(this.#prefix)) await this.#options.blobs.remove(name);
   }
 

@@ -5,7 +5,7 @@
 import type { StoredBackup } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
 import { ArchiveFiles } from "./archive-files.ts";
-import { BackupFiles, type BackupFilesOptions, isUnreadable } from "./backup-files.ts";
+import { BackupFiles, type BackupFilesOptions } from "./backup-files.ts";
 
 export interface RestorePoint {
   /** Log time up to which `quipu restore` would get. Undefined: there is no backup of this cell. */
@@ -34,17 +34,14 @@ export class RestorePointWatch {
   /** Resolves to the error of the first read; undefined if it had none. */
   readonly first: Promise<unknown>;
   readonly #place: BackupFilesOptions;
-  readonly #cell: string | null;
+  readonly #cell: string;
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  /** By id; a manifest never changes. Undefined: it is of another cell. */
-  #backups = new Map<string, OwnBackup | undefined>();
   #advancedAtMs: number;
   #readAtMs: number | undefined;
   #cancel: (() => void) | undefined;
   #isClosed = false;
 
-  /** `cell`: null for servers in front of a service. */
-  constructor(place: BackupFilesOptions, cell: string | null, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+  constructor(place: BackupFilesOptions, cell: string, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
     this.#place = place;
     this.#cell = cell;
     this.#clock = clock;
@@ -99,17 +96,7 @@ export class RestorePointWatch {
 
   async #newestBackup(): Promise<OwnBackup | undefined> {
     const files = new BackupFiles(this.#place);
-    const backups = new Map<string, OwnBackup | undefined>();
-    for (const id of await files.ids()) {
-      try {
-        const backup = this.#backups.has(id) ? this.#backups.get(id) : await files.open(id);
-        backups.set(id, backup?.description.cell === this.#cell ? backup : undefined);
-      } catch (error) {
-        if (!isUnreadable(error)) throw error;
-      }
-    }
-    this.#backups = backups;
-    const own = [...backups.values()].filter((backup) => backup !== undefined);
-    return own.toSorted((left, right) => left.description.cutMs - right.description.cutMs).at(-1);
+    const newest = (await files.catalog()).cells.get(this.#cell)?.at(-1);
+    return newest && (await files.open(newest.id));
   }
 }

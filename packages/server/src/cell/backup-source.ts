@@ -3,10 +3,13 @@ import { type CellNode, NodeBackupSource, watchedShards, type WatchedShards } fr
 import type { Clock } from "@quipu/core";
 import { cellText } from "../peers/handshake.ts";
 
+/** Nodes in front of a service are no cell. In backups, their id is this and the id of their log. */
+export const serviceIdPrefix = "service-";
+
 /** `cell`: as for {@link backupSourceOf}. */
 export function isLedBy(node: CellNode | undefined, cell: number | undefined, shard: number): boolean {
   // A replica that takes over is asked while its new node still opens the logs.
-  return node?.openShards !== undefined && (cell === undefined || node.leadershipOf(shard).role === "leader");
+  return node?.openShards !== undefined && (cell === undefined || node.leads(shard));
 }
 
 /** `cell`: undefined on a node in front of a service. The result is undefined while the node does not serve. */
@@ -20,7 +23,8 @@ export function backupSourceOf(
   const logOf = (shard: number): ReturnType<CellNode["logOf"]>["log"] => node.logOf(shard).log;
   // Servers in front of a service have no leader: each archives everything.
   const leads = (shard: number): boolean => isLedBy(node, cell, shard);
-  return new NodeBackupSource({ cell: cell === undefined ? null : cellText(cell), shards, logOf, leads, clock });
+  const id = cell === undefined ? `${serviceIdPrefix}${node.logId}` : cellText(cell);
+  return new NodeBackupSource({ cell: id, shards, logOf, leads, clock });
 }
 
 /** `node`: if it serves. `cell`: as for {@link backupSourceOf}. */

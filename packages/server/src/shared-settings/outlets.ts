@@ -49,6 +49,7 @@ export class Outlets {
   constructor(options: OutletsOptions) {
     this.#options = options;
     this.history.archiveNow = async () => await this.#archive?.running.archiveNow();
+    this.history.cell = () => options.core.backup?.cellId;
   }
 
   /** Undefined: this node archives nothing. */

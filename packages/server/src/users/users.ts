@@ -7,7 +7,7 @@
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type CounterDoor, machinesOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { stateResources } from "@quipu/counters";
+import { type CounterMachine, stateResources } from "@quipu/counters";
 import { z } from "zod";
 import { SystemEntry } from "../system-entry.ts";
 import { type UserLimits, userLimitsSchema } from "./limits.ts";
@@ -49,7 +49,18 @@ const storedUser = z.object({
 });
 type StoredUser = z.infer<typeof storedUser>;
 
+/** What decides whether a user can log in, and what it may do. */
+export interface UserAccess extends Rights {
+  readonly name: string;
+  readonly tokenHashes: readonly string[];
+}
+
 const entry = new SystemEntry<readonly StoredUser[]>("users", z.array(storedUser));
+
+/** The users in a state of the first shard. */
+export function usersIn(machine: CounterMachine): readonly UserAccess[] {
+  return entry.knownTo(machine) ?? [];
+}
 
 /** How often the replica's document is looked at. With the replication, changes take effect well within a second. */
 const lookMs = 200;
