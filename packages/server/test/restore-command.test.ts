@@ -144,6 +144,7 @@ test("a restore names the users that it brings back, and warns of what was taken
       limits: {},
       exhausted: [],
       disconnects: 0,
+      sessionsEndedAtMs: 0,
       ...more,
     };
   };

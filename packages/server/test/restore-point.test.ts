@@ -16,7 +16,17 @@ test("the moment follows the archive, and stands still when a shard is not archi
   const place = { blobs: new DirectoryStore(path.join(temporaryDirectory(), "place")), key: undefined };
   const backUp = (cell: string, atMs: number): Promise<void> =>
     new BackupFiles(place).create("1.0.0", new Date(atMs)).finish({
-      ...{ cell, cutMs: atMs, map: { epoch: 1, ranges: [[0, 0, 0]] } },
+      ...{
+        cell,
+        cutMs: atMs,
+        map: {
+          epoch: 1,
+          ranges: [
+            [0, 0, 8_191],
+            [1, 8_192, 16_383],
+          ],
+        },
+      },
       shards: [0, 1].map((shard) => ({ shard, position: 8, stateHash: "0" })),
     });
   const archive = async (shard: number, after: number, end: number, untilMs: number): Promise<void> => {

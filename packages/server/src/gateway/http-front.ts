@@ -23,7 +23,7 @@ import { inTurn, refuseMalformed, wholeResponse } from "../http/turns.ts";
 import type { Log } from "../log.ts";
 import { type ClientTls, guardTlsServer, tlsOptions } from "../tls/tls-listener.ts";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
-import { closeWaitMs, connectionsMax, connectTimeoutMs, httpSocketsMax, unreadyMsMax } from "./limits.ts";
+import { closeWaitMs, connectionsMax, connectTimeoutMs, idleHttpSocketsMax, unreadyMsMax } from "./limits.ts";
 
 export interface HttpFrontOptions {
   readonly nodes: GatewayNodes;
@@ -34,7 +34,7 @@ export interface HttpFrontOptions {
   readonly tls?: ClientTls | undefined;
 }
 
-const agentOptions = { keepAlive: true, maxSockets: httpSocketsMax, noDelay: true };
+const agentOptions = { keepAlive: true, maxFreeSockets: idleHttpSocketsMax, noDelay: true };
 
 /**
  * Headers of a connection, not of the request (RFC 9110 §7.6.1). The framing of a body is passed on, because both connections

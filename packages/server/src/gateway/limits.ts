@@ -37,5 +37,5 @@ export const unreadyMsMax = 5_000;
 /** How long replies in progress may take when the gateway ends connections; the same as on the nodes. */
 export const closeWaitMs = 5_000;
 
-/** Connections to one node for HTTP; also the maximum number of concurrent requests to it. */
-export const httpSocketsMax = 1_000;
+/** Idle connections to one node for HTTP. Those in use have no limit but that on clients, so no user waits for the requests of another one. */
+export const idleHttpSocketsMax = 256;

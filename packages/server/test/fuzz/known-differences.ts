@@ -212,7 +212,10 @@ const errors = about("Errors", [
     text: "New conditions have a new first word: `OUTOFBOUNDS`, `OVERLOADED` (certainly not executed), `INDOUBT` (perhaps executed), `SERVERERROR` (certainly not executed; an operator has to repair something) and [others](errors.md).",
   },
   {
-    text: "A node replies `LOADING` until it can serve, also to `HELLO`. A node of a cell may have to wait for other nodes.",
+    text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` of anyone but the admin, get their reply only then. A node of a cell may have to wait for other nodes.",
+  },
+  {
+    text: "A connection has 10 seconds [to log in](configuration.md#before-the-login). `NOPERM` names the user and the key.",
   },
   {
     text: "`FLUSHALL` and `FLUSHDB` reply `NOPERM` unless you start the server with `--allow-flush`. They also delete counters under `ONLYUP`, whose numbers then start again. Rules stay.",
