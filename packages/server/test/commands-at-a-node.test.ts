@@ -2,7 +2,7 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
-import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { ServerArchive } from "../src/backup/archive-logs.ts";
 import { exportCommand } from "../src/cli/export.ts";
 import { statusCommand } from "../src/cli/status.ts";
@@ -49,10 +49,8 @@ test("status names a lag of the archive of more than a minute", async () => {
   const archive = vi.spyOn(ServerArchive.prototype, "status", "get");
   const restorable = { restorableUntilMs: 0, lastBackupMs: 0, readAgoMs: 0, problem: null };
   const printed = (): Promise<string> => printedBy(() => statusCommand().parseAsync(endpoint, { from: "user" }));
-  onTestFinished(() => void (process.exitCode = undefined));
   archive.mockReturnValue({ ...restorable, lagMs: 60_000 });
   expect(await printed()).toMatch(/^The server is healthy/);
   archive.mockReturnValue({ ...restorable, lagMs: 61_000 });
-  expect(await printed()).toMatch(/needs attention[^]*The archive is 61 s behind/);
-  expect(process.exitCode).toBe(1);
+  await expect(printed()).rejects.toThrow("needs attention. The archive is 61 s behind");
 });
