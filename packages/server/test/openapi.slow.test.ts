@@ -157,6 +157,12 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   ],
   listUsers: [{}],
   renewUser: [{ path: { name: "shop" } }, { path: { name: "absent" }, status: 404 }],
+  limitUser: [
+    { path: { name: "shop" }, body: { keys: 10, locks: null } },
+    { path: { name: "absent" }, body: {}, status: 404 },
+  ],
+  measureUsers: [{}],
+  endUserWork: [{ path: { name: "shop" }, body: { sessions: true, holds: true } }],
   removeUser: [{ path: { name: "shop" }, status: 204 }],
 };
 

@@ -217,7 +217,7 @@ test.each([[[]], [["price:"]]])(
       expect(await caller.ask(words), words).toMatch(/^-NOPERM /);
     }
     caller.lines("MULTI", 'EVAL "return 1" 0', "EXEC");
-    expect(await caller.takeThrough("a key\r\n")).toContain("-NOPERM ");
+    expect(await caller.takeThrough("may not change any keys\r\n")).toContain("-NOPERM ");
     const hash = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     expect(await (await client()).ask(`SCRIPT EXISTS ${hash}`)).toBe("*1\r\n:0\r\n");
   },
