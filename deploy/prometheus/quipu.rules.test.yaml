@@ -31,7 +31,7 @@ tests:
       # Sold out is no fault of the server.
       - { series: 'quipu_errors_total{instance="n1", protocol="resp", reason="OUT_OF_BOUNDS"}', values: "0+6000x30" }
       - { series: 'quipu_logins_refused_total{instance="n1"}', values: "0+1x30" }
-      - { series: 'quipu_resp_connections{instance="n1"}', values: "80x30" }
+      - { series: 'quipu_resp_connections{instance="n1"}', values: "60x30" }
       - { series: 'quipu_resp_connections_limit{instance="n1"}', values: "100x30" }
       - { series: 'quipu_certificate_expiry_timestamp_seconds{instance="n1", use="clients"}', values: "2000000x30" }
       - { series: 'quipu_state_divergences_total{instance="n1", shard="0"}', values: "1x30" }

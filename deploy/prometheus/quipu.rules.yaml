@@ -108,7 +108,8 @@ groups:
           action: quipu user list shows the users. CLIENT LIST (redis-cli, as admin) shows who is connected.
 
       - alert: QuipuConnectionsNearLimit
-        expr: quipu_resp_connections / quipu_resp_connections_limit > 0.9
+        # One user gets at most three quarters.
+        expr: quipu_resp_connections / quipu_resp_connections_limit > 0.7
         for: 5m
         labels: { severity: warning }
         annotations:

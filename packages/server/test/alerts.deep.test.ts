@@ -119,15 +119,11 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
   });
 
   test("wrong tokens, too many connections", async () => {
-    const guesser = small.connect();
-    for (let index = 0; index < 40; index++) small.connect();
-    const guessing = setInterval(() => guesser.write("AUTH admin wrong\r\n"), 100);
-    try {
-      await raised("QuipuConnectionsNearLimit", at(small));
-      await raised("QuipuLoginsRefused", at(small));
-    } finally {
-      clearInterval(guessing);
-    }
+    // A connection that does not log in is closed after some seconds.
+    const guessing = setInterval(() => small.connect().end("AUTH admin wrong\r\n"), 200);
+    await raised("QuipuLoginsRefused", at(small)).finally(() => clearInterval(guessing));
+    for (let index = 0; index < 40; index++) small.connect().write(`AUTH ${secret}\r\n`);
+    await raised("QuipuConnectionsNearLimit", at(small));
   });
 
   test("a wrong clock, a broken connection between two followers, a slow network", async () => {
