@@ -1,5 +1,5 @@
 /**
- * What is held while replicas come and go: everything is passed to the present replica. One that has stopped goes on
+ * A door that stays while replicas come and go, and passes everything to the present one. One that has stopped goes on
  * refusing, in order, until its successor serves.
  */
 import type { Lsn, QuipuError } from "@quipu/core";

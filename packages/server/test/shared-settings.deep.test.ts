@@ -105,7 +105,7 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   // What the status names can be restored.
   const at = first.status().archive?.restorableUntilMs ?? 0;
   const place = { blobs: new DirectoryStore(archive), key: Buffer.from("k".repeat(64)) };
-  await new RestoreChoice(place, { from: archive }).use(({ backup }) => {
+  await new RestoreChoice(place, { from: archive, at: at }).use(({ backup }) => {
     expect(backup.description.cutMs).toBeGreaterThanOrEqual(at);
     return restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup);
   });

@@ -1,4 +1,4 @@
-/** What a backup is, and where it comes from (decision 0045). */
+/** Types of a backup, and the interfaces of its source and its store (decision 0045). */
 import type { StoredMap } from "../cell/stored-map.ts";
 
 /** A state, and the log above it up to a moment after the cut. */

@@ -1,4 +1,4 @@
-/** Which part of each log a backup or the archive still has to read. */
+/** Tracks the part of each log that a backup or the archive still has to read. */
 import type { Clock } from "@quipu/core";
 import { defaultSnapshotSettings } from "../snapshot/settings.ts";
 

@@ -1,4 +1,4 @@
-/** What a node gives to backups: the state of a replica as its store has it, and the log above it. */
+/** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";

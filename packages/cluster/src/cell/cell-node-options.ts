@@ -1,4 +1,4 @@
-/** What a node needs: its home, its ports, its settings, and whom it tells. */
+/** Options of a node: its home, its ports, its settings and its callbacks. */
 import type { MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
 import type { ApplyFailure, CounterMutation, MachineOptions } from "@quipu/counters";

@@ -1,5 +1,5 @@
 /**
- * What differs between the kinds of nodes: where the registers and logs of their shards are, and how a node gets its number.
+ * The interface for the kinds of nodes, which differ in where the registers and logs of their shards are, and how a node gets its number.
  *
  * - A node of a cell, alone or with others, has them in groups on the disks of the cell's nodes ({@link openCellLog}).
  * - Nodes in front of an etcd or a ZooKeeper have them there ({@link openServiceHome}).

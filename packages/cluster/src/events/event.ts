@@ -1,4 +1,4 @@
-/** What readers of events get: changes of keys, and gaps. */
+/** Types of queries and of the events that readers get: changes of keys, and gaps. */
 import type { Lsn } from "@quipu/core";
 import { type ChangedBy, type WatchedChange, warnedName, type WarnedName, type Warning } from "@quipu/counters";
 import type { ShardPositions } from "../caller.ts";

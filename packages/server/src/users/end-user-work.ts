@@ -41,7 +41,7 @@ export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[])
 /** Releases that are in progress at the same time. */
 const releasesMax = 200;
 
-/** Releases the holds that are open now, and whose ids the user may write. Resolves to their number. */
+/** Releases the holds that are open now, and whose ids and counters the user may write. Resolves to their number. */
 export async function releaseHoldsOf(port: UsagePort, { write }: ListedUser): Promise<number> {
   const search = { type: "holds", prefixes: write.map(encodeUtf8), untilMs: presentMsOf(port.replica) } as const;
   let released = 0;

@@ -1,5 +1,5 @@
 /**
- * What nodes say to each other before they belong to a cell, and the port it travels through. JSON values, checked here:
+ * Messages between nodes that do not belong to a cell yet, and the port that carries them. JSON values, checked here:
  * whatever a peer sends, nothing throws.
  */
 import { QuipuError } from "@quipu/core";
