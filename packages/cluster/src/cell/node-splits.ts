@@ -82,6 +82,11 @@ export class NodeSplits {
     this.#tellLearned();
   }
 
+  /** A replica may ask after `stop` has released all who waited. Nobody would answer it then, and the node would never stop. */
+  #bornState(child: number): ReturnType<NewbornStates["of"]> {
+    return this.#isStopped ? Promise.resolve(undefined) : this.#states.of(child);
+  }
+
   /** This node has no replica of the shard any more. */
   closed(shard: number): void {
     this.#states.closed(shard);
@@ -133,7 +138,7 @@ export class NodeSplits {
       born: async () => {
         // What is damaged has to be repaired, not replaced by something older.
         const isStored = await this.#options.hasState(shard).catch(() => true);
-        return isStored ? undefined : await this.#states.of(shard);
+        return isStored ? undefined : await this.#bornState(shard);
       },
       applied: (applied) => this.#applied(shard, applied),
       reached: (epoch, isServing) => this.#reached(shard, epoch, isServing),
