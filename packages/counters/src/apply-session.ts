@@ -30,7 +30,11 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
     if (!hasRoomForReply(state, owner)) return noRoom(owner, "replyBytes");
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
-  if (sessions.lowestOpen(found) === revoked) return failure("SESSION_EXPIRED");
+  if (sessions.lowestOpen(found) === revoked) {
+    if (state.mutation !== "ended-session-reregistered") return failure("SESSION_EXPIRED");
+    sessions.remove(found);
+    return admit(state, command);
+  }
   if (command.number < sessions.lowestOpen(found)) return failure("SESSION_NUMBER_USED");
   const reply = sessions.reply(found, command.number);
   if (reply !== undefined) return repeatReply(reply, command.operations);

@@ -380,7 +380,7 @@ export class CounterMachine extends MachineView {
   #run(waiting: Waiting): Resumed {
     const { line } = this.state;
     const { lsn, command, bytes, exhausted } = waiting.fields;
-    this.state.exhausted = exhausted;
+    this.state.exhausted = this.state.mutation === "waiting-command-loses-limits" ? 0 : exhausted;
     line.running = waiting;
     this.#reader.reset(bytes);
     let result: 0 | 1 | 2;

@@ -30,7 +30,14 @@ export type { Database, KeyName, Position } from "./keys.ts";
 export { defaultLimits, type MachineLimits } from "./limits.ts";
 export { commandHasOutcome, commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "./machine.ts";
 export type { MachineStatistics } from "./machine-statistics.ts";
-export type { CounterMutation, LockMutation, ScriptMutation, SplitMutation, TransactionMutation } from "./mutation.ts";
+export type {
+  CounterMutation,
+  LockMutation,
+  ScriptMutation,
+  SplitMutation,
+  TransactionMutation,
+  UserMutation,
+} from "./mutation.ts";
 export type { DatabaseStatistics } from "./keyspace.ts";
 export { isStep } from "./opcodes.ts";
 export {

@@ -21,7 +21,15 @@ export type CounterMutation =
   | SplitMutation
   /** Counters do not look for their rule again when the list has changed. */
   | "counters-remember-old-rules"
-  | TransactionMutation;
+  | TransactionMutation
+  | UserMutation;
+
+/** Bugs in what keeps users apart. */
+export type UserMutation =
+  /** A session that an admin has ended begins anew with its next batch. */
+  | "ended-session-reregistered"
+  /** A command that has waited for a transaction runs without the limits of its user. */
+  | "waiting-command-loses-limits";
 
 /** Bugs in holds. */
 export type HoldMutation =

@@ -14,6 +14,7 @@ import type {
   LockMutation,
   ScriptMutation,
   SplitMutation,
+  UserMutation,
   TransactionMutation,
 } from "../src/mutation.ts";
 import { epochMs, tameCommand, tameOnce, tameOperation, tameRules, tameSession } from "./support/arbitraries.ts";
@@ -86,7 +87,10 @@ test("no mutation: the property holds", () => {
 /** Exhaustive: a new mutation does not compile until it is here, in transactions/, or in the simulator. The value: what to draw. */
 const mutations: Readonly<
   Record<
-    Exclude<CounterMutation, HoldMutation | LockMutation | ScriptMutation | SplitMutation | TransactionMutation>,
+    Exclude<
+      CounterMutation,
+      HoldMutation | LockMutation | ScriptMutation | SplitMutation | TransactionMutation | UserMutation
+    >,
     typeof commands
   >
 > = {

@@ -3,7 +3,7 @@ import type { Clock, Random } from "@quipu/core";
 import type { ProcessLife, Scheduler } from "./scheduler.ts";
 
 /** 2025-06-01: any date after 2020 will do. */
-const wallOriginMs = 1_748_736_000_000;
+export const wallOriginMs = 1_748_736_000_000;
 /** A look at the clock costs this much, so that loops which watch the time end. */
 const lookUs = 1;
 /** Log time approaches a wall clock that was set by one part in this many. */

@@ -33,7 +33,10 @@ export type Effect =
   | "refused transaction undone"
   | "key renamed over shards"
   | "request repeated"
-  | "request repeated after a split";
+  | "request repeated after a split"
+  | "idempotency key of two users"
+  | "user refused at its limit"
+  | "ended session refused";
 
 export class Effects {
   readonly #counts = new Map<Effect, number>();

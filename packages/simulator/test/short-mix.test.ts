@@ -6,7 +6,13 @@ import { noFeatures } from "../src/mod.ts";
 import { expectCellToHold } from "./cell-runs.ts";
 
 test("no check fails, shards are split, and transactions go over shards", async () => {
-  const features = { ...noFeatures, workloads: workloadNames, shards: 2, splits: 10_000, chaosEveryUs: 100_000 };
+  const features = {
+    ...noFeatures,
+    workloads: [...workloadNames, "users" as const],
+    shards: 2,
+    splits: 10_000,
+    chaosEveryUs: 100_000,
+  };
   // Without crashes, so that the run is short and has its effects with every seed.
   const calm = { nodes: 1, livesMax: 1, orderlyStops: 0, wallJumps: 0, switches: 0, checkpointIntervalMs: 5_000 };
   const load = { clients: 5, goes: 50, thinkUs: 20_000 };

@@ -8,7 +8,7 @@ import { type CellSwarm, drawCellSwarm, type Features } from "./swarm.ts";
 
 /** Any number. */
 const featureSeed = 0xfea7;
-const archiveSeed = 0xa2c1;
+const laterSeed = 0xa2c1;
 
 /**
  * `fixed` overrides what is drawn. `split` gives a new source of randomness; how often it is called depends only on the
@@ -19,7 +19,15 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
   const others = drawFeatures(random, fixed);
   // If a service loses batches, the run ends early, and the archive may have records that the log has no more.
   const mayArchive = others.workloads.length > 0 && !others.losesBatches;
-  const features = { ...others, archives: mayArchive && new SeededRandom((seed ^ archiveSeed) >>> 0).chance(2, 5) };
+  // Newer features draw from a source of their own, so that the stored seeds of deliberate bugs keep their runs.
+  const later = new SeededRandom((seed ^ laterSeed) >>> 0);
+  const archives = later.chance(2, 5) && mayArchive;
+  const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
+  const features: Features = {
+    ...others,
+    archives,
+    workloads: hasUsers ? [...others.workloads, "users"] : others.workloads,
+  };
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawCellSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
   const swarm = {

@@ -6,6 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { CellSwarm, Features, WorkloadName } from "./swarm.ts";
 
+/** All but "users", which is drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -86,6 +87,9 @@ export const isPossible: Readonly<Record<Effect, (swarm: CellSwarm) => boolean>>
   "key renamed over shards": (swarm) => runs("renames")(swarm) && hasShards(swarm),
   "request repeated": runs("repeats"),
   "request repeated after a split": (swarm) => runs("repeats")(swarm) && swarm.splits > 0,
+  "idempotency key of two users": runs("users"),
+  "user refused at its limit": runs("users"),
+  "ended session refused": runs("users"),
 };
 
 export interface EffectRow {

@@ -152,6 +152,8 @@ export class Healing {
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
         if (!load.isResolved || !this.#isConverged()) return;
+        load.finish?.();
+        if (!load.isResolved) return;
         this.#step = "quiet";
         scheduler.schedule(this.#quietMs * 1000, undefined, () => guard(() => this.#quiet()));
         return;

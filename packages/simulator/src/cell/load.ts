@@ -14,6 +14,8 @@ export interface Load {
   readonly progress: number;
   /** They know the outcome of everything that they can ask for again. */
   readonly isResolved: boolean;
+  /** The cell has healed. At the first call, clients may begin last requests: then the load is not resolved until they are answered. */
+  finish?(): void;
   /** For people, when a run is stuck: who waits for what. */
   readonly waiting: string;
   /** Called after each event of the cell. */

@@ -17,6 +17,7 @@ import { SaleWorkload } from "../workloads/sale.ts";
 import { ScriptWorkload } from "../workloads/scripts.ts";
 import { SecondCopies } from "../workloads/second-copies.ts";
 import { TallyWorkload } from "../workloads/tallies.ts";
+import { UserWorkload } from "../workloads/users.ts";
 import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/workload.ts";
 import type { Load, LoadOptions } from "./load.ts";
 import type { CellSwarm, WorkloadName } from "./swarm.ts";
@@ -37,13 +38,14 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm
   quotas: (options) => new QuotaWorkload(options),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),
+  users: (options) => new UserWorkload(options),
 };
 
 export class MixedLoad implements Load {
   readonly #options: LoadOptions;
   readonly #asker: Asker;
   readonly #workloads: readonly MixedWorkload[];
-  /** Those whose keys are prepared. */
+  /** Those whose keys are prepared, until they finish. */
   readonly #open: MixedWorkload[] = [];
   /** What clients are doing at present. */
   readonly #tasks = new Set<{ name: string }>();
@@ -90,6 +92,12 @@ export class MixedLoad implements Load {
       for (let reader = 0; reader < eventReaders; reader++) this.#run("events", () => workload.follow(hosts));
     }
     for (let client = 0; client < swarm.clients; client++) this.#run("client", () => this.#client());
+  }
+
+  finish(): void {
+    for (const workload of this.#open.splice(0)) {
+      if (workload.finish !== undefined) this.#run("last requests", async () => await workload.finish?.());
+    }
   }
 
   #startCopies(bank: BankWorkload): void {
@@ -144,7 +152,8 @@ export class MixedLoad implements Load {
       check(machine !== undefined, "placement", () => `no node has shard ${shard}`);
       return machine.read(operation);
     };
-    for (const workload of this.#workloads) workload.checkState?.(read);
+    const present = machines.filter((machine) => machine !== undefined);
+    for (const workload of this.#workloads) workload.checkState?.(read, present);
   }
 
   checkOrder(): void {

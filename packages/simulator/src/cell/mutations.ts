@@ -16,6 +16,7 @@ import type {
   LockMutation,
   ScriptMutation,
   SplitMutation,
+  UserMutation,
   TransactionMutation,
 } from "@quipu/counters";
 import type { ExternalMutation, GroupMutation, LogMutation, VirtualLogMutation } from "@quipu/log";
@@ -491,6 +492,11 @@ const splitting: Readonly<Record<SplitMutation, Trap>> = {
   ],
 };
 
+const users: Readonly<Record<UserMutation, Trap>> = {
+  "ended-session-reregistered": ["applied-too-often", { ...splits, workloads: ["users"] }],
+  "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
+};
+
 function casesOf<Name extends string>(
   table: Readonly<Partial<Record<Name, Trap>>>,
   mutations: (name: Name) => CellMutationSet,
@@ -524,6 +530,7 @@ export const cellMutationCases: readonly CellMutationCase[] = [
   ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
   ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
   ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
+  ...casesOf(users, (name) => ({ counters: name }), "users: "),
   ...casesOf(events, (name) => ({ events: name }), "events: "),
   ...loneMutations.map(([mutations, check, favours]) => ({
     name: `alone: ${Object.values(mutations).join()}`,

@@ -167,7 +167,8 @@ export type WorkloadName =
   | "hashes"
   | "quotas"
   | "renames"
-  | "repeats";
+  | "repeats"
+  | "users";
 
 export type Features = Pick<
   CellSwarm,

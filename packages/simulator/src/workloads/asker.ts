@@ -9,7 +9,9 @@ import {
   type OnceCommand,
   operationsOf,
   type OutcomeValue,
+  ownedId,
   type ReadOperation,
+  senderOf,
 } from "@quipu/counters";
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
@@ -23,9 +25,16 @@ import { bytesOf, outcomeText } from "../text.ts";
 
 export type Answer = OutcomeValue | QuipuError;
 
+export interface AskingUser {
+  readonly name: string;
+  /** The `resourceBits` of which it gets no more. */
+  readonly exhausted: number;
+}
+
 /** A request with an idempotency key, and its first reply. */
 export interface AnsweredRequest {
   readonly name: string;
+  readonly user?: AskingUser | undefined;
   readonly command: OnceCommand["command"];
   readonly outcome: OutcomeValue;
   /** How many shards had been split when the reply came. */
@@ -76,8 +85,8 @@ export class Asker {
   }
 
   /** Once, at any node. */
-  ask(command: Command): Promise<Answer> {
-    return this.#ask({ type: "write", command });
+  ask(command: Command, user?: AskingUser): Promise<Answer> {
+    return this.#ask({ type: "write", command }, user && senderOf(user.name, user.exhausted));
   }
 
   /** A linearizable read that does not go through the log; once, at any node. */
@@ -88,20 +97,21 @@ export class Asker {
   }
 
   /** Until the outcome is known; the same request is done once. */
-  async askUntilKnown(name: string, command: OnceCommand["command"]): Promise<OutcomeValue> {
+  async askUntilKnown(name: string, command: OnceCommand["command"], user?: AskingUser): Promise<OutcomeValue> {
     const { effects } = this.#options;
     const isOverShards = this.isOverShards(command);
-    const outcome = await this.repeat({ name, command });
-    this.answered.push({ name, command, outcome, splits: effects.get("shard split") });
+    const outcome = await this.repeat({ name, command, user });
+    this.answered.push({ name, command, user, outcome, splits: effects.get("shard split") });
     if (isOverShards && outcome.type === "array") effects.count("transaction over shards");
     return outcome;
   }
 
   /** Sends a request with its idempotency key until a reply comes that another attempt would not change. */
-  async repeat({ name, command }: Pick<AnsweredRequest, "name" | "command">): Promise<OutcomeValue> {
-    const once: OnceCommand = { type: "once", id: bytesOf(name), retentionMs, bornAtMs: null, command };
+  async repeat({ name, command, user }: Pick<AnsweredRequest, "name" | "command" | "user">): Promise<OutcomeValue> {
+    const id = ownedId(user?.name, bytesOf(name));
+    const once: OnceCommand = { type: "once", id, retentionMs, bornAtMs: null, command };
     for (;;) {
-      const answer = await this.ask(once);
+      const answer = await this.ask(once, user);
       const outcome = answer instanceof QuipuError ? refusalOf(answer) : answer;
       if (outcome !== undefined && !isRetriable(outcome)) {
         this.#unknown.delete(name);
@@ -129,17 +139,17 @@ export class Asker {
     return new Promise((resolve) => void scheduler.schedule(random.below(usMax) + 1, undefined, resolve));
   }
 
-  async #ask(request: DoorRequest): Promise<Answer> {
+  async #ask(request: DoorRequest, sender?: string): Promise<Answer> {
     const { random, hosts } = this.#options;
     for (;;) {
       const serving = hosts.filter(({ isReachable }) => isReachable);
       const host = serving[random.below(Math.max(1, serving.length))];
-      if (host !== undefined) return await this.#send(host, request);
+      if (host !== undefined) return await this.#send(host, request, sender);
       await this.pause(retryUsMax);
     }
   }
 
-  #send(host: CellHost, request: DoorRequest): Promise<Answer> {
+  #send(host: CellHost, request: DoorRequest, sender: string | undefined): Promise<Answer> {
     const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
     const { life } = host;
     const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);
@@ -164,7 +174,7 @@ export class Asker {
       scheduler.schedule(random.below(latencyUsMax), life, () => {
         const door = host.process?.clientDoor;
         if (door === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
-        else door.submit(new OneRequest(settle), 0, request);
+        else door.submit(new OneRequest(settle, sender), 0, request);
         afterGo(host);
       });
     });
@@ -178,13 +188,21 @@ function refusalOf({ code }: QuipuError): OutcomeValue | undefined {
 
 /** Nothing was done, and nothing is remembered of it. */
 function isRetriable(answer: OutcomeValue): boolean {
-  return answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "CONFLICT");
+  return (
+    answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "CONFLICT") && !isUserLimit(answer)
+  );
+}
+
+export function isUserLimit(answer: OutcomeValue): boolean {
+  return answer.type === "error" && answer.detail?.type === "userLimit";
 }
 
 class OneRequest implements Caller {
   readonly #settle: (answer: Answer) => void;
+  readonly user: string | undefined;
 
-  constructor(settle: (answer: Answer) => void) {
+  constructor(settle: (answer: Answer) => void, sender: string | undefined) {
+    this.user = sender;
     this.#settle = settle;
   }
 

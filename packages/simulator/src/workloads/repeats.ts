@@ -9,6 +9,7 @@ import { Tally } from "./tallies.ts";
 import { type MixedWorkload, type ReadState, scriptCall, type WorkloadOptions } from "./workload.ts";
 
 const pairsCount = 3;
+const lastRepeats = 8;
 const incrementBoth = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])";
 
 export class RepeatWorkload implements MixedWorkload {
@@ -22,6 +23,11 @@ export class RepeatWorkload implements MixedWorkload {
 
   step(): Promise<void> {
     return this.#options.random.chance(1, 3) ? this.#callOnPair() : this.#repeat();
+  }
+
+  /** Many splits end only when the faults do. */
+  async finish(): Promise<void> {
+    await Promise.all(Array.from({ length: lastRepeats }, () => this.#repeat()));
   }
 
   async #repeat(): Promise<void> {

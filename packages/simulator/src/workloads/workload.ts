@@ -1,6 +1,6 @@
 /** The interface of the workloads that one run mixes, and helpers that they share. */
 import type { Random } from "@quipu/core";
-import type { Operation, OutcomeValue, ReadOperation, TransactionCommand } from "@quipu/counters";
+import type { CounterMachine, Operation, OutcomeValue, ReadOperation, TransactionCommand } from "@quipu/counters";
 import { sha1 } from "@quipu/counters/testing";
 import type { Effects } from "../effects.ts";
 import { bytesOf } from "../text.ts";
@@ -24,8 +24,10 @@ export interface MixedWorkload {
   open?(): Promise<void>;
   /** One turn of one client. Several clients take turns at the same time. */
   step(): Promise<void>;
-  /** Checks the state of the cell, when all outcomes are known and no transaction is in progress. */
-  checkState?(read: ReadState): void;
+  /** Last requests, when the cell has healed and all splits and moves are over. */
+  finish?(): Promise<void>;
+  /** Checks the state of the cell, when all outcomes are known and no transaction is in progress. `machines`: one of each shard. */
+  checkState?(read: ReadState, machines: readonly CounterMachine[]): void;
   /** Checks all replies together, at the end of the run. */
   checkHistory?(): void;
 }

@@ -1,0 +1,215 @@
+/**
+ * Clients of several users. Two users choose the same idempotency keys, and each request counts. A user at its limits gets no new key, but
+ * can go on counting and gets its stored replies. An admin ends the sessions of one user after another, and no late copy of a batch counts
+ * twice.
+ */
+import { QuipuError } from "@quipu/core";
+import {
+  type CounterMachine,
+  type Operation,
+  type OutcomeValue,
+  ownedId,
+  resourceBits,
+  type SessionCommand,
+  UsageSearch,
+} from "@quipu/counters";
+import { wallOriginMs } from "../clock.ts";
+import { check } from "../failure.ts";
+import { bytesOf, outcomeText } from "../text.ts";
+import { type AnsweredRequest, isUserLimit } from "./asker.ts";
+import { Tally } from "./tallies.ts";
+import {
+  itemsOf,
+  type MixedWorkload,
+  named,
+  numberOf,
+  type ReadState,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
+
+const shops = ["ann", "bob"] as const;
+const talliesCount = 3;
+const retryUsMax = 50_000;
+/** Later than any clock gets in a run. */
+const expiresAtMs = wallOriginMs + 3 * 86_400_000;
+
+/** A user with one session. */
+interface SessionUser {
+  readonly name: string;
+  readonly batches: Batch[];
+  end: "not asked" | "asked" | "done";
+}
+
+/** Adds one to counters of its own. */
+interface Batch {
+  readonly user: SessionUser;
+  readonly keys: readonly string[];
+  readonly command: SessionCommand;
+  /** It was acknowledged before anybody asked to end its session. */
+  isAcknowledged: boolean;
+}
+
+const addOne = (key: string): Extract<Operation, { type: "add" }> => ({ type: "add", ...named(key), delta: 1 });
+
+export class UserWorkload implements MixedWorkload {
+  readonly #options: WorkloadOptions;
+  readonly #tallies = Array.from({ length: talliesCount }, (_, number) => new Tally(`{orders ${number}}`));
+  /** The requests of the shops whose replies are stored. */
+  readonly #stored: Omit<AnsweredRequest, "splits">[] = [];
+  /** Keys that a user at its limit has tried to create. */
+  readonly #refusedKeys: string[] = [];
+  /** The last one is in use. */
+  readonly #sessionUsers: SessionUser[] = [];
+  #requests = 0;
+
+  constructor(options: WorkloadOptions) {
+    this.#options = options;
+    this.#addSessionUser();
+  }
+
+  step(): Promise<void> {
+    const draw = this.#options.random.below(12);
+    if (draw < 3) return this.#orderTwice();
+    if (draw < 6) return this.#tryNewKey();
+    if (draw < 7) return this.#repeatAtLimit();
+    if (draw < 9) return this.#sendBatch();
+    return draw < 11 ? this.#sendLateCopy() : this.#endSessions();
+  }
+
+  #any<Item>(items: readonly Item[]): Item | undefined {
+    return items[this.#options.random.below(Math.max(1, items.length))];
+  }
+
+  /** Both shops send the same request with the same idempotency key, at the same time. */
+  async #orderTwice(): Promise<void> {
+    const { asker, effects } = this.#options;
+    const name = `order${this.#requests++}`;
+    const tallies = [...new Set([0, 1].map(() => this.#any(this.#tallies) as Tally))];
+    const additions = tallies.map(({ key }) => addOne(key));
+    const command = transaction("all", additions);
+    // Counters that exist can be changed by a user that gets no new keys.
+    const exhausted = tallies.every(({ acknowledged }) => acknowledged > 0) ? resourceBits.keys : 0;
+    const orders = shops.map(async (shop) => {
+      const user = { name: shop, exhausted: shop === "bob" ? exhausted : 0 };
+      for (const tally of tallies) tally.begun += 1;
+      const outcome = await asker.askUntilKnown(name, command, user);
+      check(outcome.type === "array", "reply-differs", () => `${name} of ${shop} answered ${outcomeText(outcome)}`);
+      for (const [at, tally] of tallies.entries()) tally.raisedTo(numberOf(outcome.items[at]));
+      this.#stored.push({ name, command, user, outcome });
+      return outcomeText(outcome);
+    });
+    const [first, second] = await Promise.all(orders);
+    check(first !== second, "reply-differs", () => `both shops got ${first} for ${name}`);
+    effects.count("idempotency key of two users");
+  }
+
+  /** The new key is in the slot of a counter that the request reads, so it may have to wait for a transaction, or in another slot. */
+  async #tryNewKey(): Promise<void> {
+    const { asker, random, effects } = this.#options;
+    const name = `new${this.#requests++}`;
+    const tally = this.#any(this.#tallies) as Tally;
+    const key = random.chance(1, 2) ? `${tally.key}${name}` : name;
+    this.#refusedKeys.push(key);
+    const command = random.chance(1, 4)
+      ? addOne(key)
+      : transaction("all", [{ type: "get", ...named(tally.key) }, addOne(tally.key), addOne(key)]);
+    const outcome = await asker.repeat({ name, command, user: { name: "bob", exhausted: resourceBits.keys } });
+    check(isUserLimit(outcome), "bounds", () => `a user at its limit got ${outcomeText(outcome)} for a new key`);
+    effects.count("user refused at its limit");
+  }
+
+  async #repeatAtLimit(): Promise<void> {
+    const first = this.#any(this.#stored);
+    if (first?.user === undefined) return;
+    const user = { ...first.user, exhausted: resourceBits.idempotencyKeys | resourceBits.replyBytes };
+    const before = outcomeText(first.outcome);
+    const again = outcomeText(await this.#options.asker.repeat({ ...first, user }));
+    check(again === before, "retry-differs", () => `${first.name} answered ${before}, and at the limit ${again}`);
+  }
+
+  #addSessionUser(): void {
+    this.#sessionUsers.push({ name: `app${this.#sessionUsers.length}`, batches: [], end: "not asked" });
+  }
+
+  async #sendBatch(): Promise<void> {
+    const user = this.#sessionUsers.at(-1) as SessionUser;
+    const number = user.batches.length + 1;
+    const keys = ["a", "b"].map((suffix) => `${user.name} ${number}${suffix}`);
+    const session = ownedId(user.name, bytesOf("session"));
+    const operations = keys.map(addOne);
+    const command = { type: "session", session, expiresAtMs, number, lowestOpen: 1, operations } as const;
+    const batch = { user, keys, command, isAcknowledged: false };
+    user.batches.push(batch);
+    batch.isAcknowledged = (await this.#isApplied(batch)) && user.end === "not asked";
+  }
+
+  async #sendLateCopy(): Promise<void> {
+    const batch = this.#any(this.#sessionUsers.flatMap(({ batches }) => batches));
+    if (batch === undefined) return;
+    const mustBeRefused = batch.isAcknowledged && batch.user.end === "done";
+    const isApplied = await this.#isApplied(batch);
+    if (!mustBeRefused) return;
+    check(!isApplied, "reply-differs", () => `the ended session of ${batch.user.name} is accepted`);
+    this.#options.effects.count("ended session refused");
+  }
+
+  /** False: the session has been ended. */
+  async #isApplied({ user, command }: Batch): Promise<boolean> {
+    const outcome = await this.#untilAnswered(command);
+    const text = (): string => `batch ${command.number} of ${user.name} answered ${outcomeText(outcome)}`;
+    if (outcome.type === "error") {
+      check(outcome.code === "SESSION_EXPIRED" && user.end !== "not asked", "reply-differs", text);
+      return false;
+    }
+    const values = itemsOf(itemsOf(outcome)[2] as OutcomeValue).map(numberOf);
+    check(values.join() === "1,1", "applied-too-often", text);
+    return true;
+  }
+
+  async #endSessions(): Promise<void> {
+    const user = this.#sessionUsers.at(-1) as SessionUser;
+    if (user.batches.length === 0) return;
+    this.#addSessionUser();
+    user.end = "asked";
+    const outcome = await this.#untilAnswered({ type: "endSessions", database: null, owner: user.name });
+    check(outcome.type !== "error", "reply-differs", () => `the end of sessions answered ${outcomeText(outcome)}`);
+    user.end = "done";
+  }
+
+  async #untilAnswered(command: SessionCommand | Operation): Promise<OutcomeValue> {
+    const { asker } = this.#options;
+    for (;;) {
+      const answer = await asker.ask(command);
+      if (!(answer instanceof QuipuError) && !(answer.type === "error" && answer.code === "OVERLOADED")) return answer;
+      await asker.pause(retryUsMax);
+    }
+  }
+
+  checkState(read: ReadState, machines: readonly CounterMachine[]): void {
+    const valueOf = (key: string): number => numberOf(read({ type: "get", ...named(key) }));
+    for (const tally of this.#tallies) tally.checkState(read);
+    for (const key of this.#refusedKeys) check(valueOf(key) === 0, "bounds", () => `${key} was refused, and exists`);
+    for (const { keys, isAcknowledged } of this.#sessionUsers.flatMap(({ batches }) => batches)) {
+      for (const key of keys) {
+        check(valueOf(key) <= 1, "applied-too-often", () => `${key} is ${valueOf(key)}`);
+        check(valueOf(key) === 1 || !isAcknowledged, "acknowledged-lost", () => `${key} does not exist`);
+      }
+    }
+    this.#checkUsage(machines);
+  }
+
+  /** The counts of users are not stored, so every start, snapshot and split has to work them out again. */
+  #checkUsage(machines: readonly CounterMachine[]): void {
+    for (const name of shops) {
+      let counted = 0;
+      for (const machine of machines) {
+        const search = new UsageSearch([{ name, prefixes: [] }]);
+        while (machine.search(search));
+        counted += search.usage[0]?.idempotencyKeys ?? 0;
+      }
+      const stored = this.#stored.filter(({ user }) => user?.name === name).length;
+      check(counted === stored, "bounds", () => `${name} has ${stored} idempotency keys, and ${counted} are counted`);
+    }
+  }
+}
