@@ -244,8 +244,10 @@ export interface MetadataStore {
   /**
    * Sets `key` if its version is `expectedVersion` (0 = absent); the new version is one higher. Durable when it
    * resolves to true. False: another writer was first, and nothing changed.
+   *
+   * `unchanged`: another register, which must still be as {@link MetadataStore.known} has it at the call. Only for a store that has `known`.
    */
-  compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean>;
+  compareAndSet(key: string, expectedVersion: number, value: Uint8Array, unchanged?: string): Promise<boolean>;
   /**
    * What this node knows without asking other nodes. It may be outdated, but is never older than what the node returned
    * before, even across restarts. Absent: the node knows only what {@link MetadataStore.get} returns.

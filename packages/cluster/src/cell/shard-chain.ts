@@ -3,7 +3,7 @@
  * remembers of the groups that keep or kept it. A node without a replica of the shard has the log open all the same, but no part of
  * it: it knows the chain.
  */
-import { chainKey } from "./register-names.ts";
+import { chainKey, placementKey } from "./register-names.ts";
 import { type Configuration, emptyConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import {
@@ -287,6 +287,7 @@ export class ShardChain {
         agreed: (upTo) => this.#stored.agreed(upTo),
         storedElsewhere: () => this.#stored.elsewhere(),
         haveAll: (upTo) => this.#haveAll(upTo),
+        placementKey: placementKey(shard),
         mayDrop: this.#options.mayDrop,
         mayKeep: (next) => this.#mayKeep(next),
       },

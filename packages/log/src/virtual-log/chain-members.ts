@@ -19,6 +19,8 @@ export interface ChainMembers {
    * those have that kept it. Absent: they are the same.
    */
   haveAll?(upTo: Lsn): boolean;
+  /** The register that says which members are to keep the log. A segment is not dropped if it has changed since this node looked. */
+  readonly placementKey?: string;
   /** False: the records up to `upTo` are still needed for something else than the state, such as an archive. Absent: they are not. */
   mayDrop?(upTo: Lsn): boolean;
   /** Whether all members that a prepared loglet names may keep the log still. Absent: they may. */

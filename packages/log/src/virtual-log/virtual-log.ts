@@ -237,8 +237,8 @@ class ChainedLog implements VirtualLog {
       );
       if (needed <= 0) return;
       const chain = without(this.#chain, needed);
-      // Lost the race: another node changed the chain first. The next trim retries.
-      if (await this.#store(chain)) await this.#adopt(chain);
+      // Lost the race: another node changed the chain or the placement first. The next trim retries.
+      if (await this.#store(chain, members?.placementKey)) await this.#adopt(chain);
     });
   }
 
@@ -393,10 +393,10 @@ class ChainedLog implements VirtualLog {
     return tail;
   }
 
-  async #store(chain: Chain): Promise<boolean> {
+  async #store(chain: Chain, unchanged?: string): Promise<boolean> {
     const { metadata, key, mutation } = this.#options;
     const seen = mutation === "chain-not-conditional" ? (await metadata.get(key))?.version : undefined;
-    return metadata.compareAndSet(key, seen ?? chain.version - 1, encodeChain(chain));
+    return metadata.compareAndSet(key, seen ?? chain.version - 1, encodeChain(chain), unchanged);
   }
 
   /** Adopts the newest stored chain. */

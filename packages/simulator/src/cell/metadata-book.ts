@@ -31,6 +31,8 @@ export class MetadataBook {
     if (command === undefined) return;
     const version = this.#versions.get(command.key) ?? 0;
     if (version !== command.expectedVersion) return;
+    const { guard } = command;
+    if (guard !== undefined && (this.#versions.get(guard.key) ?? 0) !== guard.version) return;
     this.#versions.set(command.key, version + 1);
     this.#changed(command.key, version + 1, command.value);
   }
@@ -40,6 +42,7 @@ interface Command {
   readonly key: string;
   readonly expectedVersion: number;
   readonly value: Uint8Array;
+  readonly guard: { readonly key: string; readonly version: number } | undefined;
 }
 
 function decodeCommand(bytes: Uint8Array): Command | undefined {
@@ -51,7 +54,9 @@ function decodeCommand(bytes: Uint8Array): Command | undefined {
     const key = new TextDecoder().decode(reader.bytes());
     const expectedVersion = reader.varint();
     const value = reader.bytes().slice();
-    return reader.remaining === 0 ? { key, expectedVersion, value } : undefined;
+    const guard =
+      reader.remaining === 0 ? undefined : { key: new TextDecoder().decode(reader.bytes()), version: reader.varint() };
+    return reader.remaining === 0 ? { key, expectedVersion, value, guard } : undefined;
   } catch (error) {
     if (error instanceof DecodeError) return undefined;
     throw error;

@@ -103,10 +103,12 @@ export class CellMetadata implements MetadataStore {
   }
 
   /** Rejects with LOG_APPEND_UNKNOWN (unknown) where it stays in doubt; what it was then shows later. */
-  async compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean> {
+  async compareAndSet(key: string, expectedVersion: number, value: Uint8Array, unchanged?: string): Promise<boolean> {
     const { log, random } = this.#options;
     const id = random.uint32() * 0x1_0000 + random.below(0x1_0000);
-    const record = encodeCommand({ id, key, expectedVersion, value: value.slice() });
+    const guard =
+      unchanged === undefined ? undefined : { key: unchanged, version: this.known(unchanged)?.version ?? 0 };
+    const record = encodeCommand({ id, key, expectedVersion, value: value.slice(), guard });
     this.#outcomes.set(id, undefined);
     try {
       for (let attempt = 1; ; attempt++) {

@@ -2,7 +2,7 @@
  * The state machine of a cell's metadata: versioned registers, changed by compare-and-set. Pure. Its commands and its
  * whole state as bytes.
  *
- * Command: u8 format, f64 id (random), key, varint expected version, value.
+ * Command: u8 format, f64 id (random), key, varint expected version, value, and perhaps key and varint version of a second register.
  * State: u8 format, f64 position, words of the log, count, then of each register key, varint version, value.
  */
 import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
@@ -22,6 +22,8 @@ export interface MetadataCommand {
   readonly key: string;
   readonly expectedVersion: number;
   readonly value: Uint8Array;
+  /** Another register that must have this version. */
+  readonly guard?: { readonly key: string; readonly version: number } | undefined;
 }
 
 /** The registers as of one position of the log, and how the log goes on above it. */
@@ -31,13 +33,17 @@ export interface MetadataState {
   readonly registers: ReadonlyMap<string, Register>;
 }
 
-export function encodeCommand({ id, key, expectedVersion, value }: MetadataCommand): Uint8Array {
+export function encodeCommand({ id, key, expectedVersion, value, guard }: MetadataCommand): Uint8Array {
   const writer = new ByteWriter();
   writer.u8(commandFormat);
   writer.f64(id);
   writer.bytesWithLength(new TextEncoder().encode(key));
   writer.varint(expectedVersion);
   writer.bytesWithLength(value);
+  if (guard !== undefined) {
+    writer.bytesWithLength(new TextEncoder().encode(guard.key));
+    writer.varint(guard.version);
+  }
   return writer.copy();
 }
 
@@ -45,17 +51,24 @@ export function encodeCommand({ id, key, expectedVersion, value }: MetadataComma
 export function decodeCommand(position: number, bytes: Uint8Array): MetadataCommand {
   return decoded(`the metadata record at ${position}`, bytes, (reader) => {
     if (reader.u8() !== commandFormat) throw new DecodeError("another format");
-    return { id: reader.f64(), key: text(reader), expectedVersion: reader.varint(), value: reader.bytes().slice() };
+    const command = {
+      id: reader.f64(),
+      key: text(reader),
+      expectedVersion: reader.varint(),
+      value: reader.bytes().slice(),
+    };
+    return reader.remaining === 0 ? command : { ...command, guard: { key: text(reader), version: reader.varint() } };
   });
 }
 
 /** Whether the command changed anything. */
 export function applyCommand(
   registers: Map<string, Register>,
-  { key, expectedVersion, value }: MetadataCommand,
+  { key, expectedVersion, value, guard }: MetadataCommand,
 ): boolean {
   const version = registers.get(key)?.version ?? 0;
   if (version !== expectedVersion) return false;
+  if (guard !== undefined && (registers.get(guard.key)?.version ?? 0) !== guard.version) return false;
   const isTooMuch = registers.size >= registersMax && version === 0;
   if (isTooMuch || sizeOf(registers) + key.length + value.length > stateBytesMax) return false;
   registers.set(key, { version: version + 1, value });
