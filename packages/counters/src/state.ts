@@ -169,6 +169,17 @@ export class State implements EndContext, Meta {
     return (this.exhausted & resourceBits[resource]) !== 0;
   }
 
+  /** Runs `check` as if the user had not exhausted these `resourceBits`. The limits of the shard still hold. */
+  exempt<Result>(resources: number, check: () => Result): Result {
+    const { exhausted } = this;
+    this.exhausted &= ~resources;
+    try {
+      return check();
+    } finally {
+      this.exhausted = exhausted;
+    }
+  }
+
   /** True if this many more bytes may be stored besides the reservations. Always true if memory is freed. */
   hasRoomFor(bytes: number): boolean {
     return bytes <= 0 || (!this.isExhausted("bytes") && this.shardHasRoom(0, bytes));

@@ -101,6 +101,7 @@ describe.each([1, 3])("with %d shards", (shards) => {
     await a("Q.LOCK", "a:job", "60000");
     await server.ask(adminSecret, "PATCH", "/v1/users/a/limits", { keys: 3, locks: 1 });
     await untilExhausted(server, ["keys", "locks"]);
+    const script = ["Q.ONCE", "s", "EVAL", "return redis.call('INCR', KEYS[1])", "1", "a:4"];
     const refused = [
       ["INCR", "a:4"],
       ["MSET", "a:1", "2", "a:4", "1", "a:5", "1"],
@@ -109,10 +110,10 @@ describe.each([1, 3])("with %d shards", (shards) => {
       ["Q.TRANSACTION", "ADD", "a:1", "1", "ADD", "a:4", "1"],
       ["Q.HOLD", "a:cart", "60000", "ADD", "a:1", "1", "ADD", "a:4", "1"],
       ["Q.LOCK", "a:other", "60000"],
+      script,
       ["Q.LOCK", "a:other", "60000", "WAIT", "100"],
     ];
     for (const words of refused) expect(await a(...words), words.join(" ")).toEqual(overloaded);
-    expect(await a("EVAL", "return redis.call('INCR', KEYS[1])", "1", "a:4")).toMatch(/^-OVERLOADED/);
     expect(await server.ask(token, "PUT", "/v1/counters/a:4", { value: "1" })).toMatchObject([
       503,
       { code: "OVERLOADED" },
@@ -124,6 +125,20 @@ describe.each([1, 3])("with %d shards", (shards) => {
     await a("DEL", "a:1", "a:2");
     await server.ask(adminSecret, "PATCH", "/v1/users/a/limits", { locks: null });
     await until(async () => (await a("INCR", "a:4")) === 1);
+    // The refusal was not stored as its reply.
+    expect(await a(...script)).toBe(2);
+  });
+
+  test("at its limit of bytes, a user can rename keys, but not to a very long name", async () => {
+    const server = await openSecured({ shards });
+    const a = await clientAs(server, "a", { write: ["a:"] });
+    await a("SET", "a:{1}", "1");
+    await server.ask(adminSecret, "PATCH", "/v1/users/a/limits", { bytes: 1 });
+    await untilExhausted(server, ["bytes"]);
+    expect([await a("RENAME", "a:{1}", "a:{1}x"), await a("RENAME", "a:{1}x", "a:{2}xx")]).toEqual(["OK", "OK"]);
+    for (const tag of ["{2}", "{1}"]) {
+      expect(await a("RENAME", "a:{2}xx", `a:${tag}${"x".repeat(300)}`)).toMatch(/^-OVERLOADED .* limit of bytes/);
+    }
   });
 
   test("an admin ends the sessions and holds of a user, and its SDK goes on", async () => {

@@ -125,12 +125,10 @@ function plan(
     // A part of the amount may be too little for a new counter, which must not be outside its bounds.
     const isPromised = own !== undefined && isOpen && isWithin(delta, own.delta) && (!isNew || delta === 0);
     // The counters that a hold has named can be created also by a user that has reached its limits.
-    const { exhausted } = state;
-    if (own !== undefined) state.exhausted = 0;
+    const exempted = own === undefined ? 0 : state.exhausted;
     const refusal =
       refusalOfClaim(state, amount, database) ??
-      (isPromised ? null : refusalOfAdd(state, counter, { database, key, delta }));
-    state.exhausted = exhausted;
+      (isPromised ? null : state.exempt(exempted, () => refusalOfAdd(state, counter, { database, key, delta })));
     if (refusal !== null && !mayOverdraw(state, database, counter, amount, refusal))
       return refusalOfAmount(state, counter, amount, refusal);
     if (isNew && delta !== 0) newKeys++;

@@ -11,7 +11,7 @@ import type { KeyName } from "../keys.ts";
 import { failure, ok } from "../outcomes.ts";
 import { putEntryIn } from "../put-content.ts";
 import { storedForm } from "../steps.ts";
-import { resourceBits } from "../users/resources.ts";
+import { exemptionsOfRename } from "../users/resources.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 export interface PutEntry extends KeyName {
@@ -23,9 +23,6 @@ export interface PutEntry extends KeyName {
   /** Absolute; -1: does not expire. */
   readonly expiresAtMs: number;
 }
-
-/** Longest new name for a user that has exhausted its bytes. */
-const renamedKeyBytesMax = 255;
 
 export const putEntry: WriteKind<PutEntry> = {
   type: "putEntry",
@@ -71,13 +68,9 @@ export const putEntry: WriteKind<PutEntry> = {
       return ok;
     }
     const own = ownBoundsAt(counters, operation, operation);
-    // A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit.
-    const { exhausted } = state;
-    state.exhausted &= ~(resourceBits.keys | (key.length <= renamedKeyBytesMax ? resourceBits.bytes : 0));
     const refusal =
       refusalOfEntry(counters, operation, { value, ...own }) ??
-      state.refusalOfStoring(present, database, key.length, value);
-    state.exhausted = exhausted;
+      state.exempt(exemptionsOfRename(key), () => state.refusalOfStoring(present, database, key.length, value));
     if (refusal !== null) return failure(refusal);
     // Ended holds that took from the replaced counter have no part in this one.
     if (present >= 0) counters.setHeldMark(present, null);

@@ -9,6 +9,7 @@ import type { KeyName } from "../keys.ts";
 import { failure, ok, one, isZero, zero } from "../outcomes.ts";
 import { putEntryIn } from "../put-content.ts";
 import { compareBytes } from "../store-key.ts";
+import { exemptionsOfRename } from "../users/resources.ts";
 import { readName, writeName, type WriteKind } from "./kind.ts";
 
 export interface Rename extends KeyName {
@@ -49,7 +50,8 @@ export const rename: WriteKind<Rename> = {
       refusalOfRemoval(counters, counters.lookup(database, target, 0, target.length));
     if (held !== undefined) return held;
     const freedBytes = replaced < 0 ? 0 : target.length + counters.textBytes(replaced);
-    if (!state.hasRoomFor(target.length - key.length - freedBytes)) return failure("OVERLOADED");
+    const newBytes = target.length - key.length - freedBytes;
+    if (!state.exempt(exemptionsOfRename(target), () => state.hasRoomFor(newBytes))) return failure("OVERLOADED");
     const present = counters.content(source);
     const content = { ...present, ...ownBoundsAt(counters, { database, key: target }, present) };
     const refusal = refusalOfEntry(counters, { database, key: target }, content);

@@ -75,6 +75,8 @@ interface Run {
   readonly isReadOnly: boolean;
   /** Undefined: the script is part of the log. Otherwise it only reads, at this time. */
   readonly nowMs: number | undefined;
+  /** The last command that was refused for lack of room. */
+  overloaded?: OutcomeValue;
 }
 
 export class StateScriptRunner implements ScriptRunner {
@@ -221,7 +223,7 @@ export class StateScriptRunner implements ScriptRunner {
       state.journal.commit();
     } catch (error) {
       state.journal.rollBack();
-      outcome = this.#failed(error, call);
+      outcome = this.#failed(error, run);
     } finally {
       state.counters.fields.endScript();
       this.#run = undefined;
@@ -231,7 +233,7 @@ export class StateScriptRunner implements ScriptRunner {
     return outcome;
   }
 
-  #failed(error: unknown, { hash }: ScriptCall): OutcomeValue {
+  #failed(error: unknown, { call: { hash }, overloaded }: Run): OutcomeValue {
     const { budget } = this.#state;
     if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
     budget.take(2 * errorSteps);
@@ -242,6 +244,8 @@ export class StateScriptRunner implements ScriptRunner {
     // Any other exception is a bug. It must not become a reply, because another replica may not have it.
     if (!(error instanceof LuaError)) throw error;
     const text = textOfError(error.value);
+    // As an error, and not as the script's reply: it names the limit, and is not stored under an idempotency key.
+    if (overloaded !== undefined && text.startsWith("OVERLOADED ")) return overloaded;
     return budget.take(2 * text.length)
       ? textOutcome(errorReply(`${textOfC(text)} ${place}`))
       : failure("TOO_MANY_STEPS");
@@ -265,6 +269,7 @@ export class StateScriptRunner implements ScriptRunner {
       // All of them have the place of the script in the record.
       state.index -= 1;
       outcome = applyOperation(state, operation);
+      if (outcome.type === "error" && outcome.code === "OVERLOADED") run.overloaded = outcome;
       if (!isReading) this.onWrite?.(operation);
     }
     runtime.spend(stepsOfOutcome(operation, outcome));

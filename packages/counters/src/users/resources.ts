@@ -27,6 +27,14 @@ export const resourceBits: Readonly<Record<StateResource, number>> = {
   scripts: 128,
 };
 
+/** Longest new name for a user that has exhausted its bytes. */
+const renamedKeyBytesMax = 255;
+
+/** A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. */
+export function exemptionsOfRename(target: Uint8Array): number {
+  return resourceBits.keys | (target.length <= renamedKeyBytesMax ? resourceBits.bytes : 0);
+}
+
 /** The refusal of a command that would take more of these resources. */
 export function overUserLimit(resources: number): OutcomeValue {
   return failure("OVERLOADED", { type: "userLimit", resources });

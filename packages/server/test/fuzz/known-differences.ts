@@ -154,10 +154,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "For the [limits of a user](configuration.md#limits-of-users), each part of a hold over several shards counts as a hold, and a session is new to each shard that it has not used yet. At its limit of bytes, a user can `RENAME` a key to one of up to 255 bytes on another shard, but only to a name that is no longer on the same shard.",
-    changesState: true,
-    matches: (difference) =>
-      named(difference, "rename renamenx").length > 0 && shown(difference.expected).includes("limit of keys and bytes"),
+    text: "For the [limits of a user](configuration.md#limits-of-users), each part of a hold over several shards counts as a hold, and a session is new to each shard that it has not used yet.",
   },
   {
     from: "shards",

@@ -53,6 +53,8 @@ const bookkeeping = "wisepdq";
 const retentionMs = { reply: 600_000, refusal: 60_000 };
 /** A request that asks to wait gets this long. After that, the scenario ends without a failure. */
 const waitMsMax = 65_000;
+/** A read waits so long for the position of `Q.READMODE session`, and then has to be answered. */
+const positionWaitMs = 5_000;
 
 /** A coordinator stores replies within this time, and their retention begins then. So the clock does not jump before that. */
 const tidyingMs = 300;
@@ -116,6 +118,8 @@ class CheckedNode {
   readonly #firstReplies = new Map<string, { reply: Reply; untilMs: number }>();
   readonly #databases = new Map<string, string>();
   readonly #protocols = new Map<string, string>();
+  /** Clients that have asked for reads at a position, which the log may not have reached. */
+  readonly #positioned = new Set<string>();
   /** The keys that each client watches. They are a part of its next MULTI. */
   readonly #watched = new Map<string, Words>();
 
@@ -129,16 +133,22 @@ class CheckedNode {
   async send({ client, requests }: SendStep): Promise<readonly Reply[]> {
     const { node } = this;
     if (!node.isConnected(client))
-      for (const each of [this.#databases, this.#protocols, this.#watched]) each.delete(client);
+      for (const each of [this.#databases, this.#protocols, this.#watched, this.#positioned]) each.delete(client);
     const [before, beforeMs] = [node.entries, node.nowMs];
     const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
     const lines = linesByRequest.flat();
     const mayWait = requests.some(asksToWait);
-    const replies = await node.send(client, lines, mayWait ? waitMsMax : 0);
+    if (lines.some(([name, , position]) => name === "Q.READMODE" && position !== undefined))
+      this.#positioned.add(client);
+    const readsMs = this.#positioned.has(client) ? lines.length * positionWaitMs : 0;
+    const replies = await node.send(client, lines, (mayWait ? waitMsMax : 0) + readsMs);
     if (replies === undefined) {
       if (mayWait) throw new EndOfScenario();
       throw new Failure("answered", `no reply on ${this.#name}`);
     }
+    // Each shard has positions of its own, so the nodes cannot be compared after that.
+    if (readsMs > 0 && replies.some((reply) => /OVERLOADED position \d+ was not reached/.test(shown(reply))))
+      throw new EndOfScenario();
     const internal = replies.map(shown).find((text) => text.includes("an internal error"));
     if (internal !== undefined) throw new Failure("throws", `${this.#name}: ${internal.slice(0, 200)}`);
     if (client.endsWith("visitor")) {

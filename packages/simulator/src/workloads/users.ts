@@ -155,8 +155,10 @@ export class UserWorkload implements MixedWorkload {
   }
 
   /** False: the session has been ended. */
-  async #isApplied({ user, command }: Batch): Promise<boolean> {
-    const outcome = await this.#untilAnswered(command);
+  async #isApplied({ user, command, isAcknowledged }: Batch): Promise<boolean> {
+    // A shard that the session had not used does not know of its end, and then the batch stays in doubt. A server refuses it before the log.
+    const outcome = await this.#untilAnswered(command, () => user.end === "done" && !isAcknowledged);
+    if (outcome === undefined) return false;
     const text = (): string => `batch ${command.number} of ${user.name} answered ${outcomeText(outcome)}`;
     if (outcome.type === "error") {
       check(outcome.code === "SESSION_EXPIRED" && user.end !== "not asked", "reply-differs", text);
@@ -173,15 +175,20 @@ export class UserWorkload implements MixedWorkload {
     this.#addSessionUser();
     user.end = "asked";
     const outcome = await this.#untilAnswered({ type: "endSessions", database: null, owner: user.name });
-    check(outcome.type !== "error", "reply-differs", () => `the end of sessions answered ${outcomeText(outcome)}`);
+    check(outcome?.type !== "error", "reply-differs", () => `the end of sessions answered ${JSON.stringify(outcome)}`);
     user.end = "done";
   }
 
-  async #untilAnswered(command: SessionCommand | Operation): Promise<OutcomeValue> {
+  /** Undefined: it has given up. */
+  async #untilAnswered(
+    command: SessionCommand | Operation,
+    givesUp?: () => boolean,
+  ): Promise<OutcomeValue | undefined> {
     const { asker } = this.#options;
     for (;;) {
       const answer = await asker.ask(command);
       if (!(answer instanceof QuipuError) && !(answer.type === "error" && answer.code === "OVERLOADED")) return answer;
+      if (givesUp?.() === true) return undefined;
       await asker.pause(retryUsMax);
     }
   }
