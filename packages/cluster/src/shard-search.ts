@@ -22,8 +22,8 @@ export type ShardSearch =
   | { readonly type: "breaches"; readonly database: number; readonly present: RuleList; readonly next: RuleList }
   /** Puts counters into the windows of their rules. */
   | { readonly type: "windows" }
-  /** Counts what these users have. */
-  | { readonly type: "usage"; readonly users: readonly CountedUser[] }
+  /** Counts what these users have. `resources`: the `resourceBits` of those that are wanted. */
+  | { readonly type: "usage"; readonly users: readonly CountedUser[]; readonly resources: number }
   /** Finds some open holds whose ids have these prefixes, and that were opened by `untilMs`. */
   | { readonly type: "holds"; readonly prefixes: readonly Uint8Array[]; readonly untilMs: number };
 
@@ -54,7 +54,7 @@ export async function searchShard({ machine, clock, run }: SearchPort, search: S
     return { ...nothing, count: breaches.count, examples: breaches.examples };
   }
   if (search.type === "usage") {
-    const counted = new UsageSearch(search.users);
+    const counted = new UsageSearch(search.users, search.resources);
     while (machine.search(counted)) await pause();
     return { ...nothing, usage: counted.usage };
   }

@@ -16,8 +16,9 @@ import { opcodeRun, readRun } from "./run-layout.ts";
 import type { State } from "./state.ts";
 import { fingerprintOf, hasIgnoredParts } from "./transactions/fingerprint.ts";
 import type { TransactionOnce } from "./transactions/transaction-id.ts";
-import { isWithinShare, ownerBytesOf, ownerOf } from "./users/owners.ts";
+import { ownerBytesOf, ownerOf } from "./users/owners.ts";
 import { overUserLimit, resourceBits } from "./users/resources.ts";
+import { usedUpForOnce } from "./users/shares.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x66; // f
@@ -188,14 +189,7 @@ function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): O
   }
   const owner = ownerOf(bytes, idStart, idEnd);
   const { idempotencyKeys, replyBytes } = resourceBits;
-  const hasKeys = isWithinShare(idempotency.sizeOf(owner), idempotency.size, limits.idempotencyEntriesMax);
-  const hasBytes = isWithinShare(
-    idempotency.outcomeBytesOf(owner),
-    idempotency.outcomeBytes,
-    limits.idempotencyOutcomeBytesMax,
-  );
-  const lacking =
-    (state.exhausted & (idempotencyKeys | replyBytes)) | (hasKeys ? 0 : idempotencyKeys) | (hasBytes ? 0 : replyBytes);
+  const lacking = (state.exhausted & (idempotencyKeys | replyBytes)) | usedUpForOnce(state, owner);
   if (lacking !== 0 && owner !== undefined) return overUserLimit(lacking);
   return lacking === 0 && state.shardHasRoom(0, length) ? null : failure("OVERLOADED");
 }

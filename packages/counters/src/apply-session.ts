@@ -8,8 +8,9 @@ import { array, failure, textOutcome, zero } from "./outcomes.ts";
 import { encodeReply, repeatReply } from "./session-reply.ts";
 import { revoked } from "./session-store.ts";
 import type { State } from "./state.ts";
-import { isWithinShare, ownerBytesOf, ownerOf } from "./users/owners.ts";
+import { ownerBytesOf, ownerOf } from "./users/owners.ts";
 import { overUserLimit, resourceBits, type StateResource } from "./users/resources.ts";
+import { hasShareOfSessionReplies, hasShareOfSessions } from "./users/shares.ts";
 
 export function applySession(state: State, command: SessionCommand): OutcomeValue {
   const before = state.index;
@@ -25,8 +26,7 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   const found = sessions.find(command.session, command.expiresAtMs);
   const owner = ownerOf(command.session);
   if (found < 0) {
-    const hasRoom = isWithinShare(sessions.owned.countOf(owner), sessions.size, limits.sessionsMax);
-    if (!hasRoom || state.isExhausted("sessions")) return noRoom(owner, "sessions");
+    if (!hasShareOfSessions(state, owner) || state.isExhausted("sessions")) return noRoom(owner, "sessions");
     if (!hasRoomForReply(state, owner)) return noRoom(owner, "replyBytes");
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
@@ -49,9 +49,7 @@ function noRoom(owner: string | undefined, resource: StateResource): OutcomeValu
 }
 
 function hasRoomForReply(state: State, owner: string | undefined): boolean {
-  const { sessions, limits } = state;
-  const hasRoom = isWithinShare(sessions.owned.bytesOf(owner), sessions.replyBytes, limits.sessionsReplyBytesMax);
-  return hasRoom && !state.isExhausted("replyBytes");
+  return hasShareOfSessionReplies(state, owner) && !state.isExhausted("replyBytes");
 }
 
 function refusalOfSession(state: State, command: SessionCommand): ErrorCode | null {

@@ -74,7 +74,7 @@ function countDone(feed: Feed, count: number, command: (index: number) => Comman
 }
 
 function usageOf(machine: CounterMachine, name: string, ...prefixes: readonly string[]): Usage {
-  const search = new UsageSearch([{ name, prefixes: prefixes.map(bytesOf) }]);
+  const search = new UsageSearch([{ name, prefixes: prefixes.map(bytesOf) }], resourceBits.bytes);
   while (machine.search(search));
   return search.usage[0] as Usage;
 }
@@ -228,6 +228,46 @@ test("counters that holds may create count as keys", () => {
   expect(usageOf(feed.machine, "a", "a:").keys).toBe(2);
 });
 
+test.each<[StateResource, Partial<MachineLimits>, (index: number) => Command]>([
+  ["sessions", { sessionsMax: 8 }, (n) => batch("a", `s${n}`, get("k"))],
+  ["idempotencyKeys", { idempotencyEntriesMax: 8 }, (n) => once("a", `k${n}`, add("k"))],
+  ["replyBytes", { sessionsReplyBytesMax: 80 }, (n) => batch("a", `s${n}`, get("k"))],
+  ["replyBytes", { idempotencyOutcomeBytesMax: 80 }, (n) => once("a", `k${n}`, get("text"))],
+])("the usage tells when a user is refused because of its share of %s: %o", (resource, limits, command) => {
+  const feed = feedWith(limits);
+  feed.apply([set("text", "ten bytes!")], epochMs);
+  expect(usageOf(feed.machine, "a").usedUpShares).toBe(0);
+  expect(countDone(feed, 20, command)).toBeLessThan(20);
+  expect(["a", "b"].map((name) => usageOf(feed.machine, name).usedUpShares)).toEqual([resourceBits[resource], 0]);
+});
+
+describe("the search for usage", () => {
+  function addKeys(feed: Feed, from: number, count: number): void {
+    feed.apply(
+      Array.from({ length: count }, (_, n) => add(`a:${from + n}`)),
+      epochMs,
+    );
+  }
+  const users = [{ name: "a", prefixes: [bytesOf("a:")] }];
+
+  test("ends although a user adds more than a slice of keys between any two slices", () => {
+    const [feed, search] = [new Feed(), new UsageSearch(users, resourceBits.keys)];
+    addKeys(feed, 0, 6_000);
+    expect(feed.machine.search(search)).toBe(true);
+    addKeys(feed, 6_000, 6_000);
+    expect(feed.machine.search(search)).toBe(false);
+    expect(search.usage[0]?.keys).toBe(12_000);
+  });
+
+  test("counts locks without a look at the keys", () => {
+    const [feed, search] = [new Feed(), new UsageSearch(users, resourceBits.locks)];
+    addKeys(feed, 0, 6_000);
+    feed.apply([lock("a:job")], epochMs);
+    expect(feed.machine.search(search)).toBe(false);
+    expect(search.usage[0]?.locks).toBe(1);
+  });
+});
+
 describe("a user that has exhausted a resource", () => {
   /** One record: commands of that user, then those of another one. */
   function recordOf(
@@ -260,6 +300,28 @@ describe("a user that has exhausted a resource", () => {
     );
     const outcomes = feed.applyBuilt(recordOf(feed, resource, [refused, allowed], [refused]));
     expect(outcomes.map(codeOf)).toEqual(["OVERLOADED", "done", "done"]);
+  });
+
+  /** What a RENAME from another shard does here. */
+  const arrival = (key: string, value: string): Command => {
+    return { type: "putEntry", ...at(key), value: bytesOf(value), minimum: null, maximum: null, expiresAtMs: -1 };
+  };
+  const longer = (key: string): Command => {
+    return { type: "rename", ...at(key), target: bytesOf(key.padEnd(100, "x")), ifAbsent: false };
+  };
+
+  test.each<[StateResource, Partial<MachineLimits>, (key: string) => Command]>([
+    ["keys", { keysMax: 80 }, (key) => arrival(`new${key}`, "x")],
+    ["bytes", { storedBytesMax: 2_000 }, (key) => arrival(`new${key}`, "x".repeat(94))],
+    ["bytes", { storedBytesMax: 2_000 }, longer],
+  ])("cannot fill the %s of a shard by renaming its keys (%#)", (resource, limits, rename) => {
+    const feed = feedWith(limits);
+    const keys = Array.from({ length: 50 }, (_, n) => `k${10 + n}`);
+    feed.apply(keys.map(add), epochMs);
+    const codes = feed
+      .applyBuilt(recordOf(feed, resource, keys.map(rename), [set("other", "x".repeat(120))]))
+      .map(codeOf);
+    expect([codes[0], codes.at(-2), codes.at(-1)]).toEqual(["done", "OVERLOADED", "done"]);
   });
 
   test("gets none either by a command that has waited for a transaction, also across a restart", () => {

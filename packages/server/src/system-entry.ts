@@ -3,7 +3,7 @@
  * Changes use compare-and-set on its version. Like all other state, it is in snapshots and checkpoints, and on every node.
  */
 import type { CounterDoor } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { type ErrorCode, QuipuError } from "@quipu/core";
 import {
   type CounterMachine,
   type KeyName,
@@ -65,9 +65,18 @@ export class SystemEntry<T> {
         atomicity: isPresent ? "each" : "all",
         operations: [this.#set(next, "always")],
       });
-      if (answer.type === "array") return next;
+      const result = answer.type === "array" ? answer.items[0] : answer;
+      if (result?.type === "error") this.#throwIfNoRoom(result.code);
+      else if (answer.type === "array") return next;
     }
     throw new QuipuError("OVERLOADED", `others are changing the ${this.#name} at the same time; retry`);
+  }
+
+  #throwIfNoRoom(code: ErrorCode): void {
+    const start = `the cell cannot store its ${this.#name}, so nothing was changed`;
+    if (code === "VALUE_TOO_LARGE") throw new QuipuError(code, `${start}: together they may have 1 MiB; remove some`);
+    if (code === "OVERLOADED")
+      throw new QuipuError(code, `${start}: the first shard is full; delete keys, or split it`);
   }
 
   #set(value: T, condition: "always" | "ifAbsent"): Operation {

@@ -26,6 +26,7 @@ export async function testApplication(
   replica: CounterDoor,
   status: () => NodeStatus = () => ({}) as NodeStatus,
   resp?: Pick<RespDoor, "accept">,
+  more: Partial<Parameters<typeof createHttpApplication>[0]> = {},
 ): Promise<TestApplication> {
   const application = await createHttpApplication({
     replica,
@@ -37,6 +38,7 @@ export async function testApplication(
     transactions: () => undefined,
     backup: () => undefined,
     log: silentLog,
+    ...more,
   });
   return {
     application,

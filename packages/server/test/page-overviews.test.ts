@@ -1,6 +1,5 @@
 /** What the page costs the node, and that it shows nothing old. */
 import { WriteTimes } from "@quipu/cluster";
-import type { Clock } from "@quipu/core";
 import type { CounterMachine, Operation } from "@quipu/counters";
 import { cellEngines, type Overview } from "@quipu/page";
 import { expect, test, vi } from "vitest";
@@ -10,39 +9,8 @@ import type { NodeStatus } from "../src/node-status.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";
 import { submit } from "../src/promise-caller.ts";
 import { everyone, User } from "../src/users/rights.ts";
+import { HandClock } from "./hand-clock.ts";
 import { memoryReplica } from "./memory-replica.ts";
-
-/** Advances when the test says so. */
-class HandClock implements Pick<Clock, "monotonicMs" | "wallMs" | "setTimer"> {
-  ms = 1_000;
-  #timers: { readonly atMs: number; readonly callback: () => void }[] = [];
-
-  monotonicMs(): number {
-    return this.ms;
-  }
-
-  wallMs(): number {
-    return this.ms;
-  }
-
-  setTimer(delayMs: number, callback: () => void): () => void {
-    const timer = { atMs: this.ms + delayMs, callback };
-    this.#timers.push(timer);
-    return () => void (this.#timers = this.#timers.filter((each) => each !== timer));
-  }
-
-  advance(ms: number): void {
-    const endMs = this.ms + ms;
-    for (;;) {
-      const [next] = this.#timers.toSorted((left, right) => left.atMs - right.atMs);
-      if (next === undefined || next.atMs > endMs) break;
-      this.#timers = this.#timers.filter((each) => each !== next);
-      this.ms = next.atMs;
-      next.callback();
-    }
-    this.ms = endMs;
-  }
-}
 
 const status = {
   ...{ version: "0.1.0", node: 1, ready: true, overloaded: false, engine: "local", chain: [], shards: [], cell: null },
@@ -187,4 +155,17 @@ test("admins see transactions that should have ended, and only those", async () 
 
 test("the page offers every engine that a cell can use", () => {
   expect(["local", ...cellEngines]).toEqual(engineNames);
+});
+
+test("a user gets three quarters of the places for pages, and gets them back when it closes some", async () => {
+  const { overviews } = await World.open();
+  const [a, b] = ["a", "b"].map((name) => new User(name, { read: [""], write: [], isAdmin: false }, "hash")) as [
+    User,
+    User,
+  ];
+  const readers = Array.from({ length: 1_500 }, () => overviews.open(a));
+  expect(() => overviews.open(a)).toThrow("has room for no more of this user");
+  overviews.open(b).close();
+  readers[0]?.close();
+  expect(() => overviews.open(a)).not.toThrow();
 });

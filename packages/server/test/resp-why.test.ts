@@ -3,7 +3,8 @@ import { QuipuError } from "@quipu/core";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
-import type { HistoryQuestion } from "../src/history/history-reader.ts";
+import { type HistoryQuestion, HistoryReader } from "../src/history/history-reader.ts";
+import { testApplication } from "./http-application.ts";
 import { afterTest, openTestDoor, type TestDoor } from "./resp-door.ts";
 
 const noAuthor = { user: null, idempotencyKey: null, session: null, transaction: null, holds: [] };
@@ -30,7 +31,7 @@ interface ArchivedDoor extends TestDoor {
   answer(result: HistoryDocument | QuipuError): void;
 }
 
-async function openArchived(): Promise<ArchivedDoor> {
+async function openArchived(adminSecret?: string): Promise<ArchivedDoor> {
   const questions: HistoryQuestion[] = [];
   const waiting: ((result: HistoryDocument | QuipuError) => void)[] = [];
   let heard = (): void => undefined;
@@ -40,7 +41,7 @@ async function openArchived(): Promise<ArchivedDoor> {
       waiting.push((result) => (result instanceof QuipuError ? reject(result) : resolve(result)));
       heard();
     });
-  const door = await openTestDoor({ history: { read } });
+  const door = await openTestDoor({ history: { read } }, adminSecret === undefined ? {} : { adminSecret });
   return {
     ...door,
     questions,
@@ -165,4 +166,43 @@ test("the SDK asks on a connection of its own, so that its other calls do not wa
   await client.close();
   await expect(abandoned).rejects.toMatchObject({ code: "CONNECTION_LOST", outcome: "definite" });
   door.answer(stock);
+});
+
+test.each(["is removed", "loses its prefix"])(
+  "a user that %s while the archive is read gets no history",
+  async (change) => {
+    const door = await openArchived("secret");
+    const { users, replica } = door;
+    const token = await users.put("shop", { read: ["stock:"], write: [], isAdmin: false });
+    const client = await door.client();
+    await client.ask(`AUTH ${token}`);
+    client.lines("Q.WHY stock:7");
+    await door.asked();
+    const history = new HistoryReader(undefined);
+    history.read = async () => {
+      if (change === "is removed") await users.remove("shop");
+      else await users.put("shop", { read: ["cart:"], write: [], isAdmin: false });
+      return stock;
+    };
+    const http = await testApplication(replica, undefined, undefined, { users, history });
+    afterTest(() => http.application.close());
+    const { status } = await http.send("GET", "/v1/counters/stock:7/history", undefined, {
+      authorization: `Bearer ${token}`,
+    });
+    expect(status).toBe(change === "is removed" ? 401 : 403);
+    door.answer(stock);
+    expect(await client.takeThrough("\r\n")).toMatch(/^-NOPERM/);
+  },
+);
+
+test("a user cannot take all places of those who wait for a history, and users take turns", async () => {
+  // Without an archive, each question ends as soon as it has its turn.
+  const reader = new HistoryReader(undefined);
+  const ends: string[] = [];
+  const ask = (owner: string): Promise<unknown> =>
+    reader
+      .read({ database: 0, key: Uint8Array.of(1), sinceMs: 0, limit: 1 }, owner)
+      .catch(({ code }: QuipuError) => ends.push(code === "OVERLOADED" ? `${owner} refused` : owner));
+  await Promise.all([..."aaaaaaaab"].map(ask));
+  expect(ends).toEqual(["a refused", "a refused", "a", "b", "a", "a", "a", "a", "a"]);
 });

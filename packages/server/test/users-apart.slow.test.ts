@@ -80,9 +80,10 @@ describe.each([1, 3])("with %d shards", (shards) => {
 
   test("who names the session of another user gets one of its own", async () => {
     const server = await openSecured({ shards });
-    const [shop, office] = [
-      await clientAs(server, "shop", { write: ["credit:"] }),
+    // In this order, because a user gets no session that is older than itself.
+    const [office, shop] = [
       await clientAs(server, "office", { read: ["stock:"] }),
+      await clientAs(server, "shop", { write: ["credit:"] }),
     ];
     const [session = ""] = (await shop("Q.SESSION")) as string[];
     const replies = async (client: Client, ...words: readonly string[]): Promise<unknown> =>
@@ -183,6 +184,8 @@ test("holds are not released if another user could have made them", async () => 
     { detail: expect.stringContaining("user b may also change keys that begin with cart:") },
   ]);
   expect(await a("Q.SETTLE", "cart:1")).toEqual(["SETTLED", 1]);
+  await server.add("b", { write: ["cart:b:"], isAdmin: true });
+  expect((await server.ask(adminSecret, "POST", "/v1/users/a/end", { holds: true }))[0]).toBe(200);
 });
 
 test("without any limit, a user gets only its share of the keys of a shard", async () => {
@@ -216,6 +219,10 @@ test("a user gets only its share of the connections, and an admin can close them
     open.push(client);
   // One of the 24 is the connection of the admin over HTTP, and it may have a second one.
   expect([17, 18]).toContain(open.length);
+  expect([(await usageOf(server, "a"))?.exhausted, (await usageOf(server, "b"))?.exhausted]).toEqual([
+    ["connections"],
+    [],
+  ]);
   expect(await server.ask(a, "GET", "/v1/counters/a:1")).toMatchObject([
     503,
     { detail: expect.stringContaining("user a has as many connections") },
@@ -235,6 +242,7 @@ test("a user gets only its share of the readers of events", async () => {
   ];
   a.lines(...Array.from({ length: 1_000 }, (_, n) => `SUBSCRIBE __keyspace@0__:a:${n}`));
   await a.takeThrough("user a has 750 readers of events");
+  expect([(await usageOf(server, "a"))?.exhausted, (await usageOf(server, "b"))?.exhausted]).toEqual([["readers"], []]);
   expect(await b("Q.EVENTS", "b:1")).toEqual([expect.any(String), expect.any(Array)]);
   await server.ask(adminSecret, "DELETE", "/v1/users/a");
   await server.add("a", { read: ["a:"] });
@@ -260,6 +268,26 @@ test.each(["is removed", "loses its prefix"])("the waiting commands of a user th
   const noPermission: unknown = expect.stringMatching(/^-NOPERM/);
   expect(await Promise.all(waits)).toMatchObject([noPermission, noPermission, [403, {}]]);
   expect(await admin("Q.LOCK", "a:job", "1000")).toEqual(expect.any(Number));
+});
+
+test("the usage tells that a user has its whole share of the scripts", async () => {
+  const server = await openSecured();
+  const a = await clientAs(server, "a", { write: ["a:"] });
+  await server.add("b", { write: ["b:"] });
+  const texts = Array.from({ length: 200 }, (_, n) => `--${n}`.padEnd(65_000));
+  expect((await Promise.all(texts.map((text) => a("SCRIPT", "LOAD", text)))).at(-1)).toMatch(/^-OVERLOADED/);
+  expect([(await usageOf(server, "a"))?.exhausted, (await usageOf(server, "b"))?.exhausted]).toEqual([["scripts"], []]);
+});
+
+test("a user that is added again under its name does not get the sessions of the removed one", async () => {
+  const server = await openSecured();
+  const [session = ""] = (await (await clientAs(server, "a", { write: ["a:"] }))("Q.SESSION")) as string[];
+  await server.ask(adminSecret, "POST", "/v1/users/a/end", { sessions: true });
+  await server.ask(adminSecret, "DELETE", "/v1/users/a");
+  const a = await clientAs(server, "a", { write: ["a:"] });
+  expect(await a("Q.BATCH", session, "1", "1", "ADD", "a:n", "1")).toMatch(/^-SESSIONEXPIRED/);
+  const [next = ""] = (await a("Q.SESSION")) as string[];
+  expect(await a("Q.BATCH", next, "1", "1", "ADD", "a:n", "1")).toEqual([expect.anything(), 0, [1]]);
 });
 
 test("a request whose body comes after its user was removed is refused", async () => {

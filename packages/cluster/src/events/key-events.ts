@@ -85,9 +85,8 @@ export class KeyEvents implements ReaderHost {
       );
     }
     const owner = query.user?.owner;
-    const own = this.#owned.countOf(owner);
-    if (own >= (query.user?.limits.readers ?? Infinity) || !isWithinShare(own, this.#readers.size, readersMax)) {
-      const text = `user ${owner} has ${own} readers of events on this node, and may have no more; close some, or ask another node`;
+    if (!this.hasRoomFor(owner, query.user?.limits.readers)) {
+      const text = `user ${owner} has ${this.#owned.countOf(owner)} readers of events on this node, and may have no more; close some, or ask another node`;
       throw new QuipuError("OVERLOADED", text);
     }
     const missing = shards.map.shards.find(
@@ -112,6 +111,12 @@ export class KeyEvents implements ReaderHost {
   /** Ends all readers. */
   close(why: QuipuError): void {
     for (const reader of this.#readers) reader.end(why);
+  }
+
+  /** True if the user may open one more reader. `limit`: the one that an admin has set. */
+  hasRoomFor(owner: string | undefined, limit: number = Infinity): boolean {
+    const own = this.#owned.countOf(owner);
+    return own < limit && isWithinShare(own, this.#readers.size, readersMax);
   }
 
   readersOf(owner: string): number {

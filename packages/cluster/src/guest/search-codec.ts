@@ -19,6 +19,7 @@ const examplesMax = 100;
 
 /** More than a list of users can have. */
 const itemsMax = 100_000;
+const usageFields = [...stateResources, "usedUpShares"] as const;
 const searchTypes = ["windows", "breaches", "usage", "holds"] as const;
 
 export function writeSearch(writer: ByteWriter, search: ShardSearch): void {
@@ -33,6 +34,7 @@ export function writeSearch(writer: ByteWriter, search: ShardSearch): void {
       }
       return;
     case "usage":
+      writer.varint(search.resources);
       return writeList(writer, search.users, ({ name, prefixes }) => {
         writer.bytesWithLength(new TextEncoder().encode(name));
         writePrefixes(writer, prefixes);
@@ -58,7 +60,7 @@ export function readSearch(reader: ByteReader): ShardSearch {
         name: new TextDecoder().decode(reader.bytes()),
         prefixes: readPrefixes(reader),
       });
-      return { type, users: readList(reader, user) };
+      return { type, resources: reader.varint(), users: readList(reader, user) };
     }
     case "holds":
       return { type, prefixes: readPrefixes(reader), untilMs: reader.varint() };
@@ -102,7 +104,7 @@ export function writeSearchResult(writer: ByteWriter, { count, examples, usage, 
     writer.u8(expires ? 1 : 0);
   }
   writeList(writer, usage, (used) => {
-    for (const resource of stateResources) writer.varint(used[resource]);
+    for (const resource of usageFields) writer.varint(used[resource]);
   });
   writeList(writer, holds, ({ database, key }) => {
     writer.u8(database);
@@ -121,7 +123,7 @@ export function readSearchResult(reader: ByteReader): SearchResult {
   }));
   const usage = readList(
     reader,
-    () => Object.fromEntries(stateResources.map((each) => [each, reader.varint()])) as Usage,
+    () => Object.fromEntries(usageFields.map((each) => [each, reader.varint()])) as Record<keyof Usage, number>,
   );
   const holds = readList(reader, () => ({ database: reader.u8(), key: reader.bytes().slice() }));
   return { count, examples, usage, holds };

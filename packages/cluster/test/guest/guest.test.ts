@@ -1,7 +1,7 @@
 /** A node without a replica of a shard serves its keys through one that has a replica. */
 import { afterEach, expect, test } from "vitest";
 import { ByteReader, lsn } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import { type Command, type OutcomeValue, ownedId, resourceBits } from "@quipu/counters";
 import { slotCount, SlotSet } from "@quipu/routing";
 import type { Guest } from "../../src/guest/guest.ts";
 import { decodeAnswer } from "../../src/guest/requests.ts";
@@ -203,4 +203,31 @@ test("after a split of the shard, commands that were routed before come back onc
   add(guest, caller, 3, "a");
   await world.pass(3_000, () => caller.replies.length === 2);
   expect(caller.replies).toEqual(["1:1", "3:2"]);
+});
+
+test("a host counts what users have, and finds their holds, for a guest", async () => {
+  await open();
+  const [guest, caller] = [world.guest(), new RecordingCaller()];
+  const hold = (id: string): Command => {
+    const terms = { lifetimeMs: 60_000, owner: null, upTo: false, spread: null };
+    return { type: "hold", database: 2, key: text(id), amounts: [{ key: text(`${id}n`), delta: 1 }], ...terms };
+  };
+  const command = { type: "add", database: 0, key: text("a:2"), delta: 1 } as const;
+  const once = { type: "once", id: ownedId("b", text("k")), retentionMs: 60_000, bornAtMs: null, command } as const;
+  for (const each of [hold("a:{1}"), hold("b:{1}"), once]) guest.submit(caller, 0, { type: "write", command: each });
+  await world.pass(100, () => caller.replies.length === 3);
+  const users = ["a", "b"].map((name) => ({ name, prefixes: [text("none"), text(`${name}:`)] }));
+  const searches = Promise.all([
+    guest.search({ type: "usage", users, resources: resourceBits.keys | resourceBits.holds }),
+    guest.search({ type: "holds", prefixes: [text("none"), text("a:")], untilMs: guest.stampNowMs() }),
+    guest.search({ type: "holds", prefixes: [text("a:")], untilMs: 0 }),
+  ]);
+  await world.pass(20);
+  const [{ usage }, { holds }, earlier] = await searches;
+  expect(usage).toMatchObject([
+    { keys: 2, holds: 1, idempotencyKeys: 0, usedUpShares: 0 },
+    { keys: 1, holds: 1, idempotencyKeys: 1, usedUpShares: 0 },
+    { keys: 3, holds: 2, idempotencyKeys: 1 },
+  ]);
+  expect([holds, earlier.holds]).toEqual([[{ database: 2, key: text("a:{1}") }], []]);
 });

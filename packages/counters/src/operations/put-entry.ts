@@ -70,7 +70,7 @@ export const putEntry: WriteKind<PutEntry> = {
     const own = ownBoundsAt(counters, operation, operation);
     const refusal =
       refusalOfEntry(counters, operation, { value, ...own }) ??
-      state.exempt(exemptionsOfRename(key), () => state.refusalOfStoring(present, database, key.length, value));
+      state.exempt(exemptionsOfRename(state, key), () => state.refusalOfStoring(present, database, key.length, value));
     if (refusal !== null) return failure(refusal);
     // Ended holds that took from the replaced counter have no part in this one.
     if (present >= 0) counters.setHeldMark(present, null);

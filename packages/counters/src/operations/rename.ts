@@ -51,7 +51,8 @@ export const rename: WriteKind<Rename> = {
     if (held !== undefined) return held;
     const freedBytes = replaced < 0 ? 0 : target.length + counters.textBytes(replaced);
     const newBytes = target.length - key.length - freedBytes;
-    if (!state.exempt(exemptionsOfRename(target), () => state.hasRoomFor(newBytes))) return failure("OVERLOADED");
+    if (!state.exempt(exemptionsOfRename(state, target), () => state.hasRoomFor(newBytes)))
+      return failure("OVERLOADED");
     const present = counters.content(source);
     const content = { ...present, ...ownBoundsAt(counters, { database, key: target }, present) };
     const refusal = refusalOfEntry(counters, { database, key: target }, content);

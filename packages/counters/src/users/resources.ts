@@ -1,6 +1,7 @@
 /** The resources of the replicated state of which a user can have too much (decision 0077). */
 import type { OutcomeValue } from "../outcome.ts";
 import { failure } from "../outcomes.ts";
+import type { State } from "../state.ts";
 
 export const stateResources = [
   "keys",
@@ -30,9 +31,17 @@ export const resourceBits: Readonly<Record<StateResource, number>> = {
 /** Longest new name for a user that has exhausted its bytes. */
 const renamedKeyBytesMax = 255;
 
-/** A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. */
-export function exemptionsOfRename(target: Uint8Array): number {
-  return resourceBits.keys | (target.length <= renamedKeyBytesMax ? resourceBits.bytes : 0);
+/** Renames of a user at its limits fill a shard no further than this: half of what the share of one user leaves. */
+const renamedUpTo = 7 / 8;
+
+/**
+ * A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. And with many renames
+ * it could gather its keys in one shard, and so leave no room there.
+ */
+export function exemptionsOfRename({ takenKeys, takenBytes, limits }: State, target: Uint8Array): number {
+  const mayTakeKey = takenKeys < renamedUpTo * limits.keysMax;
+  const mayTakeBytes = takenBytes < renamedUpTo * limits.storedBytesMax && target.length <= renamedKeyBytesMax;
+  return (mayTakeKey ? resourceBits.keys : 0) | (mayTakeBytes ? resourceBits.bytes : 0);
 }
 
 /** The refusal of a command that would take more of these resources. */

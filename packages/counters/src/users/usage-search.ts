@@ -7,7 +7,8 @@ import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../hashes/f
 import { idOfPart } from "../holds/hold.ts";
 import type { State } from "../state.ts";
 import { beginsWith } from "../store-key.ts";
-import type { StateResource } from "./resources.ts";
+import { resourceBits, type StateResource } from "./resources.ts";
+import { usedUpShares } from "./shares.ts";
 
 export interface CountedUser {
   readonly name: string;
@@ -15,10 +16,18 @@ export interface CountedUser {
   readonly prefixes: readonly Uint8Array[];
 }
 
-export type Usage = Readonly<Record<StateResource, number>>;
+export interface Usage extends Readonly<Record<StateResource, number>> {
+  /** The `resourceBits` that the state machine refuses, because the user has its whole share. Never keys, bytes, holds or locks. */
+  readonly usedUpShares: number;
+}
 
 /** Entries in one slice: about a millisecond. */
 const sliceEntries = 5_000;
+/**
+ * For each entry that was added since the last slice, it looks at this many more, as an incremental garbage collector does. So it ends
+ * before the shard has grown by a seventh. With a fixed slice, a user that adds entries faster would never be counted.
+ */
+const pace = 8;
 
 /** A prefix, with what lies under it. */
 class PrefixNode {
@@ -73,12 +82,17 @@ export class UsageSearch {
   usage: readonly Usage[] = [];
   readonly #tree = new PrefixTree();
   readonly #users: readonly { readonly name: string; readonly nodes: readonly PrefixNode[] }[];
+  readonly #resources: number;
+  /** {@link sizeOf} the shard at the last slice. */
+  #size = Infinity;
   #scratch = new Uint8Array(256);
   #counter = 0;
   #hold = 0;
   #lock = 0;
 
-  constructor(users: readonly CountedUser[]) {
+  /** `resources`: `resourceBits`. Of keys, bytes, holds and locks, only these are sure to be counted. */
+  constructor(users: readonly CountedUser[], resources: number) {
+    this.#resources = resources;
     this.#users = users.map(({ name, prefixes }) => ({
       name,
       nodes: outermost(prefixes).map((prefix) => this.#tree.add(prefix)),
@@ -87,15 +101,24 @@ export class UsageSearch {
 
   /** Looks at the next slice. False: it has seen everything. */
   look(state: State): boolean {
+    const size = sizeOf(state);
+    const slice = sliceEntries + pace * Math.max(0, size - this.#size);
+    this.#size = size;
     const isMore =
-      !this.#tree.isEmpty && (this.#lookAtKeys(state) || this.#lookAtHolds(state) || this.#lookAtLocks(state));
+      (this.#needs("keys") && this.#lookAtKeys(state, slice)) ||
+      (this.#needs("holds") && this.#lookAtHolds(state, slice)) ||
+      (this.#needs("locks") && this.#lookAtLocks(state, slice));
     if (!isMore) this.usage = [...this.#users.map(({ name, nodes }) => usageOf(state, name, nodes)), totalOf(state)];
     return isMore;
   }
 
-  #lookAtKeys({ counters }: State): boolean {
+  #needs(table: "keys" | "holds" | "locks"): boolean {
+    return !this.#tree.isEmpty && (this.#resources & (resourceBits[table] | resourceBits.bytes)) !== 0;
+  }
+
+  #lookAtKeys({ counters }: State, slice: number): boolean {
     const { heldNames } = counters;
-    const end = Math.min(this.#counter + sliceEntries, counters.idLimit);
+    const end = Math.min(this.#counter + slice, counters.idLimit);
     for (; this.#counter < end; this.#counter++) {
       const id = this.#counter;
       // Each hold on a key that does not exist has room for it.
@@ -114,8 +137,8 @@ export class UsageSearch {
     return this.#counter < counters.idLimit;
   }
 
-  #lookAtHolds({ holds }: State): boolean {
-    const end = Math.min(this.#hold + sliceEntries, holds.idLimit);
+  #lookAtHolds({ holds }: State, slice: number): boolean {
+    const end = Math.min(this.#hold + slice, holds.idLimit);
     for (; this.#hold < end; this.#hold++) {
       const id = this.#hold;
       if (!holds.isPresent(id)) continue;
@@ -132,8 +155,8 @@ export class UsageSearch {
     return this.#hold < holds.idLimit;
   }
 
-  #lookAtLocks({ locks: { entries } }: State): boolean {
-    const end = Math.min(this.#lock + sliceEntries, entries.idLimit);
+  #lookAtLocks({ locks: { entries } }: State, slice: number): boolean {
+    const end = Math.min(this.#lock + slice, entries.idLimit);
     for (; this.#lock < end; this.#lock++) {
       if (!entries.isPresent(this.#lock)) continue;
       const { name, holders, waiters } = entries.item(this.#lock);
@@ -143,7 +166,13 @@ export class UsageSearch {
   }
 }
 
-function usageOf({ sessions, idempotency, scripts }: State, name: string, nodes: readonly PrefixNode[]): Usage {
+/** In entries. Bytes count as so many keys as take the same part of the shard. */
+function sizeOf({ takenKeys, takenBytes, holds, locks, limits }: State): number {
+  return takenKeys + holds.size + locks.places + Math.floor((takenBytes / limits.storedBytesMax) * limits.keysMax);
+}
+
+function usageOf(state: State, name: string, nodes: readonly PrefixNode[]): Usage {
+  const { sessions, idempotency, scripts } = state;
   const sum = (kind: keyof PrefixNode["used"]): number => nodes.reduce((total, { used }) => total + used[kind], 0);
   return {
     keys: sum("keys"),
@@ -154,6 +183,7 @@ function usageOf({ sessions, idempotency, scripts }: State, name: string, nodes:
     idempotencyKeys: idempotency.sizeOf(name),
     replyBytes: idempotency.outcomeBytesOf(name) + sessions.owned.bytesOf(name),
     scripts: scripts.owned.countOf(name),
+    usedUpShares: usedUpShares(state, name),
   };
 }
 
@@ -167,5 +197,6 @@ function totalOf({ takenKeys, takenBytes, holds, locks, sessions, idempotency, s
     idempotencyKeys: idempotency.size,
     replyBytes: idempotency.outcomeBytes + sessions.replyBytes,
     scripts: scripts.size,
+    usedUpShares: 0,
   };
 }

@@ -120,7 +120,7 @@ function limitCommand(): Command {
       "after",
       `
 Connections and readers count on each node, the others in the whole cell. Those are checked twice a second, or less often if there are
-millions of keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
+many keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
     )
     .action(async (name: string, changes: LimitChanges, { endpoint, output }: CommonOptions) => {
       const path = `${pathOf(name)}/limits`;
@@ -186,14 +186,15 @@ function describeUsage({ users }: UserUsage): string {
       wordOf(resource),
       String(usage[resource]),
       String(limits[resource] ?? "-"),
-      exhausted.some((each) => each === resource) || usage[resource] >= (limits[resource] ?? Infinity)
-        ? "gets no more"
-        : "",
+      exhausted.includes(resource) ? "gets no more" : "",
     ]),
   );
   const numbers = ["has", "limit"].map((title) => ({ title, align: "right" }) as const);
   const table = formatTable([{ title: "user" }, { title: "resource" }, ...numbers, { title: "" }], rows);
-  return `${table}\nConnections and readers are those of this node.`;
+  const share =
+    'Below its limit, a user "gets no more" if it has three times as much as a shard or this node has left.';
+  const isAny = users.some(({ exhausted }) => exhausted.length > 0);
+  return [table, "Connections and readers are those of this node.", ...(isAny ? [share] : [])].join("\n");
 }
 
 const noUsers = "there are no users besides admin; add one: quipu user add NAME --write PREFIX";

@@ -6,9 +6,10 @@ import type { HistoryDocument } from "./history-document.ts";
 import { archivedName, wrongName } from "./history-name.ts";
 import { type HistoryQuestion, type HistoryReader, noArchive } from "./history-reader.ts";
 
-/** `door`: that of the user. `reader` undefined: the node has no archive. */
+/** `door` and `owner`: those of the user. `reader` undefined: the node has no archive. */
 export async function askHistory(
   door: CounterDoor,
+  owner: string | undefined,
   reader: Pick<HistoryReader, "read"> | undefined,
   question: HistoryQuestion,
 ): Promise<HistoryDocument> {
@@ -16,6 +17,6 @@ export async function askHistory(
   const { outcome } = await readNow(door, { type: "get", ...archivedName(question) });
   if (outcome.type === "error" && outcome.code === "WRONG_TYPE") throw wrongName(question);
   if (outcome.type === "error") throw new QuipuError(outcome.code, errorCatalogue[outcome.code].summary);
-  if (reader !== undefined) return await reader.read(question);
+  if (reader !== undefined) return await reader.read(question, owner);
   throw noArchive();
 }

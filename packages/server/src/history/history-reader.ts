@@ -4,6 +4,7 @@
  */
 import { type ChildProcess, execFile } from "node:child_process";
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
+import { isWithinShare, OwnerUsage } from "@quipu/counters";
 import type { ArchiveSettings } from "../config/settings.ts";
 import { quipuCommand } from "../quipu-command.ts";
 import type { HistoryDocument } from "./history-document.ts";
@@ -42,7 +43,9 @@ export class HistoryReader {
   readonly #timeoutMs: number;
   #running: ChildProcess | undefined;
   #last: Promise<unknown> = Promise.resolve();
+  readonly #lastOf = new Map<string | undefined, Promise<unknown>>();
   #waiting = 0;
+  readonly #owned = new OwnerUsage();
   #isClosed = false;
 
   constructor(archive: ArchiveSettings | undefined, timeoutMs: number = timeoutMsDefault) {
@@ -54,16 +57,30 @@ export class HistoryReader {
     return this.archive === undefined;
   }
 
-  /** One after another. Rejects with OVERLOADED if many are waiting, or if it takes too long or too much memory. */
-  async read(question: HistoryQuestion): Promise<HistoryDocument> {
-    if (this.#waiting >= waitingMax) throw new QuipuError("OVERLOADED", "other histories are being read; retry");
+  /**
+   * One after another, and users take turns. `owner`: the user whose share of the waiting places it takes. Rejects with OVERLOADED if many are
+   * waiting, or if it takes too long or too much memory.
+   */
+  async read(question: HistoryQuestion, owner: string | undefined): Promise<HistoryDocument> {
+    if (!isWithinShare(this.#owned.countOf(owner), this.#waiting, waitingMax)) {
+      throw new QuipuError("OVERLOADED", "other histories are being read; retry");
+    }
     this.#waiting++;
-    const mine = this.#last.then(() => this.#ask(question));
-    this.#last = mine.catch(() => undefined);
+    this.#owned.add(owner, 1, 0);
+    // It joins the line of all users only after the earlier ones of its user.
+    const mine = (this.#lastOf.get(owner) ?? Promise.resolve()).then(() => {
+      const asked = this.#last.then(() => this.#ask(question));
+      this.#last = asked.catch(() => undefined);
+      return asked;
+    });
+    const ended = mine.catch(() => undefined);
+    this.#lastOf.set(owner, ended);
     try {
       return await mine;
     } finally {
       this.#waiting--;
+      this.#owned.add(owner, -1, 0);
+      if (this.#lastOf.get(owner) === ended) this.#lastOf.delete(owner);
     }
   }
 

@@ -10,7 +10,7 @@ import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
 import { problems } from "./problem.ts";
-import { doorOf, requireReading } from "./request-user.ts";
+import { doorOf, requireReading, userOf } from "./request-user.ts";
 import { keyParameters } from "./schemas.ts";
 
 const timeMsMax = 8.64e15;
@@ -53,7 +53,7 @@ export function registerCounterHistory(
       const { key } = counterName(database, request.params.key);
       const field = fieldText === undefined ? undefined : encodeText(fieldText);
       const question = { database, key, field, sinceMs, untilMs, limit };
-      const history = await askHistory(doorOf(request, replica), reader, question);
+      const history = await askHistory(doorOf(request, replica), userOf(request).owner, reader, question);
       // That took a while, and rights can change.
       requireReading(request, users, key);
       return history;

@@ -32,6 +32,7 @@ import { registerStatus } from "./status.ts";
 import { registerThrottle } from "./throttle.ts";
 import { beginTrace, endTrace } from "./traces.ts";
 import { registerUpstash } from "./upstash.ts";
+import { clientsMaxDefault } from "../clients/client-slots.ts";
 import { registerUsers } from "./users.ts";
 
 export interface HttpDoorOptions extends ApplicationOptions {
@@ -90,7 +91,8 @@ export async function createHttpApplication(options: HttpDoorOptions): Promise<H
   registerStatus(application, options.status, options.metrics);
   registerCell(application, options.operate);
   registerRules(application, options.replica, new NodeClock());
-  registerUsers(application, { ...options, clock: new NodeClock() });
+  const clientsMax = (): number => options.clients?.slots.max ?? clientsMaxDefault;
+  registerUsers(application, { ...options, clientsMax, clock: new NodeClock() });
   registerOpenTransactions(application, options.transactions);
   registerBackup(application, options.backup);
   registerPage(application);

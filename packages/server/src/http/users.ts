@@ -2,9 +2,10 @@
 import type { KeyEvents } from "@quipu/cluster";
 import { defaultLimits, stateResources } from "@quipu/counters";
 import { z } from "zod";
+import type { RulesPort } from "../rules/finish-rules.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { type Resource, resources, type UserLimits, userLimitsSchema } from "../users/limits.ts";
-import { measureUsers, type UsagePort } from "../users/usage.ts";
+import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
 import type { ListedUser, Users } from "../users/users.ts";
 import { prefixesMax } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
@@ -28,7 +29,9 @@ const usageSchema = z
         name: z.string(),
         usage: z.record(z.enum(resources), z.int()).describe("Connections and readers are those of this node"),
         limits,
-        exhausted,
+        exhausted: z
+          .array(z.enum(resources))
+          .describe("Resources of which the user gets no more at present, because of a limit or its share"),
       }),
     ),
   })
@@ -71,7 +74,8 @@ export interface UserToken {
 }
 
 export interface UserUsage {
-  readonly users: readonly (Pick<ListedUser, "name" | "limits" | "exhausted"> & {
+  readonly users: readonly (Pick<ListedUser, "name" | "limits"> & {
+    readonly exhausted: readonly Resource[];
     readonly usage: Readonly<Record<Resource, number>>;
   })[];
 }
@@ -86,9 +90,11 @@ export interface UserEnded {
   readonly releasedHolds: number;
 }
 
-export interface UsersOptions extends UsagePort {
+export interface UsersOptions extends RulesPort {
   readonly users: Users;
   readonly events?: KeyEvents;
+  /** The most connections that this node takes. */
+  readonly clientsMax: () => number;
 }
 
 export function registerUsers(application: HttpApplication, options: UsersOptions): void {
@@ -96,8 +102,30 @@ export function registerUsers(application: HttpApplication, options: UsersOption
   registerUsage(application, options);
 }
 
+async function usageOfAll(options: UsersOptions): Promise<z.infer<typeof usageSchema>> {
+  const { users, events, clientsMax } = options;
+  await catchUp(options);
+  const list = users.list();
+  const measured = await measureUsers(options, list, defaultLimits, stateResources);
+  return {
+    users: list.map(({ name, limits: set, exhausted: noted }, index) => {
+      const { usage, exhausted: found, usedUpShares } = measured[index] as MeasuredUser;
+      const refused = new Set<Resource>([...noted, ...found, ...usedUpShares]);
+      if (!users.connections.hasRoomFor(name, set.connections, clientsMax())) refused.add("connections");
+      if (events?.hasRoomFor(name, set.readers) === false) refused.add("readers");
+      const here = { connections: users.connections.countOf(name), readers: events?.readersOf(name) ?? 0 };
+      return {
+        name,
+        usage: { ...usage, ...here } as Record<Resource, number>,
+        limits: set,
+        exhausted: resources.filter((resource) => refused.has(resource)),
+      };
+    }),
+  };
+}
+
 function registerUsage(application: HttpApplication, options: UsersOptions): void {
-  const { users, events } = options;
+  const { users } = options;
   application.route({
     method: "GET",
     url: "/v1/usage",
@@ -107,18 +135,7 @@ function registerUsage(application: HttpApplication, options: UsersOptions): voi
       tags,
       response: { 200: usageSchema, ...problems },
     },
-    handler: async (): Promise<z.infer<typeof usageSchema>> => {
-      const list = users.list();
-      const measured = await measureUsers(options, list, defaultLimits, true);
-      return {
-        users: measured.map(({ name, usage, exhausted: found }, index) => ({
-          name,
-          usage: { ...usage, connections: users.connections.countOf(name), readers: events?.readersOf(name) ?? 0 },
-          limits: list[index]?.limits ?? {},
-          exhausted: [...found],
-        })),
-      };
-    },
+    handler: () => usageOfAll(options),
   });
   application.route({
     method: "PATCH",

@@ -7,6 +7,9 @@ import { Curve, fineStepMs } from "./curve.ts";
 
 export const dayMs = 86_400_000;
 
+/** Any user can ask for curves, so together they get the share of one user. No user can have this name. */
+const curvesOwner = "the page";
+
 export interface KnownCurve {
   readonly curve: Curve;
   /** Everything since then is known. */
@@ -21,7 +24,7 @@ export async function archivedCurve(
 ): Promise<KnownCurve> {
   // The last change of each step is enough, so those of a whole day fit into one answer, however busy the counter is.
   const question = { ...name, sinceMs: nowMs - dayMs, limit: changesMax, stepMs: fineStepMs };
-  return curveOf(await history.read(question), nowMs);
+  return curveOf(await history.read(question, curvesOwner), nowMs);
 }
 
 function curveOf({ from, before, changes, omitted }: HistoryDocument, nowMs: number): KnownCurve {

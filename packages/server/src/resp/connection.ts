@@ -5,7 +5,7 @@
  */
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import type { Caller, CounterDoor } from "@quipu/cluster";
-import { type Int64, InternalError, type QuipuError } from "@quipu/core";
+import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { MemoryHolder } from "../clients/client-memory.ts";
@@ -238,20 +238,20 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   /** Submits the request for the command, which counts as pending already. Long scripts wait for their turn first. */
   #submitInOrder(tag: number, request: Parameters<CounterDoor["submit"]>[2], command: Command): void {
-    // With the rights that the user has now.
-    const replica = this.#replica;
     const { scriptLine } = this.door;
-    if (!this.#countCost(command) || !scriptLine.concerns(command)) return replica.submit(this, tag, request);
+    if (!this.#countCost(command) || !scriptLine.concerns(command)) return this.#replica.submit(this, tag, request);
     const silence = this.#silence;
     this.#isInLine = true;
-    scriptLine.enter(this, command, (turn) => {
+    scriptLine.enter(this, this.client.user?.owner, command, (turn) => {
       this.#isInLine = false;
       this.#turns.push({ turn, settled: this.#settled + this.pendingOrdered });
       const later = this.#silence;
       // A refusal comes at once, and is silent if its command is.
       this.#silence = silence;
       try {
-        replica.submit(this, tag, request);
+        // With the rights that the user has after the wait. Without a user, the door checks nothing.
+        if (this.client.user !== undefined) this.#replica.submit(this, tag, request);
+        else this.refuse(tag, new QuipuError("NOT_PERMITTED", "the user was removed while its script waited"));
       } catch (error) {
         this.abort(error);
       }

@@ -1,6 +1,7 @@
 /**
  * Lets the long scripts of all connections into the log one after another (decision 0063). Whatever is in the log has to be applied before
- * the next command of any client, so they wait here, where other commands pass them. None is refused.
+ * the next command of any client, so they wait here, where other commands pass them. None is refused. Users take turns, so
+ * that one with many connections delays the others no more than one with a single connection.
  *
  * A script is expected to take as many steps as it has taken lately on this node. Short ones never wait. Loops mostly depend on
  * arguments, so a call with much larger ones than the script has had counts as long.
@@ -56,8 +57,8 @@ export class ScriptLine {
   /** What is expected of a script that was never sent here. It halves with each new one that turns out to be short. */
   #stepsOfNew = stepsMax;
   #stepsInProgress = 0;
-  /** By connection, in the order of arrival. */
-  readonly #waiting = new Map<object, Waiting>();
+  /** By user, the next one first; then by connection, in the order of arrival. */
+  readonly #waiting = new Map<string | undefined, Map<object, Waiting>>();
   #isScheduled = false;
 
   /** `machines`: the replicas of this node. */
@@ -75,14 +76,21 @@ export class ScriptLine {
   }
 
   /** Calls `start` when the command may go to the log, perhaps at once. A connection has at most one command in the line. */
-  enter(connection: object, command: Command, start: (turn: Turn) => void): void {
-    this.#waiting.set(connection, { calls: callsOf(command), start });
-    if (this.#waiting.size === 1 && !this.#isScheduled) this.#startNext();
+  enter(connection: object, user: string | undefined, command: Command, start: (turn: Turn) => void): void {
+    const wasEmpty = this.#waiting.size === 0;
+    const own = this.#waiting.get(user) ?? new Map<object, Waiting>();
+    this.#waiting.set(user, own.set(connection, { calls: callsOf(command), start }));
+    if (wasEmpty && !this.#isScheduled) this.#startNext();
   }
 
   /** The connection is closed, so its command never starts. Otherwise no limit on clients would limit the line. False: it had none. */
   leave(connection: object): boolean {
-    return this.#waiting.delete(connection);
+    for (const [user, own] of this.#waiting) {
+      if (!own.delete(connection)) continue;
+      if (own.size === 0) this.#waiting.delete(user);
+      return true;
+    }
+    return false;
   }
 
   #stepsOf(calls: readonly Call[]): number {
@@ -116,10 +124,14 @@ export class ScriptLine {
   }
 
   #startNext(): void {
-    for (const [connection, { calls, start }] of this.#waiting) {
+    // A user that has more goes to the end, where this loop meets it again.
+    for (const [user, own] of this.#waiting) {
+      const [connection, { calls, start }] = own.entries().next().value as [object, Waiting];
       const steps = Math.ceil(this.#stepsOf(calls));
       if (this.#stepsInProgress + steps > stepsMax) return;
-      this.#waiting.delete(connection);
+      own.delete(connection);
+      this.#waiting.delete(user);
+      if (own.size > 0) this.#waiting.set(user, own);
       start(this.#begin(calls, steps));
     }
   }

@@ -4,21 +4,19 @@ import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { errorOf } from "../outcome-error.ts";
 import { submit } from "../promise-caller.ts";
-import { searchAllShards, type UsagePort } from "./usage.ts";
+import type { RulesPort } from "../rules/finish-rules.ts";
+import { catchUp, searchAllShards } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
 
-/** The log times of two nodes differ by less. */
-const timesDifferMs = 1_000;
-
 /** Batches in progress get SESSION_EXPIRED, and the SDK goes on in a new session. Rejects if a shard does not answer. */
-export async function endSessionsOf(port: UsagePort, users: Users, name: string): Promise<void> {
+export async function endSessionsOf(port: RulesPort, users: Users, name: string): Promise<void> {
   // In this order, so that the nodes refuse every session that some shard refuses.
   await dropSessionsOf(port, name);
-  await users.endSessions(name, presentMsOf(port.replica) + timesDifferMs);
+  await users.endSessions(name);
 }
 
 /** Frees the room that the sessions of a user take in the shards. Rejects if a shard does not answer. */
-export async function dropSessionsOf({ replica }: UsagePort, name: string): Promise<void> {
+export async function dropSessionsOf({ replica }: RulesPort, name: string): Promise<void> {
   const { outcome } = await submit(replica, { type: "endSessions", database: null, owner: name });
   if (outcome.type === "error") throw errorOf(outcome);
 }
@@ -30,7 +28,7 @@ export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[])
   if (user.isAdmin || user.write.includes("")) {
     throw new QuipuError("INVALID_ARGUMENT", `user ${user.name} may change all keys, ${advice}`);
   }
-  for (const { name, write } of all) {
+  for (const { name, write } of all.filter(({ isAdmin }) => !isAdmin)) {
     const isShared = (own: string): boolean => write.some((other) => other.startsWith(own) || own.startsWith(other));
     const shared = name === user.name ? undefined : user.write.find(isShared);
     if (shared === undefined) continue;
@@ -42,7 +40,8 @@ export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[])
 const releasesMax = 200;
 
 /** Releases the holds that are open now, and whose ids and counters the user may write. Resolves to their number. */
-export async function releaseHoldsOf(port: UsagePort, { write }: ListedUser): Promise<number> {
+export async function releaseHoldsOf(port: RulesPort, { write }: ListedUser): Promise<number> {
+  await catchUp(port);
   const search = { type: "holds", prefixes: write.map(encodeUtf8), untilMs: presentMsOf(port.replica) } as const;
   let released = 0;
   let refusal: QuipuError | undefined;

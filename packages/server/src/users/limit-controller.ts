@@ -2,12 +2,13 @@
  * Notes in the list of users who has reached a limit, and who has room again (decision 0077). All nodes then mark the commands of these
  * users, and the state machine refuses those that would take more.
  */
-import { defaultLimits, stateResources } from "@quipu/counters";
+import { defaultLimits, type StateResource } from "@quipu/counters";
 import type { Log } from "../log.ts";
-import { mayBeExhaustedByPrefix, measureUsers, type PoolLimits, roomLeft, type UsagePort } from "./usage.ts";
+import type { RulesPort } from "../rules/finish-rules.ts";
+import { mayBeExhausted, measureUsers, type PoolLimits, roomLeft } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
 
-export interface LimitControllerOptions extends UsagePort {
+export interface LimitControllerOptions extends RulesPort {
   readonly users: Users;
   /** True on the node that does this work. It does no harm if several do. */
   readonly isInCharge: () => boolean;
@@ -17,23 +18,27 @@ export interface LimitControllerOptions extends UsagePort {
 }
 
 const lookMs = 500;
-/** After a look at all keys, it rests this many times as long as that took. */
+/** After a look at all entries, it rests this many times as long as that took. */
 const restFactor = 10;
 /** It does not rest on if a shard has less than this part of the room that it had then. */
 const urgentRoom = 0.75;
 
+/** Each group is checked by itself: a user can take all locks or sessions in less time than one look at millions of keys needs. */
+const groups: readonly (readonly StateResource[])[] = [
+  ["keys", "bytes"],
+  ["holds"],
+  ["locks"],
+  ["sessions", "idempotencyKeys", "replyBytes", "scripts"],
+];
+
 export class LimitController {
   readonly #options: LimitControllerOptions;
-  readonly #limits: PoolLimits;
+  readonly #checks: readonly LimitCheck[];
   #cancel: () => void;
-  #isWorking = false;
-  #isFailing = false;
-  /** The last look at all keys: the limits and rights then, the room, and the end of the rest in monotonic ms. */
-  #last: { readonly terms: string; readonly room: readonly number[]; readonly restUntilMs: number } | undefined;
 
   constructor(options: LimitControllerOptions) {
     this.#options = options;
-    this.#limits = options.limits ?? defaultLimits;
+    this.#checks = groups.map((resources) => new LimitCheck(options, resources));
     this.#cancel = options.clock.setTimer(lookMs, () => this.#tick());
   }
 
@@ -42,35 +47,64 @@ export class LimitController {
   }
 
   #tick(): void {
-    const { clock, isInCharge, log } = this.#options;
+    const { clock, isInCharge, users } = this.#options;
     this.#cancel = clock.setTimer(lookMs, () => this.#tick());
-    if (this.#isWorking || !isInCharge()) return;
+    if (!isInCharge()) return;
+    const list = users.list();
+    for (const check of this.#checks) check.start(list);
+  }
+}
+
+/** Checks one group of resources. */
+class LimitCheck {
+  readonly #options: LimitControllerOptions;
+  readonly #limits: PoolLimits;
+  readonly #resources: readonly StateResource[];
+  #isWorking = false;
+  #isFailing = false;
+  /** The last look at all entries: the limits and rights then, the room, and the end of the rest in monotonic ms. */
+  #last: { readonly terms: string; readonly room: readonly number[]; readonly restUntilMs: number } | undefined;
+
+  constructor(options: LimitControllerOptions, resources: readonly StateResource[]) {
+    this.#options = options;
+    this.#limits = options.limits ?? defaultLimits;
+    this.#resources = resources;
+  }
+
+  /** Does nothing while the last look goes on. */
+  start(list: readonly ListedUser[]): void {
+    if (this.#isWorking) return;
     this.#isWorking = true;
-    this.#look()
+    this.#look(list)
       .then(
         () => void (this.#isFailing = false),
         (error: unknown) => {
-          if (!this.#isFailing) log.warn({ error: String(error) }, "cannot check the limits of users; trying again");
+          const fields = { resources: this.#resources, error: String(error) };
+          if (!this.#isFailing) this.#options.log.warn(fields, "cannot check the limits of users; trying again");
           this.#isFailing = true;
         },
       )
       .finally(() => (this.#isWorking = false));
   }
 
-  async #look(): Promise<void> {
-    const options = this.#options;
+  async #look(list: readonly ListedUser[]): Promise<void> {
+    const [options, resources] = [this.#options, this.#resources];
     const { users, clock, log } = options;
-    const list = users.list();
-    const looksAtKeys = mayBeExhaustedByPrefix(options, list, this.#limits);
-    if (looksAtKeys ? this.#isResting(list) : !list.some(hasLimitInState)) return;
-    const [beganMs, room] = [clock.monotonicMs(), roomLeft(options, this.#limits)];
-    const measured = await measureUsers(options, list, this.#limits, looksAtKeys);
+    const isNeeded = resources.some((resource) => mayBeExhausted(options, list, this.#limits, resource));
+    if (isNeeded && this.#isResting(list)) return;
+    const [beganMs, room] = [clock.monotonicMs(), roomLeft(options, this.#limits, resources)];
+    const measured = isNeeded
+      ? await measureUsers(options, list, this.#limits, resources)
+      : list.map(({ name }) => ({ name, exhausted: [], usage: {} }));
     const endMs = clock.monotonicMs();
-    const changed = measured.filter(({ exhausted }, index) => exhausted.join() !== list[index]?.exhausted.join());
-    if (changed.length > 0) await users.setExhausted(changed);
-    this.#last = { terms: termsOf(list), room, restUntilMs: endMs + restFactor * (endMs - beganMs) };
+    const noted = (index: number): string => resources.filter((each) => list[index]?.exhausted.includes(each)).join();
+    const changed = measured.filter(({ exhausted }, index) => exhausted.join() !== noted(index));
+    if (changed.length > 0) await users.setExhausted(resources, changed);
+    // The resources that have an owner cost nothing to measure.
+    const restUntilMs = endMs + restFactor * (endMs - beganMs);
+    this.#last = isNeeded && room.length > 0 ? { terms: termsOf(list), room, restUntilMs } : undefined;
     for (const { name: user, exhausted, usage } of changed) {
-      if (exhausted.length === 0) log.info({ user }, "a user is within its limits again");
+      if (exhausted.length === 0) log.info({ user, resources }, "a user is within its limits again");
       else log.warn({ user, exhausted, usage }, "a user has reached a limit and gets no more; see quipu user usage");
     }
   }
@@ -78,13 +112,10 @@ export class LimitController {
   #isResting(list: readonly ListedUser[]): boolean {
     const last = this.#last;
     if (last === undefined || this.#options.clock.monotonicMs() >= last.restUntilMs) return false;
-    const isUrgent = roomLeft(this.#options, this.#limits).some((left, at) => left < urgentRoom * (last.room[at] ?? 0));
+    const room = roomLeft(this.#options, this.#limits, this.#resources);
+    const isUrgent = room.some((left, at) => left < urgentRoom * (last.room[at] ?? 0));
     return !isUrgent && last.terms === termsOf(list);
   }
-}
-
-function hasLimitInState({ limits, exhausted }: ListedUser): boolean {
-  return exhausted.length > 0 || stateResources.some((resource) => limits[resource] !== undefined);
 }
 
 function termsOf(list: readonly ListedUser[]): string {

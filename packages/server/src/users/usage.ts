@@ -5,23 +5,24 @@ import {
   isWithinShare,
   type MachineLimits,
   type MachineStatistics,
+  resourceBits,
   type StateResource,
-  stateResources,
   type Usage,
 } from "@quipu/counters";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
+import { readNow } from "../promise-caller.ts";
 import { type RulesPort, searchHere } from "../rules/finish-rules.ts";
 import type { ListedUser } from "./users.ts";
 
-export type UsagePort = RulesPort;
-
 export interface MeasuredUser {
   readonly name: string;
-  /** In the whole cell. */
-  readonly usage: Usage;
-  /** Resources of which it may take no more. */
+  /** In the whole cell, for the resources that were measured. */
+  readonly usage: Readonly<Partial<Record<StateResource, number>>>;
+  /** Resources of which it may take no more, and which the state machine refuses only if the commands say so. */
   readonly exhausted: readonly StateResource[];
+  /** Resources that some shard refuses by itself, because the user has its whole share. */
+  readonly usedUpShares: readonly StateResource[];
 }
 
 type ByPrefix = "keys" | "bytes" | "holds" | "locks";
@@ -35,7 +36,6 @@ const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: ke
   locks: { total: "lockPlaces", max: "lockPlacesMax" },
 };
 
-const byPrefix = Object.keys(pools) as readonly ByPrefix[];
 const isByPrefix = (resource: StateResource): resource is ByPrefix => resource in pools;
 
 /** Every shard has an entry for each of these. */
@@ -45,24 +45,32 @@ const onEveryShard: readonly StateResource[] = ["sessions", "scripts"];
 const hasShare = ({ isAdmin, write }: ListedUser): boolean => !isAdmin && !write.includes("");
 
 /** In all shards, wherever their replicas are. Rejects if one does not answer. */
-export async function searchAllShards(port: UsagePort, search: ShardSearch): Promise<readonly SearchResult[]> {
+export async function searchAllShards(port: RulesPort, search: ShardSearch): Promise<readonly SearchResult[]> {
   const results = [...(await searchElsewhere(port.replica, search))];
   for (const machine of machinesOf(port.replica)) results.push(await searchHere(port, machine, search));
   if (results.length === summariesOf(port.replica).length) return results;
   throw new QuipuError("OVERLOADED", "a shard was moved or split while it was searched; retry");
 }
 
-/** `looksAtKeys` false: keys, bytes, holds and locks are 0, and it takes no time. Rejects if a shard does not answer. */
+/** Resolves when the replicas of this node have all that was acknowledged before. Rejects if a shard does not answer. */
+export async function catchUp({ replica }: RulesPort): Promise<void> {
+  await readNow(replica, { type: "databaseSize", database: 0 });
+}
+
+/** Keys, bytes, holds and locks need a look at all entries; the other resources take no time. Rejects if a shard does not answer. */
 export async function measureUsers(
-  port: UsagePort,
+  port: RulesPort,
   users: readonly ListedUser[],
   limits: PoolLimits,
-  looksAtKeys: boolean,
+  resources: readonly StateResource[],
 ): Promise<readonly MeasuredUser[]> {
   const counted = users.map(({ name, isAdmin, write }): CountedUser => {
-    return { name, prefixes: looksAtKeys ? (isAdmin ? [""] : write).map(encodeUtf8) : [] };
+    return { name, prefixes: resources.some(isByPrefix) ? (isAdmin ? [""] : write).map(encodeUtf8) : [] };
   });
-  const shards = (await searchAllShards(port, { type: "usage", users: counted })).map(({ usage }) => usage);
+  const bits = resources.reduce((all, resource) => all | resourceBits[resource], 0);
+  const shards = (await searchAllShards(port, { type: "usage", users: counted, resources: bits })).map(
+    ({ usage }) => usage,
+  );
   return users.map((user, index) => {
     const ownIn = (shard: readonly Usage[], resource: StateResource): number => shard[index]?.[resource] ?? 0;
     const used = (resource: StateResource): number => {
@@ -76,28 +84,39 @@ export async function measureUsers(
     const isExhausted = (resource: StateResource): boolean =>
       used(resource) >= (user.limits[resource] ?? Infinity) ||
       (isByPrefix(resource) && hasShare(user) && !shards.every((shard) => hasShareLeft(shard, resource)));
-    const usage = Object.fromEntries(stateResources.map((resource) => [resource, used(resource)])) as Usage;
-    return { name: user.name, usage, exhausted: stateResources.filter(isExhausted) };
+    const isUsedUp = (resource: StateResource): boolean =>
+      shards.some((shard) => ((shard[index]?.usedUpShares ?? 0) & resourceBits[resource]) !== 0);
+    return {
+      name: user.name,
+      usage: Object.fromEntries(resources.map((resource) => [resource, used(resource)])),
+      exhausted: resources.filter(isExhausted),
+      usedUpShares: resources.filter(isUsedUp),
+    };
   });
 }
 
-/** False if the figures of the shards show that no user can have too many keys, bytes, holds or locks. */
-export function mayBeExhaustedByPrefix(port: UsagePort, users: readonly ListedUser[], limits: PoolLimits): boolean {
-  const shards = summariesOf(port.replica);
+/** False if the limits and the figures of the shards show that no user has exhausted the resource. */
+export function mayBeExhausted(
+  port: RulesPort,
+  users: readonly ListedUser[],
+  limits: PoolLimits,
+  resource: StateResource,
+): boolean {
+  if (!isByPrefix(resource)) return users.some((user) => user.limits[resource] !== undefined);
+  const totals = totalsOf(port, resource);
+  const sum = totals.reduce((all, each) => all + each, 0);
+  if (users.some((user) => sum >= (user.limits[resource] ?? Infinity))) return true;
   const someHaveShares = users.some((user) => hasShare(user) && user.write.length > 0);
-  return byPrefix.some((resource) => {
-    const { total, max } = pools[resource];
-    const totals = shards.map(({ statistics }) => statistics[total]);
-    const sum = totals.reduce((all, each) => all + each, 0);
-    if (users.some((user) => sum >= (user.limits[resource] ?? Infinity))) return true;
-    return someHaveShares && totals.some((each) => !isWithinShare(each, each, limits[max]));
-  });
+  return someHaveShares && totals.some((each) => !isWithinShare(each, each, limits[pools[resource].max]));
 }
 
-/** For each of the resources without an owner, how much the fullest shard has left. */
-export function roomLeft(port: UsagePort, limits: PoolLimits): readonly number[] {
-  const shards = summariesOf(port.replica);
-  return Object.values(pools).map(
-    ({ total, max }) => limits[max] - Math.max(0, ...shards.map(({ statistics }) => statistics[total])),
-  );
+/** For each of these resources that has no owner, how much the fullest shard has left. */
+export function roomLeft(port: RulesPort, limits: PoolLimits, resources: readonly StateResource[]): readonly number[] {
+  return resources
+    .filter(isByPrefix)
+    .map((resource) => limits[pools[resource].max] - Math.max(0, ...totalsOf(port, resource)));
+}
+
+function totalsOf({ replica }: RulesPort, resource: ByPrefix): readonly number[] {
+  return summariesOf(replica).map(({ statistics }) => statistics[pools[resource].total]);
 }

@@ -18,8 +18,13 @@ export class UserConnections {
   /** True if the connection may become one of the user. `clientsMax`: of the node. */
   hasRoom(connection: CountedConnection, { owner, limits }: User, clientsMax: number): boolean {
     if (owner === undefined || this.#owners.get(connection) === owner) return true;
+    return this.hasRoomFor(owner, limits.connections, clientsMax);
+  }
+
+  /** True if the user may have one more connection. `limit`: the one that an admin has set. */
+  hasRoomFor(owner: string, limit: number | undefined, clientsMax: number): boolean {
     const own = this.#owned.countOf(owner);
-    return own < (limits.connections ?? Infinity) && isWithinShare(own, this.#owners.size, clientsMax);
+    return own < (limit ?? Infinity) && isWithinShare(own, this.#owners.size, clientsMax);
   }
 
   /** `user` undefined: the connection is closed, or not logged in any more. */

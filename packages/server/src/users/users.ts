@@ -5,9 +5,9 @@
  * Tokens have 256 random bits, so their SHA-256 without salt is safe to store: no dictionary has them.
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
-import { type CounterDoor, machinesOf } from "@quipu/cluster";
+import { type CounterDoor, machinesOf, presentMsOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type CounterMachine, stateResources } from "@quipu/counters";
+import { type CounterMachine, type StateResource, stateResources } from "@quipu/counters";
 import { z } from "zod";
 import { SystemEntry } from "../system-entry.ts";
 import { type UserLimits, userLimitsSchema } from "./limits.ts";
@@ -64,6 +64,8 @@ export function usersIn(machine: CounterMachine): readonly UserAccess[] {
 
 /** How often the replica's document is looked at. With the replication, changes take effect well within a second. */
 const lookMs = 200;
+/** The log times of two nodes differ by less. */
+const timesDifferMs = 1_000;
 
 export class Users {
   readonly #ownHashes: readonly string[];
@@ -72,6 +74,8 @@ export class Users {
   /** Undefined: not known yet, because the state is not loaded. */
   #stored: readonly StoredUser[] | undefined;
   #storedText = "";
+  /** By the hashes of their tokens. Each HTTP request asks for one, and after a change each connection. */
+  #byHash: ReadonlyMap<string, StoredUser> = new Map();
   #door: CounterDoor | undefined;
   /** Attempts with a wrong name or token, since the start. */
   loginsRefused = 0;
@@ -122,6 +126,7 @@ export class Users {
     this.changes += 1;
     this.#stored = stored;
     this.#storedText = text;
+    this.#byHash = new Map(stored.flatMap((user) => user.tokenHashes.map((hash) => [hash, user])));
     for (const listener of this.#listeners) listener();
   }
 
@@ -194,7 +199,8 @@ export class Users {
         limits: {},
         exhausted: [],
         disconnects: 0,
-        sessionsEndedAtMs: 0,
+        // A removed user may have had this name.
+        sessionsEndedAtMs: this.#afterAllSessionsMs(),
       };
       const next = { ...kept, read: [...rights.read], write: [...rights.write], isAdmin: rights.isAdmin };
       return [...users.filter((user) => user.name !== name), next].toSorted(byName);
@@ -218,12 +224,17 @@ export class Users {
     }));
   }
 
-  /** Notes what these users have exhausted. Those that were removed meanwhile are left out. */
-  async setExhausted(changes: readonly Pick<ListedUser, "name" | "exhausted">[]): Promise<void> {
+  /** Notes which of `resources` these users have exhausted. Those that were removed meanwhile are left out. */
+  async setExhausted(
+    resources: readonly StateResource[],
+    changes: readonly Pick<ListedUser, "name" | "exhausted">[],
+  ): Promise<void> {
     const byUser = new Map(changes.map(({ name, exhausted }) => [name, exhausted]));
-    await this.#change((users) =>
-      users.map((user) => ({ ...user, exhausted: byUser.get(user.name) ?? user.exhausted })),
-    );
+    const exhaustedOf = ({ name, exhausted }: StoredUser): readonly StateResource[] => {
+      const found = byUser.get(name) ?? exhausted;
+      return stateResources.filter((each) => (resources.includes(each) ? found : exhausted).includes(each));
+    };
+    await this.#change((users) => users.map((user) => ({ ...user, exhausted: exhaustedOf(user) })));
   }
 
   /** All nodes close the connections of the user within a second. That ends its readers of events, and its waits for locks. */
@@ -231,11 +242,16 @@ export class Users {
     await this.#changeOne(name, ({ disconnects }) => ({ disconnects: disconnects + 1 }));
   }
 
-  /** Within a second, all nodes refuse the sessions of the user that were issued up to this log time. */
-  async endSessions(name: string, untilMs: number): Promise<void> {
+  /** Within a second, all nodes refuse the sessions of the user that were issued until now. */
+  async endSessions(name: string): Promise<void> {
     await this.#changeOne(name, ({ sessionsEndedAtMs }) => ({
-      sessionsEndedAtMs: Math.max(sessionsEndedAtMs + 1, untilMs),
+      sessionsEndedAtMs: Math.max(sessionsEndedAtMs + 1, this.#afterAllSessionsMs()),
     }));
+  }
+
+  /** A log time that no node has reached. */
+  #afterAllSessionsMs(): number {
+    return (this.#door === undefined ? 0 : presentMsOf(this.#door)) + timesDifferMs;
   }
 
   async #changeOne(name: string, change: (user: StoredUser) => Partial<StoredUser>): Promise<void> {
@@ -275,16 +291,13 @@ export class Users {
     this.#look();
   }
 
+  /** The time of a search by hash tells nothing about a token, because nobody can choose a token for a hash. */
   #withHash(name: string | undefined, hash: string): User | undefined {
-    let found: User | undefined;
-    if (hasHash(this.#adminHashes, hash) && (name === undefined || name === adminName)) {
-      found = new User(adminName, allRights, hash);
-    }
-    for (const user of this.#stored ?? []) {
-      const isOne = hasHash(user.tokenHashes, hash);
-      if (isOne && (name === undefined || name === user.name)) found = new User(user.name, user, hash);
-    }
-    return found;
+    const stored = this.#byHash.get(hash);
+    if (stored !== undefined && (name === undefined || name === stored.name))
+      return new User(stored.name, stored, hash);
+    const isAdmin = hasHash(this.#adminHashes, hash) && (name === undefined || name === adminName);
+    return isAdmin ? new User(adminName, allRights, hash) : undefined;
   }
 }
 

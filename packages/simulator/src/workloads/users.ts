@@ -211,7 +211,7 @@ export class UserWorkload implements MixedWorkload {
     for (const name of shops) {
       let counted = 0;
       for (const machine of machines) {
-        const search = new UsageSearch([{ name, prefixes: [] }]);
+        const search = new UsageSearch([{ name, prefixes: [] }], 0);
         while (machine.search(search));
         counted += search.usage[0]?.idempotencyKeys ?? 0;
       }

@@ -19,7 +19,7 @@ function why(connection: RespConnection, args: CommandArguments): void {
   const mine = guardedDoor(door.replica, client.user ?? everyone);
   replyAfter(
     connection,
-    askHistory(mine, door.history, question).then(
+    askHistory(mine, client.user?.owner, door.history, question).then(
       (document) => {
         if (client.user?.mayRead(question.key) === true) return (reply) => writeHistory(reply, document);
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this key while it waited");

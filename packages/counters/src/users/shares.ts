@@ -1,0 +1,30 @@
+/** Tells whether an owner may take more of the pools that the state machine divides by itself (decision 0077). Undefined: no owner. */
+import type { State } from "../state.ts";
+import { isWithinShare } from "./owners.ts";
+import { resourceBits } from "./resources.ts";
+
+export function hasShareOfSessions({ sessions, limits }: State, owner: string | undefined): boolean {
+  return isWithinShare(sessions.owned.countOf(owner), sessions.size, limits.sessionsMax);
+}
+
+export function hasShareOfSessionReplies({ sessions, limits }: State, owner: string | undefined): boolean {
+  return isWithinShare(sessions.owned.bytesOf(owner), sessions.replyBytes, limits.sessionsReplyBytesMax);
+}
+
+/** The `resourceBits` that a new idempotency key needs, and of which the owner has its whole share. */
+export function usedUpForOnce({ idempotency, limits }: State, owner: string | undefined): number {
+  const hasKeys = isWithinShare(idempotency.sizeOf(owner), idempotency.size, limits.idempotencyEntriesMax);
+  const ownBytes = idempotency.outcomeBytesOf(owner);
+  const hasBytes = isWithinShare(ownBytes, idempotency.outcomeBytes, limits.idempotencyOutcomeBytesMax);
+  return (hasKeys ? 0 : resourceBits.idempotencyKeys) | (hasBytes ? 0 : resourceBits.replyBytes);
+}
+
+/** The `resourceBits` of all these pools of which the owner has its whole share. */
+export function usedUpShares(state: State, owner: string): number {
+  return (
+    usedUpForOnce(state, owner) |
+    (hasShareOfSessions(state, owner) ? 0 : resourceBits.sessions) |
+    (hasShareOfSessionReplies(state, owner) ? 0 : resourceBits.replyBytes) |
+    (state.scripts.hasRoomOf(owner) ? 0 : resourceBits.scripts)
+  );
+}

@@ -1,0 +1,249 @@
+/** Limits and usage of users on a node that has a replica of the first shard only, and the list of users itself. */
+import {
+  Coordinator,
+  type CounterDoor,
+  type OneShardDoor,
+  type Replica,
+  Router,
+  searchShard,
+  ShardDoor,
+  type ShardSearch,
+} from "@quipu/cluster";
+import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/counters";
+import { encodeUtf8 } from "@quipu/protocol";
+import { ShardMap } from "@quipu/routing";
+import { expect, test } from "vitest";
+import { silentLog } from "../src/log.ts";
+import { NodeClock } from "../src/ports/node-clock.ts";
+import { submit } from "../src/promise-caller.ts";
+import { releaseHoldsOf } from "../src/users/end-user-work.ts";
+import { LimitController } from "../src/users/limit-controller.ts";
+import type { User } from "../src/users/rights.ts";
+import { hashOf, Users } from "../src/users/users.ts";
+import { HandClock } from "./hand-clock.ts";
+import { heldReplica } from "./held-replica.ts";
+import { testApplication } from "./http-application.ts";
+import { memoryReplica } from "./memory-replica.ts";
+import { afterTest, knownUsers } from "./resp-door.ts";
+import { turns, until } from "./until.ts";
+
+/** Keys with these tags are on the first shard, and on the second. */
+const [here, elsewhere] = ["a:{b}", "a:{a}"];
+const at = (key: string) => ({ database: 0, key: encodeUtf8(key) });
+const add = (key: string): Operation => ({ type: "add", ...at(key), delta: 1 });
+
+function hold(id: string): Operation {
+  const amounts = [{ key: encodeUtf8(`${id}n`), delta: 1 }];
+  return { type: "hold", ...at(id), amounts, lifetimeMs: 60_000, owner: null, upTo: false, spread: null };
+}
+
+class World {
+  readonly clock = new HandClock();
+  readonly replica: CounterDoor;
+  readonly users: Users;
+  /** How often the keys of the second shard were counted. */
+  keySearches = 0;
+  /** Such a search ends when this does. */
+  keySearchEnd: () => Promise<void> = () => Promise.resolve();
+
+  constructor(first: Replica, second: Replica) {
+    const search: OneShardDoor["search"] = async (asked: ShardSearch) => {
+      const result = await searchShard(
+        { machine: second.machine, clock: this.clock, run: () => Promise.resolve() },
+        asked,
+      );
+      if (asked.type !== "usage" || (asked.resources & resourceBits.keys) === 0) return result;
+      this.keySearches++;
+      await this.keySearchEnd();
+      return result;
+    };
+    const hidden: Partial<OneShardDoor> = {
+      machine: undefined,
+      summary: second.machine,
+      readableNow: () => undefined,
+      search,
+    };
+    const guest = {
+      ...hidden,
+      submit: second.submit.bind(second),
+      stampNowMs: () => second.stampNowMs(),
+      deliveringLsn: lsn(0),
+    };
+    const shards = { map: ShardMap.even(2), door: (shard: number) => (shard === 0 ? first : (guest as OneShardDoor)) };
+    const door = new ShardDoor<CounterDoor>(
+      () => first.machine,
+      () => lsn(0),
+      () => new QuipuError("NOT_READY", "no door"),
+    );
+    const [clock, random, identity] = [new NodeClock(), new SeededRandom(1), { node: 1, incarnation: 1 }];
+    const transactions = new Coordinator({ shards, clock, random, identity, protocol: "two" });
+    afterTest(() => transactions.close());
+    door.target = new Router({ shards, transactions, clock });
+    this.replica = door;
+    this.users = knownUsers(door, "secret");
+  }
+
+  /** It has the user `a`, and its shards have room for 100 keys. */
+  static async open(): Promise<World> {
+    const replicas = [await memoryReplica(), await memoryReplica()] as const;
+    for (const replica of replicas) replica.raiseFeatureLevel(featureLevelMax);
+    const world = new World(...replicas);
+    const { replica, clock, users } = world;
+    const limits = { ...defaultLimits, keysMax: 100 };
+    const controller = new LimitController({ replica, clock, users, limits, log: silentLog, isInCharge: () => true });
+    afterTest(() => [controller, ...replicas].forEach((each) => each.close()));
+    await users.put("a", { read: [], write: ["a:"], isAdmin: false });
+    return world;
+  }
+
+  async run(...operations: readonly Operation[]): Promise<void> {
+    for (const { outcome } of await Promise.all(operations.map((each) => submit(this.replica, each)))) {
+      expect(outcome.type).not.toBe("error");
+    }
+  }
+
+  /** Lets the controller have so many ticks, with what they cause. */
+  async tick(count = 1): Promise<void> {
+    for (let done = 0; done < count; done++) {
+      this.clock.advance(500);
+      await turns(10);
+    }
+  }
+
+  /** The next search for keys takes one tick, so the controller then rests for ten. */
+  async searchSlowly(): Promise<void> {
+    let end = (): void => undefined;
+    this.keySearchEnd = () => new Promise((resolve) => (end = resolve));
+    await this.tick(2);
+    this.keySearchEnd = () => Promise.resolve();
+    end();
+    await turns(10);
+  }
+
+  get exhausted(): string {
+    return this.users.get("a").exhausted.join();
+  }
+}
+
+test("usage, limits and the release of holds include the shards of other nodes", async () => {
+  const world = await World.open();
+  const { replica, users } = world;
+  await world.run(add(here), add(elsewhere), add(`${elsewhere}2`), hold(`${here}h`), hold(`${elsewhere}h`));
+  await users.setLimits("a", { keys: 5, holds: 3 });
+  await world.tick();
+  await until(() => world.exhausted === "keys");
+  const http = await testApplication(replica, undefined, undefined, { users });
+  afterTest(() => http.application.close());
+  const { body } = await http.send("GET", "/v1/usage", undefined, { authorization: "Bearer secret" });
+  expect(body).toMatchObject({ users: [{ usage: { keys: 5, holds: 2 }, exhausted: ["keys"] }] });
+  expect(await releaseHoldsOf(world, users.get("a"))).toBe(2);
+  await world.tick();
+  await until(() => world.exhausted === "");
+});
+
+test("the controller counts no keys while no user can have too many", async () => {
+  const world = await World.open();
+  await world.run(add(elsewhere));
+  await world.users.setLimits("a", { keys: 10, sessions: 0 });
+  await world.tick(3);
+  expect([world.keySearches, world.exhausted]).toEqual([0, "sessions"]);
+});
+
+/** Another user has so many keys that they have to be counted. */
+async function resting(): Promise<World> {
+  const world = await World.open();
+  await world.run(...Array.from({ length: 20 }, (_, n) => add(`b:{a}${n}`)));
+  await world.users.setLimits("a", { keys: 10 });
+  await world.searchSlowly();
+  await world.tick(2);
+  expect(world.keySearches).toBe(1);
+  return world;
+}
+
+test("it rests ten times as long as it has counted", async () => {
+  const world = await resting();
+  await world.tick(7);
+  expect(world.keySearches).toBe(1);
+  await world.tick();
+  expect(world.keySearches).toBe(2);
+});
+
+test("but not if a shard loses a quarter of its room", async () => {
+  const world = await resting();
+  await world.run(...Array.from({ length: 20 }, (_, n) => add(`${elsewhere}${n}`)));
+  await world.tick();
+  expect(world.keySearches).toBe(1);
+  await world.run(add(elsewhere));
+  await world.tick();
+  await until(() => world.exhausted === "keys");
+});
+
+test("nor if an admin changes a limit", async () => {
+  const world = await resting();
+  await world.users.setLimits("a", { keys: 0 });
+  await world.tick();
+  await until(() => world.exhausted === "keys");
+});
+
+test("other limits do not wait for a count of the keys, and keep their marks when it ends", async () => {
+  const world = await World.open();
+  await world.users.setLimits("a", { keys: 0, holds: 1 });
+  let end = (): void => undefined;
+  world.keySearchEnd = () => new Promise((resolve) => (end = resolve));
+  await world.tick();
+  await world.run(hold(`${elsewhere}h`));
+  await world.tick();
+  await until(() => world.exhausted === "holds");
+  end();
+  await until(() => world.exhausted === "keys,holds");
+});
+
+test("a node that is behind catches up before it says that a user has no holds", async () => {
+  const held = await heldReplica();
+  afterTest(() => held.replica.close());
+  const users = knownUsers(held.replica, "secret");
+  await users.put("a", { read: [], write: ["a:"], isAdmin: false });
+  held.setTailKnown(false);
+  held.tails.hold();
+  const released = releaseHoldsOf({ replica: held.replica, clock: new NodeClock() }, users.get("a"));
+  await submit(held.replica, hold("a:h"));
+  held.tails.release();
+  expect(await released).toBe(1);
+});
+
+/** The users `u0`, `u1` and so on, whose tokens are their names. */
+async function manyUsers(count: number, prefixBytes: number): Promise<Users> {
+  const replica = await memoryReplica();
+  afterTest(() => replica.close());
+  const stored = Array.from({ length: count }, (_, n) => ({
+    ...{ name: `u${n}`, read: [], write: ["x".repeat(prefixBytes)], isAdmin: false, tokenHashes: [hashOf(`u${n}`)] },
+    ...{ limits: {}, exhausted: [], disconnects: 0, sessionsEndedAtMs: 0 },
+  }));
+  const entry = { database: systemDatabase, key: encodeUtf8("users"), value: encodeUtf8(JSON.stringify(stored)) };
+  await submit(replica, {
+    type: "set",
+    ...entry,
+    condition: "always",
+    returnPrevious: false,
+    expiry: { type: "clear" },
+  });
+  return knownUsers(replica, "secret");
+}
+
+test("a user that does not fit into the list is refused, and gets no token", async () => {
+  const users = await manyUsers(1, 1024 * 1024 - 300);
+  await expect(users.put("a", { read: [], write: ["a:"], isAdmin: false })).rejects.toThrow(
+    "the cell cannot store its users, so nothing was changed",
+  );
+});
+
+test("after a change, a node finds the users of 5,000 connections among 1,000 without a long pause", async () => {
+  const users = await manyUsers(1_000, 1);
+  const user = users.find(undefined, "u999") as User;
+  const before = process.cpuUsage();
+  const names = new Set(Array.from({ length: 5_000 }, () => users.renewed(user)?.name));
+  // Some 20 ms. A comparison with each token takes seconds.
+  expect(process.cpuUsage(before).user / 1_000).toBeLessThan(500);
+  expect([...names]).toEqual(["u999"]);
+});

@@ -1,0 +1,54 @@
+/** Users whose long scripts wait in the line of a node. */
+import { expect, test } from "vitest";
+import type { RawClient } from "./resp-client.ts";
+import { openTestDoor, type TestDoor } from "./resp-door.ts";
+import { until } from "./until.ts";
+
+/** Takes 600,000 steps, and little time. */
+const long = `EVAL "local s = ('x'):rep(1e6) for i = 1, 19 do s:len() end return redis.call('INCR', KEYS[1])" 1 n`;
+
+/** A connection for each of these users. */
+async function lineUp(names: readonly string[]): Promise<{ door: TestDoor; clients: readonly RawClient[] }> {
+  const door = await openTestDoor({}, { adminSecret: "secret" });
+  const tokens = new Map<string, string | undefined>();
+  for (const name of new Set(names))
+    tokens.set(name, await door.users.put(name, { read: [], write: ["n"], isAdmin: false }));
+  const clients: RawClient[] = [];
+  for (const name of names) {
+    clients.push(await door.client());
+    await clients.at(-1)?.ask(`AUTH ${tokens.get(name)}`);
+  }
+  return { door, clients };
+}
+
+/** Each client sends the script, in this order, while the log accepts nothing. */
+async function sendInOrder({ door, appends }: TestDoor, clients: readonly RawClient[]): Promise<void> {
+  appends.hold();
+  for (const [index, client] of clients.entries()) {
+    client.lines(long);
+    await until(() => door.statistics.byCommand.row("eval").calls > index);
+  }
+}
+
+test("users take turns, however many connections one of them has", async () => {
+  const { door, clients } = await lineUp([..."aaaaab"]);
+  await sendInOrder(door, clients);
+  door.appends.release();
+  const replies = await Promise.all(clients.map((client) => client.takeThrough("\r\n")));
+  expect(replies.map((reply) => Number(reply.slice(1)))).toEqual([1, 2, 4, 5, 6, 3]);
+});
+
+test.each(["is removed", "loses its prefix"])("the script of a user that %s meanwhile does not run", async (change) => {
+  const { door, clients } = await lineUp(["a", "b"]);
+  const [a, b] = clients as [RawClient, RawClient];
+  door.appends.hold();
+  // This change is in the log before the first script, and so in effect before the second one has its turn.
+  const changed =
+    change === "is removed" ? door.users.remove("b") : door.users.put("b", { read: ["n"], write: [], isAdmin: false });
+  await until(() => door.appends.waiting > 0);
+  await sendInOrder(door, clients);
+  door.appends.release();
+  await changed;
+  expect(await b.takeThrough("\r\n")).toMatch(/^-NOPERM/);
+  expect([await a.takeThrough("\r\n"), await a.ask("INCR n")]).toEqual([":1\r\n", ":2\r\n"]);
+});
