@@ -18,7 +18,7 @@ import { fingerprintOf, hasIgnoredParts } from "./transactions/fingerprint.ts";
 import type { TransactionOnce } from "./transactions/transaction-id.ts";
 import { ownerBytesOf, ownerOf } from "./users/owners.ts";
 import { overUserLimit, resourceBits } from "./users/resources.ts";
-import { usedUpForOnce } from "./users/shares.ts";
+import { hasRoomForLateReply, usedUpForOnce } from "./users/shares.ts";
 
 /** Kind of the content hash of a request. */
 const fingerprintKind = 0x66; // f
@@ -252,7 +252,10 @@ export function storeOnce(
   takeHead(state, once);
   head.found = state.idempotency.lookup(slot, once.id, 0, once.id.length);
   if (head.found >= 0 && state.idempotency.isPresent(head.found)) return;
-  storeOutcome(state, once.id, slot, reply, isRefused || isRefusal(undefined, reply));
+  const isRefusing = isRefused || isRefusal(undefined, reply);
+  // The key is stored in any case, so that a repetition is not applied.
+  const isKept = isRefusing || hasRoomForLateReply(state, ownerOf(once.id));
+  storeOutcome(state, once.id, slot, isKept ? reply : failure("INDOUBT"), isRefusing);
 }
 
 function takeHead(state: State, once: TransactionOnce): void {

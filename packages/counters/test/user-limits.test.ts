@@ -18,6 +18,10 @@ import {
   type Usage,
   UsageSearch,
 } from "../src/mod.ts";
+import { answerOnce, storeOnce } from "../src/apply-once.ts";
+import { defaultLimits } from "../src/limits.ts";
+import { State } from "../src/state.ts";
+import type { TransactionOnce } from "../src/transactions/transaction-id.ts";
 import { fieldName } from "../src/hashes/field-name.ts";
 import { bytesOf } from "./support/arbitraries.ts";
 import { epochMs } from "./support/fields.ts";
@@ -239,6 +243,21 @@ test.each<[StateResource, Partial<MachineLimits>, (index: number) => Command]>([
   expect(usageOf(feed.machine, "a").usedUpShares).toBe(0);
   expect(countDone(feed, 20, command)).toBeLessThan(20);
   expect(["a", "b"].map((name) => usageOf(feed.machine, name).usedUpShares)).toEqual([resourceBits[resource], 0]);
+});
+
+test("transactions over shards that a user begins at once cannot fill the room for replies, and none is applied again", () => {
+  const state = new State({ ...defaultLimits, idempotencyOutcomeBytesMax: 2_000 }, 1, undefined);
+  const onceOf = (owner: string, n: number): TransactionOnce => ({
+    ...{ id: ownedId(owner, bytesOf(`k${n}`)), retentionMs: 60_000, bornAtMs: null },
+    ...{ first: at("k"), fingerprint: { low: 1, high: 2 } },
+  });
+  const begun = Array.from({ length: 30 }, (_, n) => onceOf("a", n));
+  expect(begun.filter((each) => answerOnce(state, 0, each) !== null)).toEqual([]);
+  const reply = { type: "array", items: [{ type: "bytes", value: new Uint8Array(100) }] } as const;
+  for (const each of begun) storeOnce(state, 0, each, reply);
+  expect(answerOnce(state, 0, onceOf("b", 0))).toBeNull();
+  const repeated = begun.map((each) => answerOnce(state, 0, each));
+  expect([repeated[15], repeated[29]]).toMatchObject([reply, { code: "INDOUBT" }]);
 });
 
 describe("the search for usage", () => {

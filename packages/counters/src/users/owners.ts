@@ -58,6 +58,14 @@ export function isWithinShare(own: number, total: number, max: number): boolean 
   return own < shareOfFree * (max - total);
 }
 
+/**
+ * True if less than an eighth of a pool is free: half of what the share of one user leaves. Where a user may pass its share, so that it can
+ * complete what it has begun, this is the end.
+ */
+export function isNearlyFull(total: number, max: number): boolean {
+  return 8 * (max - total) <= max;
+}
+
 /** How many entries of a table each owner has, and their size in bytes. What has no owner is not counted. */
 export class OwnerUsage {
   readonly #all = new Map<string, { count: number; bytes: number }>();

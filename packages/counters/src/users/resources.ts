@@ -2,6 +2,7 @@
 import type { OutcomeValue } from "../outcome.ts";
 import { failure } from "../outcomes.ts";
 import type { State } from "../state.ts";
+import { isNearlyFull } from "./owners.ts";
 
 export const stateResources = [
   "keys",
@@ -31,16 +32,13 @@ export const resourceBits: Readonly<Record<StateResource, number>> = {
 /** Longest new name for a user that has exhausted its bytes. */
 const renamedKeyBytesMax = 255;
 
-/** Renames of a user at its limits fill a shard no further than this: half of what the share of one user leaves. */
-const renamedUpTo = 7 / 8;
-
 /**
  * A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. And with many renames
  * it could gather its keys in one shard, and so leave no room there.
  */
 export function exemptionsOfRename({ takenKeys, takenBytes, limits }: State, target: Uint8Array): number {
-  const mayTakeKey = takenKeys < renamedUpTo * limits.keysMax;
-  const mayTakeBytes = takenBytes < renamedUpTo * limits.storedBytesMax && target.length <= renamedKeyBytesMax;
+  const mayTakeKey = !isNearlyFull(takenKeys, limits.keysMax);
+  const mayTakeBytes = !isNearlyFull(takenBytes, limits.storedBytesMax) && target.length <= renamedKeyBytesMax;
   return (mayTakeKey ? resourceBits.keys : 0) | (mayTakeBytes ? resourceBits.bytes : 0);
 }
 

@@ -1,6 +1,6 @@
 /** Tells whether an owner may take more of the pools that the state machine divides by itself (decision 0077). Undefined: no owner. */
 import type { State } from "../state.ts";
-import { isWithinShare } from "./owners.ts";
+import { isNearlyFull, isWithinShare } from "./owners.ts";
 import { resourceBits } from "./resources.ts";
 
 export function hasShareOfSessions({ sessions, limits }: State, owner: string | undefined): boolean {
@@ -17,6 +17,15 @@ export function usedUpForOnce({ idempotency, limits }: State, owner: string | un
   const ownBytes = idempotency.outcomeBytesOf(owner);
   const hasBytes = isWithinShare(ownBytes, idempotency.outcomeBytes, limits.idempotencyOutcomeBytesMax);
   return (hasKeys ? 0 : resourceBits.idempotencyKeys) | (hasBytes ? 0 : resourceBits.replyBytes);
+}
+
+/**
+ * A transaction over shards is admitted before its reply is known. So hundreds of them at once would take a user far past its share, and
+ * fill the pool. False: the reply of one must not be stored.
+ */
+export function hasRoomForLateReply(state: State, owner: string | undefined): boolean {
+  if (owner === undefined || (usedUpForOnce(state, owner) & resourceBits.replyBytes) === 0) return true;
+  return !isNearlyFull(state.idempotency.outcomeBytes, state.limits.idempotencyOutcomeBytesMax);
 }
 
 /** The `resourceBits` of all these pools of which the owner has its whole share. */
