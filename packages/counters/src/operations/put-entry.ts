@@ -11,7 +11,7 @@ import type { KeyName } from "../keys.ts";
 import { failure, ok } from "../outcomes.ts";
 import { putEntryIn } from "../put-content.ts";
 import { storedForm } from "../steps.ts";
-import { exemptionsOfRename } from "../users/resources.ts";
+import { exemptionsOfRename } from "../users/shares.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 export interface PutEntry extends KeyName {

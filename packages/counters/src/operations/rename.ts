@@ -9,7 +9,7 @@ import type { KeyName } from "../keys.ts";
 import { failure, ok, one, isZero, zero } from "../outcomes.ts";
 import { putEntryIn } from "../put-content.ts";
 import { compareBytes } from "../store-key.ts";
-import { exemptionsOfRename } from "../users/resources.ts";
+import { exemptionsOfRename } from "../users/shares.ts";
 import { readName, writeName, type WriteKind } from "./kind.ts";
 
 export interface Rename extends KeyName {

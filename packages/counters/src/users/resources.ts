@@ -1,8 +1,6 @@
 /** The resources of the replicated state of which a user can have too much (decision 0077). */
 import type { OutcomeValue } from "../outcome.ts";
 import { failure } from "../outcomes.ts";
-import type { State } from "../state.ts";
-import { isNearlyFull } from "./owners.ts";
 
 export const stateResources = [
   "keys",
@@ -28,19 +26,6 @@ export const resourceBits: Readonly<Record<StateResource, number>> = {
   replyBytes: 64,
   scripts: 128,
 };
-
-/** Longest new name for a user that has exhausted its bytes. */
-const renamedKeyBytesMax = 255;
-
-/**
- * A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. And with many renames
- * it could gather its keys in one shard, and so leave no room there.
- */
-export function exemptionsOfRename({ takenKeys, takenBytes, limits }: State, target: Uint8Array): number {
-  const mayTakeKey = !isNearlyFull(takenKeys, limits.keysMax);
-  const mayTakeBytes = !isNearlyFull(takenBytes, limits.storedBytesMax) && target.length <= renamedKeyBytesMax;
-  return (mayTakeKey ? resourceBits.keys : 0) | (mayTakeBytes ? resourceBits.bytes : 0);
-}
 
 /** The refusal of a command that would take more of these resources. */
 export function overUserLimit(resources: number): OutcomeValue {

@@ -1,4 +1,4 @@
-/** Tells whether an owner may take more of the pools that the state machine divides by itself (decision 0077). Undefined: no owner. */
+/** Tells whether an owner may take more of the pools of a shard, as the state machine decides it (decision 0077). Undefined: no owner. */
 import type { State } from "../state.ts";
 import { isNearlyFull, isWithinShare } from "./owners.ts";
 import { resourceBits } from "./resources.ts";
@@ -36,4 +36,17 @@ export function usedUpShares(state: State, owner: string): number {
     (hasShareOfSessionReplies(state, owner) ? 0 : resourceBits.replyBytes) |
     (state.scripts.hasRoomOf(owner) ? 0 : resourceBits.scripts)
   );
+}
+
+/** Longest new name for a user that has exhausted its bytes. */
+const renamedKeyBytesMax = 255;
+
+/**
+ * A RENAME gives a user no more keys, and about as many bytes. A much longer name would be a way round its limit. And with many renames
+ * it could gather its keys in one shard, and so leave no room there.
+ */
+export function exemptionsOfRename({ takenKeys, takenBytes, limits }: State, target: Uint8Array): number {
+  const mayTakeKey = !isNearlyFull(takenKeys, limits.keysMax);
+  const mayTakeBytes = !isNearlyFull(takenBytes, limits.storedBytesMax) && target.length <= renamedKeyBytesMax;
+  return (mayTakeKey ? resourceBits.keys : 0) | (mayTakeBytes ? resourceBits.bytes : 0);
 }
