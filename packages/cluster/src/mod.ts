@@ -148,6 +148,7 @@ export {
   LogArchiver,
   type LogArchiverOptions,
   type SharedArchive,
+  type RecordTag,
 } from "./backup/archiver.ts";
 export { ChunkBuilder, entriesOf, lastPositionOf, recordsOf } from "./backup/content.ts";
 export { createBackup } from "./backup/create.ts";

@@ -222,7 +222,7 @@ function Nodes({ cell, isAdmin }: { readonly cell: CellSection; readonly isAdmin
 
 function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
   const moment = (ms: number | null): string =>
-    ms === null ? "none" : new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+    ms === null ? "none" : new Date(ms).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" });
   return (
     <Section title="Backup" isWide note={backup.state === "read" ? "as read from the archive" : undefined}>
       {backup.state === "read" ? (

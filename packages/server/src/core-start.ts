@@ -17,6 +17,8 @@ import type { NodePorts } from "./ports/node-ports.ts";
 export interface CoreSettings {
   /** Names of those in which this node differs from its cell. */
   readonly differing: readonly string[];
+  /** The cell has an archive, or this node does not know yet: it learns that only when its state is loaded. */
+  readonly mayArchive: boolean;
   readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
   /** What this node tells a cell that it wants to join. */
   readonly forJoining: string;

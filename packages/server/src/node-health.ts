@@ -31,10 +31,16 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
   const differing = [...new Set(others.flatMap(({ differingSettings = [] }) => differingSettings))].join(", ");
   const ofOthers = `The setting ${differing} of the cell does not fit ${names(others)}: quipu status there says why.`;
   return [
-    ...(isArchiveBehind(status) ? [archiveText(status)] : []),
+    ...(isArchiveBehind(status) || hasArchiveProblem(status) ? [archiveText(status)] : []),
     ...(settings?.warnings ?? []),
     ...(others.length === 0 ? [] : [ofOthers]),
   ];
+}
+
+/** A new cell that has no backup yet is making one. */
+function hasArchiveProblem({ archive }: NodeStatus): boolean {
+  if (archive === undefined || archive.problem === null) return false;
+  return archive.readAgoMs === null || archive.restorableUntilMs !== null;
 }
 
 function archiveText({ archive }: NodeStatus): string {

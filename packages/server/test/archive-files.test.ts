@@ -115,6 +115,7 @@ test("nothing beyond a gap counts, nor what another shard may lack", async () =>
   expect(await gap.since(backupOf(8), Infinity)).toEqual({
     later: undefined,
     problems: ["the changes of shard 0 from position 10 to 11 are missing"],
+    shards: new Set([0]),
   });
   const files = await archive("two", [[5, 40]], [reach, { shard: 1, position: 3, untilMs: cutMs + 20_000 }]);
   // A second less, because the clocks of two nodes may differ.
@@ -123,6 +124,7 @@ test("nothing beyond a gap counts, nor what another shard may lack", async () =>
   expect(await files.since(backupOf(8, 2), Infinity)).toEqual({
     later: undefined,
     problems: ["the changes of shard 1 at position 3 are missing"],
+    shards: new Set([0, 1]),
   });
 });
 
@@ -188,4 +190,33 @@ test("clocks may differ also between shards that were split after the backup", a
   const reaches = [0, 1].map((shard) => ({ shard, position: 40, untilMs: cutMs + 20_000 }));
   const files = await archive("split-margin", [[8, 40]], reaches);
   expect((await files.since(backupOf(8), Infinity)).later?.description.cutMs).toBe(cutMs + 19_000);
+});
+
+test("what a node has said under an earlier key matters only if the others know less", async () => {
+  const place = { blobs: new DirectoryStore(path.join(root, "new key")), cell: "7" };
+  const withKey = (letter: string): ArchiveFiles => new ArchiveFiles({ ...place, key: Buffer.from(letter.repeat(32)) });
+  await withKey("a")
+    .sink(1)
+    .reaches([{ shard: 0, position: 5, untilMs: cutMs - 1 }]);
+  const sink = withKey("b").sink(2);
+  await sink.write(0, { after: 8, end: 20 }, []);
+  await sink.reaches([{ shard: 0, position: 20, untilMs: cutMs + 5_000 }]);
+  expect((await withKey("b").since(backupOf(8), Infinity)).problems).toEqual([]);
+  await sink.write(0, { after: 20, end: 30 }, []);
+  expect((await withKey("b").since(backupOf(8), Infinity)).problems).toEqual([expect.stringContaining("reach/1")]);
+});
+
+test("a shard that has not been archived for long is a problem, and not the end of the archive", async () => {
+  const files = await archive(
+    "behind",
+    [[8, 40]],
+    [
+      { shard: 0, position: 40, untilMs: cutMs + 3_600_000 },
+      { shard: 1, position: 8, untilMs: cutMs + 5_000 },
+    ],
+  );
+  expect((await files.since(backupOf(8, 8), Infinity)).problems).toEqual([
+    "the changes of shard 1 after 2026-12-24T18:00:04.000Z are missing; others are archived until 2026-12-24T18:59:59.000Z",
+  ]);
+  expect((await files.since(backupOf(8, 8), cutMs + 4_000)).problems).toEqual([]);
 });

@@ -74,6 +74,15 @@ test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken fo
   await expect(openPlace(place)).rejects.toThrow("s3://BUCKET/PREFIX");
 });
 
+test("a moment whose form leaves room for a guess is refused, and a day alone begins at local midnight", () => {
+  for (const text of ["01.12.2026 18:00", "12/01/2026", "18", "backup 1", "2026-12-24 25:00"]) {
+    expect(parseMoment(text), text).toBeNaN();
+  }
+  expect(parseMoment("2026-12-24")).toBe(new Date(2026, 11, 24).getTime());
+  expect(parseMoment("2026-12-24 18:00")).toBe(new Date(2026, 11, 24, 18).getTime());
+  expect(parseMoment("2026-12-24 18:00:01.500+01:00")).toBe(Date.UTC(2026, 11, 24, 17, 0, 1, 500));
+});
+
 test("a day that its month does not have is no moment", () => {
   expect(parseMoment("2026-02-29 10:00")).toBeNaN();
   expect(parseMoment("2028-02-29T10:00:00Z")).toBe(Date.UTC(2028, 1, 29, 10));

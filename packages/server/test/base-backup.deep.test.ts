@@ -1,5 +1,5 @@
 /** A server with --archive makes sure that there is a backup of its own cell, with which its archive begins. */
-import { rmSync } from "node:fs";
+import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
@@ -257,4 +257,38 @@ test("a cell that was replaced says so, and its successor can be restored from t
   const third = await openNodeIn(path.join(root, "after both"));
   expect(await add(third, "key", 1n)).toBe(7n);
   await third.close();
+});
+
+test.each([
+  ["has fewer changes than", 0],
+  ["has more changes than", 10],
+])("an older copy of the data that %s the archive is not mixed into it", async (name, changes) => {
+  const [from, data, copy] = ["place", "data", "copy"].map((each) => path.join(root, `${name} ${each}`)) as [
+    string,
+    string,
+    string,
+  ];
+  const archive = { place: from, keyFile: undefined };
+  const first = await openNodeIn(data, { archive });
+  await archiveNow(first);
+  await until(async () => (await new BackupFiles(placeOf(from)).ids()).length === 1);
+  await first.close();
+  cpSync(data, copy, { recursive: true });
+  const second = await openNodeIn(data, { archive });
+  for (let count = 0; count < 5; count++) await add(second, "old", 1n);
+  await second.close();
+  const files = await placeOf(from).blobs.list("log/");
+
+  // Also after a restart.
+  for (let start = 0; start < 2; start++) {
+    const setBack = await openNodeIn(copy, { archive });
+    try {
+      for (let count = 0; count < changes; count++) await add(setBack, "new", 1n);
+      await archiveNow(setBack);
+      expect(setBack.status().archive?.problem).toContain("set back to an older copy");
+    } finally {
+      await setBack.close();
+    }
+  }
+  expect(await placeOf(from).blobs.list("log/")).toEqual(files);
 });

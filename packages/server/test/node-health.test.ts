@@ -263,6 +263,18 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
     /^The server accepts changes, but needs attention\. The archive is 61 s behind, .* 2001-09-09T01:46:40.000Z: the store is away/,
   ],
   [
+    "an archive that has just got a problem",
+    { settings: withArchive, archive: { ...archived, problem: "the cell was set back" } },
+    0,
+    /^The server accepts changes, but needs attention\. The archive is 7 s behind, .*: the cell was set back/,
+  ],
+  [
+    "a first backup in progress",
+    { settings: withArchive, archive: { ...archived, restorableUntilMs: null, problem: "no backup" } },
+    0,
+    /^The server is healthy/,
+  ],
+  [
     "an archive that was never reached",
     {
       settings: withArchive,

@@ -52,6 +52,7 @@ const status = {
 class World {
   readonly clock = new HandClock();
   looks = 0;
+  status = status;
   transactions: ReturnType<OpenTransactions["list"]> = [];
   readonly overviews: Overviews;
   readonly #replica: Awaited<ReturnType<typeof memoryReplica>>;
@@ -63,7 +64,7 @@ class World {
       watched: () => undefined,
       status: () => {
         this.looks++;
-        return status;
+        return this.status;
       },
       transactions: () => ({ list: () => this.transactions, resolve: () => Promise.resolve() }),
       clock: this.clock,
@@ -187,4 +188,21 @@ test("admins see transactions that should have ended, and only those", async () 
 
 test("the page offers every engine that a cell can use", () => {
   expect(["local", ...cellEngines]).toEqual(engineNames);
+});
+
+const archived = { lagMs: 61_000, restorableUntilMs: 2_000, lastBackupMs: 1_000, readAgoMs: 0, problem: null };
+const settings = { values: { archive: "/backups" }, warnings: [] };
+
+test.each<[Partial<NodeStatus>, Overview["backup"]]>([
+  [{}, { state: "off" }],
+  [{ settings }, { state: "unknown" }],
+  [{ settings, archive: { ...archived, readAgoMs: null } }, { state: "unknown" }],
+  [
+    { settings, archive: archived },
+    { state: "read", restorableUntilMs: 2_000, lastBackupMs: 1_000, isBehind: true },
+  ],
+])("the page shows only what the node has read from the archive: %#", async (change, backup) => {
+  const world = await World.open();
+  world.status = { ...status, ...change };
+  expect(sections(world.overviews.open(everyone)).backup).toEqual(backup);
 });

@@ -142,3 +142,14 @@ test("without an archive, a restore to a moment names the backup before it", asy
   const [, backup = ""] = /use --backup (\S+) without --at/.exec(String(error)) ?? [];
   expect(await chosenFrom(filled, { backup })).toBe(`1 ${momentOf(0)}`);
 });
+
+test("if a cell was set back to an older copy, the operator chooses between its two histories", async () => {
+  const filled = await placeOf("set back", [
+    { cell: "1", from: 0, position: 900 },
+    { cell: "1", from: 5, position: 600 },
+  ]);
+  const [before, after] = filled.ids as [string, string];
+  await expect(chosenFrom(filled)).rejects.toThrow(new RegExp(`--backup ${before}.*--backup ${after}`, "s"));
+  await expect(chosenFrom(filled, { cell: "1" })).rejects.toThrow("both histories");
+  expect(await chosenFrom(filled, { backup: after })).toBe(`1 ${momentOf(5)}`);
+});

@@ -7,7 +7,7 @@ import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
-import { runRemove } from "../src/cli/run-backup.ts";
+import { runRemove, runVerify } from "../src/cli/run-backup.ts";
 import { runRestore } from "../src/cli/run-restore.ts";
 import { temporaryDirectory } from "./temporary.ts";
 import { add, printedBy, secondMs, WrittenCell } from "./written-cell.ts";
@@ -149,16 +149,20 @@ test("a restore names the users that it brings back, and warns of what was taken
     };
   };
   const users = (...all: readonly object[]): Command => set(systemDatabase, "users", JSON.stringify(all));
+  const restricted = { write: [], limits: { keys: 10 }, sessionsEndedAtMs: secondMs(20) };
   const cell = new WrittenCell(from);
   cell.apply(0, users(user("fired"), user("leaked"), user("same"), user("wide")));
   const backup = await cell.backUp();
   await cell.archive(10, add("a", 1));
-  await cell.archive(20, users(user("leaked", { tokenHashes: ["new"] }), user("same"), user("wide", { write: [] })));
+  await cell.archive(20, users(user("leaked", { tokenHashes: ["new"] }), user("same"), user("wide", restricted)));
   const notes = [
     expect.stringContaining("fired, leaked, same, wide."),
     expect.stringContaining("are back: fired."),
     expect.stringContaining("revoked after this moment: leaked."),
     expect.stringContaining("earlier rights again: wide."),
+    expect.stringContaining("earlier limits again: wide."),
+    expect.stringContaining("ended after this moment: wide."),
+    expect.stringContaining("--bind 127.0.0.1"),
   ];
   expect(await restore(from, { at: secondMs(15) })).toMatchObject({ notes });
   expect(await restore(from, { backup, skip: 0 })).toMatchObject({ notes });
@@ -229,4 +233,58 @@ test("fencing tokens go on above those of a cell that was restored from the same
     restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later),
   );
   expect(token).toBeGreaterThan(first.machine.highestToken);
+});
+
+test("changes of the first minute after an outage are not taken for earlier ones", async () => {
+  const from = path.join(root, "outage");
+  const cell = new WrittenCell(from);
+  cell.apply(0, add("a", 1));
+  await cell.backUp();
+  await cell.archive(10, add("b", 1));
+  // The server was off for an hour.
+  cell.clockAhead = 3_600;
+  await cell.archive(20, add("c", 1));
+  await cell.archive(30, add("d", 1));
+  cell.clockAhead = 0;
+  await cell.archive(3_700, add("e", 1));
+  const before = (second: number): string => `use --at ${new Date(secondMs(second) - 1).toISOString()} --log-time`;
+  await expect(restore(from, { at: secondMs(1_800) })).rejects.toThrow(before(20));
+  await expect(restore(from, { at: secondMs(3_625) })).rejects.toThrow(before(30));
+  expect(await restore(from, { at: secondMs(30) - 1, logTime: true })).toMatchObject({ keys: 3 });
+  expect(await restore(from, { at: secondMs(3_650) })).toMatchObject({ keys: 4 });
+});
+
+test("a clock that was wrong at a start keeps no later moment from being restored", async () => {
+  const from = path.join(root, "wrong clock");
+  const cell = new WrittenCell(from);
+  cell.apply(0, add("a", 1));
+  await cell.backUp();
+  cell.clockAhead = 86_400;
+  await cell.archive(10, add("b", 1));
+  cell.clockAhead = 0;
+  await cell.archive(20, add("c", 1));
+  expect(await restore(from, { at: secondMs(20) })).toMatchObject({ keys: 3 });
+});
+
+test("the moment of a backup can be restored, also if nothing is archived after it", async () => {
+  const from = path.join(root, "only a backup");
+  const cell = new WrittenCell(from);
+  cell.apply(7, add("a", 1));
+  await cell.backUp();
+  expect(await restore(from, { at: secondMs(7) })).toMatchObject({ keys: 1 });
+});
+
+test("verify warns like restore of an archive that anybody may have written", async () => {
+  const from = path.join(root, "forged");
+  const keyFile = path.join(root, "forged-key");
+  const cell = new WrittenCell(from);
+  cell.key = Buffer.from("k".repeat(32));
+  writeFileSync(keyFile, cell.key, { mode: 0o600 });
+  cell.apply(0, add("a", 1));
+  await cell.backUp();
+  cell.key = undefined;
+  await cell.archive(10, add("a", 1_000));
+  const warning = "2 of the archive's files are not encrypted";
+  expect(await restoreText(from, { keyFile })).toContain(warning);
+  expect(await printedBy(() => runVerify(undefined, { from, keyFile, output: "table" }))).toContain(warning);
 });

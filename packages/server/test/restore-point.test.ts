@@ -51,7 +51,8 @@ test("the moment follows the archive, and stands still when a shard is not archi
   };
 
   await backUp("8", cutMs + 500_000);
-  const watch = new RestorePointWatch(place, "7", { setTimer, monotonicMs: () => nowMs });
+  const shards = [0, 1];
+  const watch = new RestorePointWatch(place, { id: "7", shards: () => shards }, { setTimer, monotonicMs: () => nowMs });
   onTestFinished(() => watch.close());
   await watch.first;
   expect(watch.point).toMatchObject({ restorableMs: undefined, problem: expect.stringContaining("no backup") });
@@ -74,8 +75,19 @@ test("the moment follows the archive, and stands still when a shard is not archi
   await readAgain();
   expect(watch).toMatchObject({ point: { restorableMs: cutMs + 10_000, problem: "the store is away" }, ageMs: 5_000 });
 
-  await archive(0, 20, 22, cutMs + 20_000);
+  // A restore would end before the split.
+  shards.push(2);
+  await archive(0, 12, 13, cutMs + 15_000);
   await readAgain();
-  expect(watch.point?.problem).toBe("the changes of shard 0 from position 13 to 20 are missing");
-  expect(watch.stalledMs).toBe(10_000);
+  expect(watch.point).toMatchObject({ restorableMs: cutMs + 10_000, problem: expect.stringContaining("new shard 2") });
+
+  // The moment advances, but a restore would refuse to go there without --at.
+  await archive(2, 2 ** 36, 2 ** 36 + 1, cutMs + 15_000);
+  await new ArchiveFiles({ ...place, cell: "7" }).sink(9).write(0, { after: 20, end: 22 }, []);
+  await readAgain();
+  expect(watch.point).toMatchObject({
+    restorableMs: cutMs + 15_000,
+    problem: "the changes of shard 0 from position 14 to 20 are missing",
+  });
+  expect(watch.stalledMs).toBe(15_000);
 });

@@ -169,3 +169,14 @@ test.each([new QuipuError("BACKUP_PLACE_UNUSABLE", "the store does not know the 
     expect(await world.positions()).toEqual([10]);
   },
 );
+
+test("a cell that was set back to an older copy keeps its fresh backups, and gets them no more often", async () => {
+  const world = new World();
+  world.position = 1_000;
+  await world.runHours(6);
+  world.position = 0;
+  await world.runHours(6);
+  expect(await world.positions()).toEqual([20, 30, 40, 50, 60]);
+  world.nowMs -= 1_000;
+  expect(await world.schedule.step()).toBe(1_000);
+});

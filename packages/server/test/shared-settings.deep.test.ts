@@ -1,5 +1,5 @@
 /** Whole nodes take over the settings of their cell, or are refused. */
-import { writeFileSync } from "node:fs";
+import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import path from "node:path";
@@ -105,7 +105,7 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   // What the status names can be restored.
   const at = first.status().archive?.restorableUntilMs ?? 0;
   const place = { blobs: new DirectoryStore(archive), key: Buffer.from("k".repeat(64)) };
-  await new RestoreChoice(place, { from: archive, at: at }).use(({ backup }) => {
+  await new RestoreChoice(place, { from: archive, at }).use(({ backup }) => {
     expect(backup.description.cutMs).toBeGreaterThanOrEqual(at);
     return restoreInto({ data: path.join(root, "restored"), skip: 0 }, backup);
   });
@@ -147,6 +147,49 @@ test("a change reaches a node that runs, and its open connections; at its next s
   await expect(start("a2", ofSecond)).rejects.toThrow("no --admin-secret-file");
   expect((await start("a2", { ...ofSecond, ...login })).status().settings?.warnings).toEqual([]);
 }, 120_000);
+
+test("a node that has the archive only from its cell keeps its log from the start", async () => {
+  const [flags] = await cellFlags();
+  const [archive, keyFile] = [path.join(root, "kept archive"), path.join(root, "kept key")];
+  writeFileSync(keyFile, "k".repeat(64), { mode: 0o600 });
+  const withKey = { ...flags, "archive-key-file": keyFile };
+  const first = await start("k1", { ...withKey, archive, "checkpoint-seconds": 3_600 });
+  const archiveNow = async (node: QuipuNode): Promise<string> =>
+    await (await fetch(`${httpOf(node)}/v1/counters/a/history`)).text();
+  await archiveNow(first);
+  await expect.poll(() => new DirectoryStore(archive).list("backups/"), patience).toHaveLength(1);
+  // The place goes away, and the node crashes with a change that is not archived.
+  renameSync(archive, `${archive} away`);
+  writeFileSync(archive, "");
+  await (
+    await connectTo(first)
+  )("INCR a");
+  cpSync(path.join(root, "k1"), path.join(root, "k1 crashed"), { recursive: true });
+  await first.close();
+  rmSync(archive);
+  renameSync(`${archive} away`, archive);
+
+  // This start writes a checkpoint before an archiver runs.
+  await expect(start("k1 crashed", flags)).rejects.toThrow("no --archive-key-file");
+  const again = await start("k1 crashed", withKey);
+  await archiveNow(again);
+  expect(await (await fetch(`${httpOf(again)}/metrics`)).text()).toContain("\nquipu_archive_gaps_total 0\n");
+}, 120_000);
+
+test("a node without credentials for the bucket of its cell is refused", async () => {
+  const [flags] = await cellFlags();
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const nothing = path.join(root, "no such file");
+  const environment = {
+    ...{ AWS_ENDPOINT_URL: `http://127.0.0.1:${await freePort()}`, AWS_EC2_METADATA_DISABLED: "true" },
+    ...{ AWS_SHARED_CREDENTIALS_FILE: nothing, AWS_CONFIG_FILE: nothing, AWS_PROFILE: undefined },
+    ...{ AWS_ACCESS_KEY_ID: "id", AWS_SECRET_ACCESS_KEY: "secret" },
+  };
+  for (const [name, value] of Object.entries(environment)) vi.stubEnv(name, value);
+  await (await start("s1", { ...flags, archive: "s3://bucket/shop" })).close();
+  vi.stubEnv("AWS_ACCESS_KEY_ID", undefined);
+  await expect(start("s1", flags)).rejects.toThrow(/s3:\/\/bucket\/shop.*set AWS_ACCESS_KEY_ID/);
+});
 
 test("a node without certificates is refused by a cell with TLS", async () => {
   const [ofFirst, ofSecond] = await cellFlags();

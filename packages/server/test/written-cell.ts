@@ -24,6 +24,8 @@ export async function* chunksOf(...chunks: readonly Uint8Array[]): AsyncGenerato
 export class WrittenCell {
   /** For what is stored from now on. */
   key: Uint8Array | undefined;
+  /** By so many seconds the clock in the next records is ahead of their log time, as after a start. */
+  clockAhead = 0;
   readonly #blobs: DirectoryStore;
   readonly machine: CounterMachine = new CounterMachine();
 
@@ -39,7 +41,8 @@ export class WrittenCell {
     const builder = new RecordBuilder();
     for (const command of commands) builder.command(command);
     const position = lsn(this.machine.appliedLsn + 1);
-    const record = builder.finish({ node: 1, incarnation: 1, number: position }, secondMs(second));
+    const clockMs = this.clockAhead === 0 ? 0 : secondMs(second + this.clockAhead);
+    const record = builder.finish({ node: 1, incarnation: 1, number: position }, secondMs(second), undefined, clockMs);
     this.machine.apply(position, record);
     return record;
   }

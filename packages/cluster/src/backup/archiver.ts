@@ -5,6 +5,7 @@
  * keeps its log until it has read in the archive that the records are there, and stores what stays missing. Pieces may overlap.
  */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
+import { readRecordId } from "@quipu/counters";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";
 import { isLogBeginning } from "../cell/log-beginning.ts";
@@ -24,11 +25,25 @@ export interface ArchiveReach {
   readonly isPassed?: boolean | undefined;
   /** What no replica needs to keep any more, as far as the node knows: it is archived, or has been reported as a gap. */
   readonly ranges?: readonly ArchivedPiece[] | undefined;
+  /** The last record that the node has stored. The sink adds it. */
+  readonly last?: RecordTag | undefined;
+}
+
+/** Tells a record from any other one that a copy of the same log may have at its position. */
+export interface RecordTag {
+  readonly position: number;
+  readonly tag: string;
+}
+
+function tagOf(position: number, record: Uint8Array): RecordTag {
+  const id = readRecordId(record);
+  return { position, tag: [id?.node, id?.incarnation, id?.number, id?.stampMs].join() };
 }
 
 /** Rejects if the place cannot be reached; it is tried again. */
 export interface ArchiveSink {
-  write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void>;
+  /** `last`: of the last record in the chunks, for {@link ArchiveReach.last}. */
+  write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[], last?: RecordTag): Promise<void>;
   /** What the node has said of other shards before stays true. */
   reaches(reaches: readonly ArchiveReach[]): Promise<void>;
 }
@@ -78,6 +93,11 @@ const confirmMsMax = 1_000;
 const readMsMax = 5_000;
 /** A move asks twice a second whether a replica may go. After a longer pause, it is another move. */
 const askedAgainMsMax = 2_000;
+/**
+ * After a restart, the time of a log goes on from its last record (decision 0025), and a restore cannot go beyond the time of any shard. So an idle
+ * log gets an empty record this often.
+ */
+const idleMsMax = 20_000;
 /** Records in memory at a time. */
 const pieceBytesMax = 8 * 1024 * 1024;
 
@@ -93,6 +113,8 @@ interface Progress {
   appliedAtLook: number;
   /** This node led the shard in its last round. */
   hasLed: boolean;
+  /** The log is the one that the archive has, and not an older copy that has gone on in another way. */
+  isSameLog?: boolean;
   /** Everything that was acknowledged before this time is applied here. */
   confirmedMs?: number;
   /** Records up to `upTo` are missing, and the leader waits for other replicas to store them. */
@@ -242,8 +264,9 @@ export class LogArchiver {
     const { shards, leads, catchUp } = this.#options;
     const led = [...shards.entries()].flatMap(([shard, { isServing, parts }]) => {
       const replica = leads(shard) && isServing ? parts.replica : undefined;
-      return replica === undefined ? [] : [{ shard, nowMs: replica.stampNowMs() }];
+      return replica === undefined ? [] : [{ shard, replica, nowMs: replica.stampNowMs() }];
     });
+    for (const { replica, nowMs } of led) if (nowMs - replica.machine.logTimeMs > idleMsMax) replica.moveTime();
     let unconfirmed = led.length;
     const confirmed = led.map(async ({ shard, nowMs }) => {
       await catchUp(shard);
@@ -287,8 +310,19 @@ export class LogArchiver {
     if (!isDue && (round.kind !== "look" || applied.position <= progress.kept.position)) return;
     if (!isLeader || !hasLed || progress.awaited !== undefined) {
       round.said ??= await sink.readReaches();
-      const said = round.said.flatMap((reach) => (reach.shard === shard ? (reach.ranges ?? []) : []));
-      progress.ranges = mergeRanges([...progress.ranges, ...said]);
+      const said = round.said.filter((reach) => reach.shard === shard);
+      const [last] = said.flatMap((reach) => reach.last ?? []).sort((left, right) => right.position - left.position);
+      progress.isSameLog ||= last === undefined || (await this.#compare(shard, last, isLeader));
+      if (isLeader && !progress.isSameLog) {
+        round.isComplete = false;
+        return;
+      }
+      // A follower that is behind keeps the record with which it compares later.
+      const endMax = progress.isSameLog ? Infinity : applied.position;
+      const ranges = said
+        .flatMap((reach) => reach.ranges ?? [])
+        .flatMap(({ after, end }) => (after > endMax ? [] : [{ after, end: Math.min(end, endMax) }]));
+      progress.ranges = mergeRanges([...progress.ranges, ...ranges]);
     }
     const missing = firstMissing(progress.ranges, 0);
     progress.appliedAtLook = applied.position;
@@ -311,6 +345,29 @@ export class LogArchiver {
     this.#unsaid.set(shard, { shard, position: applied.position, untilMs, ranges });
   }
 
+  /**
+   * If the disks of all nodes were set back, or the service that stores the log, the log goes on with other records than the archive has. A restore
+   * would then mix the two. Rejects in that case, and resolves to false if this replica cannot know yet.
+   */
+  async #compare(shard: number, { position, tag }: RecordTag, isLeader: boolean): Promise<boolean> {
+    const { logOf, catchUp, clock } = this.#options;
+    const isApplied = (): boolean => position <= (this.#appliedOf(shard)?.position ?? 0);
+    if (!isApplied()) {
+      let isConfirmed = false;
+      const confirm = (): void => void (isConfirmed = true);
+      if (isLeader) await this.#within(confirmMsMax, Promise.allSettled([catchUp(shard).then(confirm)]));
+      if (!isConfirmed) return false;
+      if (!isApplied()) throw setBack(shard, position);
+    }
+    const read = await readSome(logOf(shard), position, lsn(position), 1, { clock, msMax: readMsMax });
+    if (read === undefined) return false;
+    const [delivery] = read.deliveries;
+    // If the log is trimmed beyond the archive, there is a gap between the two, and a new backup follows.
+    if (delivery === undefined) return true;
+    if (tagOf(position, delivery.records[position - delivery.first] ?? new Uint8Array()).tag === tag) return true;
+    throw setBack(shard, position);
+  }
+
   /** Stores the records up to `upTo` that the log has and the archive lacks. Resolves to false if the log does not deliver them. */
   async #storeMissing(shard: number, upTo: number, isLeader: boolean): Promise<boolean> {
     const { shards, logOf, sink, clock } = this.#options;
@@ -325,7 +382,7 @@ export class LogArchiver {
       if (last === undefined) {
         const piece = chunksOf(read.deliveries, end, (at, record) => shards.markVoided(shard, at, record));
         last = piece.last;
-        await sink.write(shard, { after, end: last }, piece.chunks);
+        await sink.write(shard, { after, end: last }, piece.chunks, piece.tag);
         if (this.#isGivenUp) throw new QuipuError("SHUTTING_DOWN", "the server is stopping");
         note({ after, end: last });
       } else if (after === 0 && isLogBeginning(last)) note({ after, end: last });
@@ -368,23 +425,34 @@ export class LogArchiver {
   }
 }
 
+function setBack(shard: number, position: number): QuipuError {
+  return new QuipuError(
+    "INVALID_CONFIGURATION",
+    `the data of this cell was set back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cell lacks. ` +
+      "Nothing is archived, because a restore would mix the two. To get these changes back, use quipu restore. " +
+      "To go on without them, restart a node with another place in --archive, and --change-settings archive",
+  );
+}
+
 /** The records up to `end`. `last`: up to where none is missing. */
 function chunksOf(
   deliveries: LogPiece["deliveries"],
   end: number,
   markVoided: (position: number, record: Uint8Array) => Uint8Array,
-): { readonly last: number; readonly chunks: readonly Uint8Array[] } {
+): { readonly last: number; readonly tag: RecordTag | undefined; readonly chunks: readonly Uint8Array[] } {
   const chunks: Uint8Array[] = [];
   const chunk = new ChunkBuilder();
   let last = 0;
+  let stored: readonly [position: number, record: Uint8Array] | undefined;
   for (const { first, records } of deliveries) {
     for (const [index, record] of records.entries()) {
       last = Math.min(first + index, end);
       if (first + index > end) break;
+      stored = [last, record];
       chunk.record(lsn(last), markVoided(last, record));
       if (chunk.isFull) chunks.push(chunk.take());
     }
   }
   if (!chunk.isEmpty) chunks.push(chunk.take());
-  return { last, chunks };
+  return { last, tag: stored && tagOf(...stored), chunks };
 }

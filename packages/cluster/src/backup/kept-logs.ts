@@ -22,9 +22,13 @@ export class KeptLogs {
   #newLately = 0;
   /** By shard, the position from which a replica cell has read lately. */
   readonly #lately = new Map<number, number>();
-  /** The archive needs the logs of new shards from their beginning. */
-  keepsNew = false;
+  readonly #isArchived: () => boolean;
   readonly #kept = new Map<number, Set<KeptLog>>();
+
+  /** `isArchived`: an archive needs the logs of new shards from their beginning. */
+  constructor(isArchived: () => boolean) {
+    this.#isArchived = isArchived;
+  }
 
   /** Ends when the returned function is called. */
   add(shard: number, position: number, recordBytesBefore: number): () => void {
@@ -50,7 +54,7 @@ export class KeptLogs {
 
   /** Up to where the log of the shard may be trimmed. Who is too slow finds a gap. */
   limitOf(shard: number, recordBytes: number): number {
-    if ((this.keepsNew || this.#newLately > 0) && !this.#kept.has(shard))
+    if ((this.#isArchived() || this.#newLately > 0) && !this.#kept.has(shard))
       return recordBytes > defaultSnapshotSettings.heldLogBytesMax ? Infinity : 0;
     let limit = Infinity;
     for (const { position, recordBytesBefore } of this.#kept.get(shard) ?? []) {

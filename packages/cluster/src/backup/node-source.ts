@@ -39,6 +39,11 @@ export class NodeBackupSource implements FollowedCell {
     return this.#options.cell;
   }
 
+  /** The numbers of all shards of the cell, also of those on other nodes. */
+  get shards(): readonly number[] {
+    return this.#options.shards.map.shards;
+  }
+
   /** Archives the logs from now on, until it is closed. */
   archive(options: Omit<LogArchiverOptions, keyof NodeBackupOptions | "catchUp">): LogArchiver {
     return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });

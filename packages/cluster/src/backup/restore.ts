@@ -18,7 +18,7 @@ import { putStateHash } from "../state-keys.ts";
 import { hasState } from "../state-store.ts";
 import type { LaterBackup, StoredBackup } from "./backup.ts";
 import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
-import { givenOutBy, restoreMachines, type Skipped } from "./restored-machine.ts";
+import { givenOutBy, type LateByClock, restoreMachines, type Skipped } from "./restored-machine.ts";
 
 /** Entries in one batch: some megabytes. */
 const batchEntries = 20_000;
@@ -51,6 +51,8 @@ export interface RestoreReport {
   readonly shards: number;
   readonly keys: number;
   readonly skipped: readonly Skipped[];
+  /** The first such change of each shard that has one. */
+  readonly lateByClock: readonly LateByClock[];
 }
 
 /** Rejects with INVALID_CONFIGURATION if the directory is not empty, and with BACKUP_CORRUPT. */
@@ -68,6 +70,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const ageMs = Math.max(0, nowMs - cutMs);
   const positions = new Map<number, Lsn>();
   const skipped: Skipped[] = [];
+  const lateByClock: LateByClock[] = [];
   // Also if the backup has no rule ONLYUP: it may have come later.
   const later = await givenOutBy(options.later ?? [], clock);
   let keys = 0;
@@ -92,6 +95,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
     for await (const restored of restoreMachines(ofShard)) {
       const { machine, writer, split } = restored;
       for (const each of restored.skipped) skipped.push(each);
+      if (restored.lateByClock !== undefined) lateByClock.push(restored.lateByClock);
       if (split !== undefined) map = withSplit(map, split, plan);
       await divideShard(restored.shard, machine, writer, { plan, founder, clock, done });
     }
@@ -111,7 +115,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
     startsAfter: positions.get(0) ?? 0,
     ...(map.shards.length === 1 ? {} : { shards: ofSeveral }),
   });
-  return { cell, cutMs, shards: map.shards.length, keys, skipped };
+  return { cell, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
 }
 
 async function found(disk: Disk, identity: Parameters<IdentityRegister["store"]>[0]): Promise<void> {

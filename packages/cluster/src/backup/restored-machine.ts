@@ -70,6 +70,12 @@ export interface RestoredMachinesOptions {
   readonly mutation?: BackupMutation | undefined;
 }
 
+/** A change with a log time before the cut, which the clock of its writer dates after it: log time was behind after a start (decision 0025). */
+export interface LateByClock {
+  readonly logTimeMs: number;
+  readonly clockMs: number;
+}
+
 export interface RestoredMachine {
   readonly shard: number;
   readonly machine: CounterMachine;
@@ -78,6 +84,8 @@ export interface RestoredMachine {
   readonly skipped: readonly Skipped[];
   /** Undefined: the backup has its state. Otherwise, this split made the shard later. */
   readonly split: ShardSplit | undefined;
+  /** The first such change in the state. */
+  readonly lateByClock: LateByClock | undefined;
 }
 
 /**
@@ -89,7 +97,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
   const { cutMs } = backup.description;
   const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
   let withOwnLog: Numbers | undefined;
-  for await (const { shard, split, machine, late, mayHaveLateNumbers } of replayed(options, upToMs)) {
+  for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
     if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
     const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
     if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
@@ -106,7 +114,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     }
     const slots = machine.slots ?? fromStoredMap(backup.description.map).slotsOf(shard);
     const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots }) : [];
-    yield { shard, machine, writer, skipped, split };
+    yield { shard, machine, writer, skipped, split, lateByClock };
   }
 }
 
@@ -239,6 +247,7 @@ interface Replayed {
   readonly late: readonly FinishCommand[];
   /** The log goes on after the cut, and a rule ONLYUP may hold there. */
   readonly mayHaveLateNumbers: boolean;
+  readonly lateByClock: LateByClock | undefined;
 }
 
 /** Applies the log up to the cut. `born` gets the shards that are split from this one. */
@@ -252,6 +261,7 @@ async function replay(
   const late: FinishCommand[] = [];
   let isBefore = true;
   let hasLateRule = false;
+  let lateByClock: LateByClock | undefined;
   let next = machine.appliedLsn + 1;
   for (let piece = 0; piece < logPieces; piece++) {
     for await (const chunk of backup.read(logName(shard, piece))) {
@@ -259,8 +269,11 @@ async function replay(
         // Pieces of an archive may overlap.
         if (position < next) continue;
         next = position + 1;
-        understoodHeader(position, record, machine);
+        const { stampMs, clockMs, commandCount } = understoodHeader(position, record, machine);
         if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
+        // If a later record is within the cut by every clock, an earlier clock was wrong.
+        if (isBefore && clockMs <= cutMs) lateByClock = undefined;
+        else if (isBefore && commandCount > 0) lateByClock ??= { logTimeMs: stampMs, clockMs };
         if (!isBefore) {
           const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
           late.push(...finishes);
@@ -272,7 +285,7 @@ async function replay(
   }
   const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
   // A list of rules may be among the commands that wait for a transaction.
-  return { late, mayHaveLateNumbers: !isBefore && (hasRule || hasLateRule || machine.hasWaiting) };
+  return { late, lateByClock, mayHaveLateNumbers: !isBefore && (hasRule || hasLateRule || machine.hasWaiting) };
 }
 
 /** The new shard, after a split. */

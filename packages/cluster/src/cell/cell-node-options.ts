@@ -90,8 +90,8 @@ export interface NodeOptions {
   readonly replicas?: number;
   /** Engines beside those that every cell has: external services, by name. */
   readonly engines?: Readonly<Record<string, LogletEngine>>;
-  /** The owner archives the logs as soon as the node serves. They are kept until then. */
-  readonly isArchived?: boolean;
+  /** Whether the owner may archive the logs as soon as the node serves. They are kept until then. */
+  readonly isArchived?: () => boolean;
   /** For snapshots beside a log that a service keeps for fewer than three nodes; undefined: there are none. */
   readonly serviceOf?: ServiceOf;
   /** For people: a service that keeps a log is away, and is waited for. */

@@ -117,7 +117,7 @@ export class CellNode {
   async #startInCell(options: CellNodeOptions & CellMember): Promise<void> {
     for (let setBack: SetBack | undefined; ;) {
       const mayDrop = (shard: number, upTo: number): boolean =>
-        this.#shards?.mayDrop(shard, upTo) ?? options.isArchived !== true;
+        this.#shards?.mayDrop(shard, upTo) ?? options.isArchived?.() !== true;
       const opening = openCellLog({ ...cellLogOptions(options, () => this.#isStopped), mayDrop });
       this.#opening = opening;
       const log = await opening;

@@ -38,8 +38,8 @@ export interface NodeShardsOptions {
   readonly takesPart: (shard: number) => boolean;
   /** Serve the clients of this node that use a shard whose replicas are on other nodes. */
   readonly guests: Pick<Guests, "of" | "find" | "commandsAnswered">;
-  /** An archiver will come when the node serves. Until then, all logs are kept for it. */
-  readonly isArchived?: boolean | undefined;
+  /** Whether an archiver may come when the node serves. Until then, all logs are kept for it. */
+  readonly isArchived?: (() => boolean) | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** Tests only. */
   readonly mutation?: CellMutation | undefined;
@@ -62,7 +62,7 @@ export class NodeShards implements ShardSet {
   readonly #arriving: Set<number> = new Set();
   /** By shard whose replica the node waits for before it serves: ends the waiting. */
   readonly #awaited: Map<number, () => void> = new Map();
-  readonly #keptLogs = new KeptLogs();
+  readonly #keptLogs = new KeptLogs(() => this.#archiver !== undefined || this.#options.isArchived?.() === true);
   #archiver: ArchiveNeeds | undefined;
   /** When the node began to serve. */
   #startedMs = Infinity;
@@ -71,7 +71,6 @@ export class NodeShards implements ShardSet {
   constructor(options: NodeShardsOptions) {
     this.#options = options;
     const { map, logs, store, common } = options;
-    this.#keptLogs.keepsNew = options.isArchived === true;
     this.#stores = new ShardStores(store);
     this.#splits = new NodeSplits({
       map,
@@ -328,7 +327,6 @@ export class NodeShards implements ShardSet {
   /** From now on, the log of each shard is kept whole until the archiver calls {@link keepLog} for it. */
   archiveWith(archiver: ArchiveNeeds): void {
     this.#archiver = archiver;
-    this.#keptLogs.keepsNew = true;
   }
 
   /** Whether the archive can do without a sealed segment of the log that ends at `upTo`. */
@@ -343,7 +341,7 @@ export class NodeShards implements ShardSet {
 
   get #awaitsArchiver(): boolean {
     const { isArchived, common } = this.#options;
-    return isArchived === true && common.clock.monotonicMs() - this.#startedMs < archiverMsMax;
+    return isArchived?.() === true && common.clock.monotonicMs() - this.#startedMs < archiverMsMax;
   }
 
   /** Records above `position` are not trimmed until the returned function is called, or they are too many. */

@@ -5,7 +5,7 @@ import { PlacedCell } from "../placed-cell.ts";
 import { MemoryPlace, sourceOf } from "./memory-backup.ts";
 
 async function archivedCell(initialEngine: string): Promise<[PlacedCell, MemoryPlace]> {
-  const cell = new PlacedCell(3, { shards: 2, initialEngine, isArchived: true });
+  const cell = new PlacedCell(3, { shards: 2, initialEngine, isArchived: () => true });
   await cell.startAll();
   const place = new MemoryPlace();
   for (const { number, up } of cell.hosts) sourceOf(cell, number, (shard) => up.leads(shard)).archive(place.of(number));
@@ -47,7 +47,7 @@ test("the old replica stays while the place is away", async () => {
 });
 
 test("a move ends in spite of a place that stays away, and the gap is reported when it is back", async () => {
-  const cell = new PlacedCell(2, { shards: 2, isArchived: true });
+  const cell = new PlacedCell(2, { shards: 2, isArchived: () => true });
   await cell.startAll();
   const place = new MemoryPlace();
   const times = { intervalMs: 500, gapMs: 2_000, handOverMs: 2_000 };

@@ -74,6 +74,20 @@ describe("the archive", () => {
     expect(sink.gaps).toBe(0);
   });
 
+  test("does not go back in time after a restart, although the log was idle for long", async () => {
+    const cell = new TestCell(1);
+    await cell.startAll();
+    const [before, after] = [new MemoryArchive(), new MemoryArchive()];
+    archiveOf(cell, 1, before);
+    await addSome(cell, 1);
+    await cell.run(90_000);
+    cell.crash(1);
+    await cell.startAll();
+    archiveOf(cell, 1, after);
+    await cell.run(6_000);
+    expect(after.untilMs).toBeGreaterThanOrEqual(before.untilMs);
+  });
+
   test("goes on after an error that nobody expects", async () => {
     const cell = new TestCell(1);
     await cell.startAll();

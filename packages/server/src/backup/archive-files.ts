@@ -4,7 +4,7 @@
  *     log/CELL/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
  *     log/CELL/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
  */
-import type { ArchiveReach, Chunks, SharedArchive, StoredBackup } from "@quipu/cluster";
+import type { ArchiveReach, Chunks, RecordTag, SharedArchive, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";
@@ -17,6 +17,9 @@ const piecePattern = /\/shard-(\d+)\/(\d{16})-(\d{16})$/;
 
 /** Clocks within a cell differ by less. What another shard has written by then may rely on records that are not archived here. */
 const clockDifferenceMsMax = 1_000;
+
+/** Nodes archive every five seconds. A shard that is further behind the others is not archived any more. */
+const behindMsMax = 60_000;
 
 /**
  * Pieces are asked for at the same time, because a store may take 50 ms for each, and a server writes 17,000 of them in a day. The S3 client has
@@ -36,6 +39,7 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
     untilMs: count,
     isPassed: z.boolean().optional(),
     ranges: z.array(z.object({ after: count, end: count })).optional(),
+    last: z.object({ position: count, tag: z.string() }).optional(),
   }),
 );
 
@@ -53,6 +57,8 @@ export interface ArchivedSince {
   readonly later: StoredBackup | undefined;
   /** What is missing or damaged. The changes after it are of no use. */
   readonly problems: readonly string[];
+  /** Those of which the backup or the archive has anything. */
+  readonly shards: ReadonlySet<number>;
 }
 
 export class ArchiveFiles {
@@ -84,15 +90,19 @@ export class ArchiveFiles {
   sink(member: number): SharedArchive {
     // By shard, also of those that it led once: perhaps no other node has said anything of them yet.
     let said: Map<number, ArchiveReach> | undefined;
+    const stored = new Map<number, RecordTag>();
     return {
-      write: async (shard, { after, end }, chunks) => {
+      write: async (shard, { after, end }, chunks, last) => {
         const position = (number: number): string => String(number).padStart(positionDigits, "0");
         await this.#put(`${this.#prefix}shard-${shard}/${position(after)}-${position(end)}`, chunks);
+        if (last !== undefined && last.position > (stored.get(shard)?.position ?? 0)) stored.set(shard, last);
       },
       reaches: async (reaches) => {
         if (reaches.length === 0) return;
         said ??= await this.#saidBefore(this.#reachName(member));
-        for (const reach of reaches) said.set(reach.shard, reach);
+        for (const reach of reaches) {
+          said.set(reach.shard, { ...reach, last: stored.get(reach.shard) ?? said.get(reach.shard)?.last });
+        }
         await this.#put(this.#reachName(member), [Buffer.from(JSON.stringify([...said.values()]))]);
       },
       readReaches: () => this.#reaches(),
@@ -187,7 +197,8 @@ export class ArchiveFiles {
     const missing: string[] = [];
     const shards = new Set([...[...description.shards, ...reaches].map(({ shard }) => shard), ...pieces.keys()]);
     const marginMs = shards.size > 1 ? clockDifferenceMsMax : 0;
-    let cutMs = Math.min(atMs, Math.min(...this.#unarchivedSplitsMs) - 1);
+    const endsMs = new Map<number, number>();
+    let areReachesEnough = true;
     const isArchived = reaches.some(({ untilMs }) => untilMs > description.cutMs);
     for (const shard of shards) {
       const own = reaches.filter((reach) => reach.shard === shard);
@@ -202,11 +213,16 @@ export class ArchiveFiles {
         // Nodes only say how far they are now, and that is behind the gap.
         moments.push((await this.#lastStampMs(chain)) - marginMs);
       }
-      cutMs = Math.min(cutMs, Math.max(0, ...moments));
+      areReachesEnough &&= own.some(({ position }) => position >= end);
+      endsMs.set(shard, Math.max(description.cutMs, ...moments));
       chains.set(shard, chain);
     }
-    const problems = [...this.#damages.values(), ...missing];
-    if (cutMs <= description.cutMs) return { later: undefined, problems };
+    const cutMs = Math.min(atMs, Math.min(...this.#unarchivedSplitsMs) - 1, ...endsMs.values());
+    // A node that leads nothing never writes its file again, also if the key has changed.
+    const isNeeded = (name: string): boolean => !areReachesEnough || !name.startsWith(`${this.#prefix}reach/`);
+    const problems = [...[...this.#damages].flatMap(([name, text]) => (isNeeded(name) ? [text] : [])), ...missing];
+    if (problems.length === 0 && atMs === Infinity) problems.push(...behindOthers(endsMs, cutMs));
+    if (cutMs <= description.cutMs) return { later: undefined, problems, shards };
     const read = (name: string): Chunks => this.#readWith(backup, chains, name);
     const beginsAfter = (shard: number): number | undefined => chains.get(shard)?.[0]?.after;
     const files = [...(backup.files ?? []), ...[...chains.values()].flat()];
@@ -215,7 +231,8 @@ export class ArchiveFiles {
       this.#unarchivedSplitsMs.add(timeMs);
       throw new QuipuError("BACKUP_CORRUPT", `the archive has nothing of shard ${shard} yet`);
     };
-    return { later: { description: { ...description, cutMs }, files, read, beginsAfter, requireArchived }, problems };
+    const later = { description: { ...description, cutMs }, files, read, beginsAfter, requireArchived };
+    return { later, problems, shards };
   }
 
   /** Of the last piece that can be read. The later ones may have another key. */
@@ -276,6 +293,24 @@ export class ArchiveFiles {
         if (end <= position) await this.#options.blobs.remove(name);
     }
   }
+}
+
+/** Warns of the files that were read from these archives, and are not encrypted although there is a key. */
+export function plainFileNotes(archives: readonly ArchiveFiles[]): readonly string[] {
+  const plain = archives.reduce((sum, { plainCount }) => sum + plainCount, 0);
+  if (plain === 0) return [];
+  const why = "A server had no --archive-key-file, or somebody without the key has written them";
+  return [`Warning: ${plain} of the archive's files are not encrypted. ${why}.`];
+}
+
+/** Says so if a restore to `cutMs` leaves out much that other shards have archived. `endsMs`: by shard, up to when it is complete. */
+function behindOthers(endsMs: ReadonlyMap<number, number>, cutMs: number): readonly string[] {
+  const latestMs = Math.max(...endsMs.values());
+  if (latestMs - cutMs <= behindMsMax) return [];
+  const [shard] = [...endsMs].find(([, endMs]) => endMs === cutMs) ?? [];
+  const which = shard === undefined ? "a new shard" : `shard ${shard}`;
+  const [until, others] = [cutMs, latestMs].map((ms) => new Date(ms).toISOString());
+  return [`the changes of ${which} after ${until} are missing; others are archived until ${others}`];
 }
 
 /** The shards in the archive, by the ids of their cells. */

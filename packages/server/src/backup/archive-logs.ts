@@ -17,7 +17,8 @@ import { RestorePointWatch } from "./restore-point.ts";
 class Outage {
   readonly #log: Log;
   readonly #place: string;
-  #isAway = false;
+  /** Why the last round has failed. Undefined: it has not. */
+  problem: string | undefined;
 
   constructor(log: Log, place: string) {
     this.#log = log;
@@ -25,13 +26,14 @@ class Outage {
   }
 
   began(error: unknown): void {
-    if (!this.#isAway) this.#log.warn({ error: textOf(error) }, "changes cannot be archived; this is tried again");
-    this.#isAway = true;
+    if (this.problem === undefined)
+      this.#log.warn({ error: textOf(error) }, "changes cannot be archived; this is tried again");
+    this.problem = error instanceof Error ? error.message : String(error);
   }
 
   ended(): void {
-    if (this.#isAway) this.#log.info({ archive: this.#place }, "changes are archived again");
-    this.#isAway = false;
+    if (this.problem !== undefined) this.#log.info({ archive: this.#place }, "changes are archived again");
+    this.problem = undefined;
   }
 }
 
@@ -85,7 +87,8 @@ export class Archive {
       },
       onLateBeginning: () => base.needNew(),
     });
-    return new FollowedArchive(archiver, base, new RestorePointWatch(ofPlace, backup.cellId, clock));
+    const point = new RestorePointWatch(ofPlace, { id: backup.cellId, shards: () => backup.shards }, clock);
+    return new FollowedArchive(archiver, base, point, outage);
   }
 }
 
@@ -140,9 +143,11 @@ export class ServerArchive {
 export class FollowedArchive {
   readonly #archiver: LogArchiver;
   readonly #base: BaseBackup;
+  readonly #outage: Outage;
   readonly point: RestorePointWatch;
 
-  constructor(archiver: LogArchiver, base: BaseBackup, point: RestorePointWatch) {
+  constructor(archiver: LogArchiver, base: BaseBackup, point: RestorePointWatch, outage: Outage) {
+    this.#outage = outage;
     this.point = point;
     this.#archiver = archiver;
     this.#base = base;
@@ -160,7 +165,7 @@ export class FollowedArchive {
       restorableUntilMs: point?.restorableMs ?? null,
       lastBackupMs: point?.lastBackupMs ?? null,
       readAgoMs: ageMs === undefined ? null : Math.round(ageMs),
-      problem: point?.problem ?? null,
+      problem: this.#outage.problem ?? point?.problem ?? null,
     };
   }
 

@@ -5,6 +5,7 @@
 import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
+import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
 
 export interface CellWish {
   /** The place, as the operator names it. */
@@ -15,7 +16,7 @@ export interface CellWish {
 
 /**
  * The backups of the cell that is named, or of the only one; at least one, the oldest first. Rejects with INVALID_CONFIGURATION and a list of the
- * cells if there are several, and with NOT_FOUND if there is no backup.
+ * cells, or of the histories of the cell, if there are several, and with NOT_FOUND if there is no backup.
  */
 export async function backupsOfCell(
   place: BackupFilesOptions,
@@ -23,7 +24,7 @@ export async function backupsOfCell(
   { from, cell }: CellWish,
 ): Promise<readonly ListedBackup[]> {
   const named = cell === undefined ? undefined : catalog.cells.get(cell);
-  if (named !== undefined) return named;
+  if (named !== undefined) return ofOneHistory(named, from);
   const [first] = catalog.cells.values();
   if (first === undefined) {
     throw (
@@ -32,7 +33,7 @@ export async function backupsOfCell(
   }
   // The backups of a cell may be lost, or have another key.
   const cells = new Set([...catalog.cells.keys(), ...(await archivedShards(place.blobs)).keys()]);
-  if (cell === undefined && cells.size === 1) return first;
+  if (cell === undefined && cells.size === 1) return ofOneHistory(first, from);
   const lines: string[] = [];
   for (const each of cells) lines.push(`--cell ${each}: ${await describeCell(place, catalog.cells.get(each) ?? [])}`);
   const hint = "The latest cell may be an empty server that was started after the disk was lost";
@@ -43,6 +44,18 @@ export async function backupsOfCell(
   throw new QuipuError(
     "INVALID_CONFIGURATION",
     `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`,
+  );
+}
+
+/** Log time grows with the log position, unless the cell was set back to an older copy of its data. Then no backup is the newest. */
+function ofOneHistory(backups: readonly ListedBackup[], from: string): readonly ListedBackup[] {
+  const furthest = backups.at(-1) as ListedBackup;
+  const latest = inLogTime(backups).at(-1) as ListedBackup;
+  if (latest.description.cutMs - furthest.description.cutMs <= clockDifferenceMsMax) return backups;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `cell ${latest.description.cell} was set back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Name one:\n` +
+      `  --backup ${furthest.id}: of ${momentOf(furthest)}, before it was set back\n  --backup ${latest.id}: of ${momentOf(latest)}, after that`,
   );
 }
 

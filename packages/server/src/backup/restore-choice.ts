@@ -4,7 +4,7 @@
  */
 import type { LaterBackup, StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { ArchiveFiles } from "./archive-files.ts";
+import { ArchiveFiles, plainFileNotes } from "./archive-files.ts";
 import {
   BackupFiles,
   type BackupFilesOptions,
@@ -78,10 +78,7 @@ export class RestoreChoice {
 
   /** What the operator should know of the files that were read until now. */
   get readNotes(): readonly string[] {
-    const plain = [...this.#archives.values()].reduce((sum, { plainCount }) => sum + plainCount, 0);
-    if (plain === 0) return [];
-    const why = "A server had no --archive-key-file, or somebody without the key has written them";
-    return [`Warning: ${plain} of the archive's files are not encrypted. ${why}.`];
+    return plainFileNotes([...this.#archives.values()]);
   }
 
   /** The backups with which the restore may begin, the oldest first. */

@@ -26,22 +26,28 @@ const troubledPauseMsMax = 60_000;
 
 type OwnBackup = StoredBackup & { readonly createdAt: string };
 
+export interface WatchedCell {
+  readonly id: string;
+  /** The numbers of its shards at present. */
+  shards(): readonly number[];
+}
+
 export class RestorePointWatch {
   /** As of the last read. Undefined: the first one is not over. */
   point: RestorePoint | undefined;
-  /** For how long the restorable moment had stood still at the last read. No two clocks are compared for it. */
+  /** For how long the restorable moment had stood still at the last read, or there had been a problem. No two clocks are compared for it. */
   stalledMs = 0;
   /** Resolves to the error of the first read; undefined if it had none. */
   readonly first: Promise<unknown>;
   readonly #place: BackupFilesOptions;
-  readonly #cell: string;
+  readonly #cell: WatchedCell;
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
   #advancedAtMs: number;
   #readAtMs: number | undefined;
   #cancel: (() => void) | undefined;
   #isClosed = false;
 
-  constructor(place: BackupFilesOptions, cell: string, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+  constructor(place: BackupFilesOptions, cell: WatchedCell, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
     this.#place = place;
     this.#cell = cell;
     this.#clock = clock;
@@ -71,11 +77,12 @@ export class RestorePointWatch {
       const problem = error instanceof QuipuError ? error.message : String(error);
       this.point = { restorableMs: before?.restorableMs, lastBackupMs: before?.lastBackupMs, problem };
     }
-    const hasAdvanced = (this.point.restorableMs ?? 0) > (before?.restorableMs ?? 0);
+    const { restorableMs = 0, problem } = this.point;
+    const hasAdvanced = problem === undefined && restorableMs > (before?.restorableMs ?? 0);
     if (hasAdvanced) this.#advancedAtMs = beganMs;
     this.stalledMs = beganMs - this.#advancedAtMs;
     // One read alone does not show that the archive goes on.
-    const isWell = hasAdvanced && before !== undefined && this.point.problem === undefined;
+    const isWell = hasAdvanced && before !== undefined;
     const wantedMs = Math.max(pauseMsMin, (this.#clock.monotonicMs() - beganMs) * pauseFactor);
     const pauseMs = Math.min(wantedMs, isWell ? pauseMsMax : troubledPauseMsMax);
     if (!this.#isClosed) this.#cancel = this.#clock.setTimer(pauseMs, () => void this.#look());
@@ -89,14 +96,21 @@ export class RestorePointWatch {
         "this node finds no backup of the cell there; all nodes have to see the same files, with the same key";
       return { restorableMs: undefined, lastBackupMs: undefined, problem };
     }
-    const { later, problems } = await new ArchiveFiles({ ...this.#place, cell: this.#cell }).since(backup, Infinity);
-    const restorableMs = (later ?? backup).description.cutMs;
-    return { restorableMs, lastBackupMs: Date.parse(backup.createdAt), problem: problems[0] };
+    const archive = new ArchiveFiles({ ...this.#place, cell: this.#cell.id });
+    const { later, problems, shards } = await archive.since(backup, Infinity);
+    const lastBackupMs = Date.parse(backup.createdAt);
+    // A restore finds such a shard when it replays the split, and ends before that.
+    const unarchived = this.#cell.shards().find((shard) => !shards.has(shard));
+    if (unarchived === undefined) {
+      return { restorableMs: (later ?? backup).description.cutMs, lastBackupMs, problem: problems[0] };
+    }
+    const restorableMs = Math.max(this.point?.restorableMs ?? 0, backup.description.cutMs);
+    return { restorableMs, lastBackupMs, problem: `the archive has nothing of the new shard ${unarchived} yet` };
   }
 
   async #newestBackup(): Promise<OwnBackup | undefined> {
     const files = new BackupFiles(this.#place);
-    const newest = (await files.catalog()).cells.get(this.#cell)?.at(-1);
+    const newest = (await files.catalog()).cells.get(this.#cell.id)?.at(-1);
     return newest && (await files.open(newest.id));
   }
 }

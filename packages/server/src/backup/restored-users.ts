@@ -1,4 +1,5 @@
 /** Tells the operator which users a restore brings back: their tokens work again, also those that were revoked after the restored moment. */
+import { isDeepStrictEqual } from "node:util";
 import type { UserAccess } from "../users/users.ts";
 
 /** More would hide the rest of the answer; quipu user list has all. */
@@ -32,15 +33,28 @@ export function userNotes(
       "have their earlier rights again",
       "quipu user add NAME, with the right flags",
     ],
+    [
+      since((user, last) => last !== undefined && !isDeepStrictEqual(user.limits, last.limits)),
+      "have their earlier limits again",
+      "quipu user limit NAME",
+    ],
+    [
+      since((user, last) => last !== undefined && last.sessionsEndedAtMs > user.sessionsEndedAtMs),
+      "have sessions again that were ended after this moment",
+      "quipu user end NAME --sessions",
+    ],
   ] as const;
+  const warnings = changes
+    .filter(([users]) => users.length > 0)
+    .map(([users, what, how]) => {
+      return `Warning: these users ${what}: ${users.map(({ name }) => name).join(", ")}. Before clients connect: ${how}.`;
+    });
+  const safely = "To do that, first start the server with --bind 127.0.0.1, so that no other machine reaches it.";
   const shown = restored.slice(0, namesShownMax).map(({ name }) => name);
   const more = restored.length > shown.length ? ` and ${restored.length - shown.length} more` : "";
   return [
     `These users can log in with the tokens and rights of that moment: ${shown.join(", ")}${more}. Check them with quipu user list.`,
-    ...changes
-      .filter(([users]) => users.length > 0)
-      .map(([users, what, how]) => {
-        return `Warning: these users ${what}: ${users.map(({ name }) => name).join(", ")}. Before clients connect: ${how}.`;
-      }),
+    ...warnings,
+    ...(warnings.length === 0 ? [] : [safely]),
   ];
 }

@@ -15,6 +15,11 @@ export interface Retention {
 /** Clocks that are right differ by less. */
 export const clockDifferenceMsMax = 60_000;
 
+/** The backups of one cell, the oldest first. That is the order of their positions too, unless the cell was set back to an older copy of its data. */
+export function inLogTime(backups: readonly ListedBackup[]): readonly ListedBackup[] {
+  return backups.toSorted((left, right) => left.description.cutMs - right.description.cutMs);
+}
+
 /** In how many ms the next backup is due; 0: now. `backups`: of one cell, the oldest first. */
 export function dueInMs(backups: readonly ListedBackup[], everyMs: number, nowMs: number): number {
   const ageMs = nowMs - Date.parse(backups.at(-1)?.createdAt ?? "");

@@ -333,7 +333,8 @@ class CellCore implements NodeCore {
       ? this.#joinCell(data, disk)
       : this.#openFront(this.#front, data, disk));
     if (home === undefined || this.#isClosed) return;
-    const node = new CellNode({ ...this.#nodeOptions(data), ...home, isArchived: configuration.archive !== undefined });
+    const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
+    const node = new CellNode({ ...this.#nodeOptions(data), ...home, isArchived });
     this.#node = node;
     await node.start();
     const protocol = configuration.commitProtocol;

@@ -12,6 +12,7 @@ export function restoreCommand(): Command {
     .requiredOption("--data <DIR>", "the new data directory; it must be empty")
     .addOption(cellOption())
     .option("--at <TIME>", "go back to this moment, which the archive has to contain: '2026-12-24 18:00'", parseTime)
+    .option("--log-time", "take --at as log time, also in the minute after a start, when that is behind the clocks")
     .option("--backup <ID>", "go back to this backup, without the archive; with --at, begin with it")
     .option("--shards <N>", "number of shards; default: as many as the old cell had, and never less", parseCount)
     .option("--skip <N>", "how far counters that may only grow jump ahead", parseCount, skipDefault)

@@ -2,7 +2,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
+import { archivedShards, ArchiveFiles, plainFileNotes } from "../backup/archive-files.ts";
 import {
   BackupFiles,
   type BackupFilesOptions,
@@ -173,10 +173,10 @@ export async function runVerify(given: string | undefined, options: PlaceOptions
       ? await loadedWithArchive(files, place, id, progress)
       : await loaded(files, id, await files.open(id), progress);
   progress.finish();
-  const { keys, shards, moment } = result;
+  const { keys, shards, moment, notes = [] } = result;
   const what = moment === undefined ? "is sound" : `and the archive after it, up to ${moment}, are sound`;
   const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}.`;
-  printResult(output, { id, ...result }, () => text);
+  printResult(output, { id, ...result }, () => [text, ...notes].join("\n"));
 }
 
 interface Loaded {
@@ -184,6 +184,7 @@ interface Loaded {
   readonly keys: number;
   /** The latest one in the archive. */
   readonly moment?: string;
+  readonly notes?: readonly string[];
 }
 
 /** Reads what a restore to the latest moment reads. Rejects with BACKUP_CORRUPT if something is missing in the archive. */
@@ -201,7 +202,8 @@ async function loadedWithArchive(
     const moment = later && new Date(later.description.cutMs).toISOString();
     try {
       const found = await loaded(files, id, later ?? backup, progress);
-      if (problems.length === 0) return { ...found, ...(moment === undefined ? {} : { moment }) };
+      const notes = plainFileNotes([archive]);
+      if (problems.length === 0) return { ...found, notes, ...(moment === undefined ? {} : { moment }) };
     } catch (error) {
       // Once more without it, to find what else is damaged.
       if (archive.damageCount > damageCount) continue;

@@ -21,6 +21,8 @@ interface RestoreOptions extends PlaceOptions, RestoreWish {
   readonly data: string;
   readonly skip: number;
   readonly shards?: number;
+  /** `at` is meant as log time, also where that was behind the clocks. */
+  readonly logTime?: boolean;
 }
 
 /** More would hide the rest of the answer; --output json has all. */
@@ -73,6 +75,7 @@ async function restoreChosen(
     backup,
     read,
   );
+  if (options.at !== undefined && options.logTime !== true) requireNothingLater(report, options.at);
   const laterUsers: (readonly UserAccess[])[] = [];
   for (const state of users.length > 0 ? successors : []) {
     laterUsers.push(usersIn(await lastSystemState(state, new NodeClock())));
@@ -83,6 +86,21 @@ async function restoreChosen(
       return `Counters with the rule ONLYUP also go on above those of cell ${cell}. If that belongs to another application, restore again with --ignore-cell ${cell}.`;
     });
   return { report, notes: [...notes, ...unrelated, ...userNotes(users, laterUsers)] };
+}
+
+/** For a minute after a start, log time goes on from where it stood, so it does not say when changes were made. */
+function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void {
+  const [first] = lateByClock.toSorted((left, right) => left.logTimeMs - right.logTimeMs);
+  if (first === undefined) return;
+  const [at, clock, logTime, before] = [atMs, first.clockMs, first.logTimeMs, first.logTimeMs - 1].map((ms) =>
+    new Date(ms).toISOString(),
+  );
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `the state of ${at} has changes that were made after it. The servers had been off, and for a minute after their start, log time was behind ` +
+      `their clocks: a change at ${clock} has the log time ${logTime}. Nothing was restored.\n` +
+      `To go back to just before that change, use --at ${before} --log-time. If you meant a log time, as quipu status shows it, add --log-time`,
+  );
 }
 
 type Result = Pick<RestoreReport, "keys" | "shards"> & {

@@ -4,7 +4,7 @@ import { QuipuError } from "@quipu/core";
 import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "../backup/backup-files.ts";
 import { openPlace, readKey } from "../backup/place.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
-import { dueInMs, expendableOf, expiredOf, removeOldest, type Retention } from "../backup/retention.ts";
+import { dueInMs, expendableOf, expiredOf, inLogTime, removeOldest, type Retention } from "../backup/retention.ts";
 import { describeError } from "./exit.ts";
 import { countOf, runCreate } from "./run-backup.ts";
 
@@ -80,7 +80,7 @@ export class Schedule {
   }
 
   async #backupsOf(cell: string): Promise<readonly ListedBackup[]> {
-    return (await this.#files.catalog()).cells.get(cell) ?? [];
+    return inLogTime((await this.#files.catalog()).cells.get(cell) ?? []);
   }
 
   /** In a full place, it makes room: one old backup after another. */
@@ -104,7 +104,7 @@ export class Schedule {
   async #tidy(cell: string): Promise<void> {
     const { place, retention, nowMs, say } = this.#options;
     const { cells, unreadable } = await this.#files.catalog();
-    const backups = cells.get(cell) ?? [];
+    const backups = inLogTime(cells.get(cell) ?? []);
     const expired = expiredOf(backups, retention, nowMs()).length;
     await removeOldest(place, backups, expired);
     if (expired > 0) say(`Removed ${countOf(expired, "backup")} older than --keep.`);

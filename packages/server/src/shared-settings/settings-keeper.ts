@@ -81,6 +81,10 @@ export class SettingsKeeper implements CoreSettings {
     return this.#warnings.map(({ name }) => name).filter((name) => dropped[name] === undefined);
   }
 
+  get mayArchive(): boolean {
+    return this.#present === undefined || this.values.archive !== undefined;
+  }
+
   get etcd(): CoreSettings["etcd"] {
     return {
       quotaBytes: numberOf(this.values, "etcd-quota-mebibytes") * mebibyte,

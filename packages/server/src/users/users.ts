@@ -53,6 +53,8 @@ type StoredUser = z.infer<typeof storedUser>;
 export interface UserAccess extends Rights {
   readonly name: string;
   readonly tokenHashes: readonly string[];
+  readonly limits: UserLimits;
+  readonly sessionsEndedAtMs: number;
 }
 
 const entry = new SystemEntry<readonly StoredUser[]>("users", z.array(storedUser));

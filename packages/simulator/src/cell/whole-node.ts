@@ -77,7 +77,7 @@ export class WholeNode implements NodeUnderTest {
       settings: settingsOf(swarm, (other) => admitted.admits(other)),
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
-      isArchived: archive !== undefined,
+      isArchived: () => archive !== undefined,
       engines,
       mutations,
       onFatal,
