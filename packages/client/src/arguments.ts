@@ -4,20 +4,40 @@
  */
 import { type Int64, int64FromBigInt, QuipuError } from "@quipu/core";
 import { utf8Length } from "@quipu/protocol";
-import { keyBytesMax } from "./options.ts";
+import { keyBytesMax, wordBytesMax } from "./options.ts";
 
 /** @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT (no string, or a lone surrogate) */
 export function checkKey(key: string): void {
-  checkText(key, "a key");
-  if (key.length * 3 > keyBytesMax && utf8Length(key) > keyBytesMax) {
+  if (typeof key === "string" && isLonger(key, keyBytesMax)) {
     throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes in UTF-8`);
   }
+  checkText(key, "a key");
+}
+
+export function isLonger(word: string | Uint8Array, bytesMax: number): boolean {
+  return typeof word === "string" ? word.length * 3 > bytesMax && utf8Length(word) > bytesMax : word.length > bytesMax;
+}
+
+/** @throws QuipuError VALUE_TOO_LARGE */
+export function checkSize(word: string | Uint8Array, what: string): void {
+  if (isLonger(word, wordBytesMax))
+    throw new QuipuError("VALUE_TOO_LARGE", `${what} has at most ${wordBytesMax} bytes`);
+}
+
+/** False for null, numbers, strings, arrays and maps. Reading options or amounts from those would find none, without an error. */
+export function isRecord(value: unknown): boolean {
+  return typeof value === "object" && value !== null && !(Symbol.iterator in value);
+}
+
+export function checkRecord(value: object, what: string = "the options"): void {
+  if (!isRecord(value)) throw new QuipuError("INVALID_ARGUMENT", `${what} must be an object, as in { name: value }`);
 }
 
 /** UTF-8 would turn every lone surrogate into U+FFFD, so that different keys would become the same. */
 export function checkText(text: string, what: string): void {
   if (typeof text !== "string")
     throw new QuipuError("INVALID_ARGUMENT", `${what} must be a string, not ${typeof text}`);
+  checkSize(text, what);
   if (/\p{Surrogate}/u.test(text)) {
     throw new QuipuError("INVALID_ARGUMENT", `${what} is Unicode text: no lone surrogates`);
   }

@@ -5,7 +5,7 @@
 import { Buffer } from "node:buffer";
 import { RespWriter } from "@quipu/protocol";
 import type { Batch } from "./batch.ts";
-import { batchBodyBytesMax } from "./options.ts";
+import { batchBodyBytesMax, batchWordsMax } from "./options.ts";
 
 const utf8BytesPerUnitMax = 3;
 
@@ -27,13 +27,14 @@ export class BatchQueue {
   }
 
   /**
-   * Returns the batch for an operation on `key`; `begin` creates a new one. `isAlone`: the operation needs a batch of
+   * Returns the batch for an operation with so many words, and characters in them; `begin` creates a new one. `isAlone`: the operation needs a batch of
    * its own.
    */
-  openFor(key: string, isAlone: boolean, begin: (sequence: number) => Batch): Batch {
+  openFor(words: number, characters: number, isAlone: boolean, begin: (sequence: number) => Batch): Batch {
     const open = this.#open;
     if (!isAlone && open !== undefined && !open.settled && open.takesMore) {
-      if (this.#words.length + key.length * utf8BytesPerUnitMax < batchBodyBytesMax) return open;
+      const bytes = this.#words.length + characters * utf8BytesPerUnitMax;
+      if (bytes < batchBodyBytesMax && open.words + words <= batchWordsMax) return open;
     }
     this.#seal();
     this.#lastSequence++;

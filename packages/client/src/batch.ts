@@ -90,9 +90,16 @@ export class Batch {
     this.settled = true;
     for (let index = 0; index < this.#asked.length; index++) {
       const result = readResult(this.#asked[index] as Operation, replies[index]);
-      if (result instanceof QuipuError) this.#rejects[index]?.(result);
+      if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
     }
+  }
+
+  /** The server stores no refusal for lack of rights, and the user may still have had them at another attempt. */
+  #withOutcome(error: QuipuError): QuipuError {
+    const isUnknown =
+      error.code === "NOT_PERMITTED" && this.#readKeys === undefined && (this.inDoubt || this.pending > 0);
+    return isUnknown ? new QuipuError(error.code, error.message, { outcome: "unknown" }) : error;
   }
 
   /**

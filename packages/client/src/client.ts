@@ -3,7 +3,7 @@ import process from "node:process";
 import { nodeVersionProblem, QuipuError } from "@quipu/core";
 import { encodeUtf8, prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
-import { checkKey, checkText } from "./arguments.ts";
+import { checkKey, checkRecord, checkText, isRecord } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
 import { type ChangeOptions, type CommandWords, digitsOf, runCommand, sendAlone } from "./commands.ts";
 import { Counter } from "./counter.ts";
@@ -18,6 +18,7 @@ import { type Reply, transaction } from "./operations.ts";
 import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./options.ts";
 import { Pool } from "./pool.ts";
 import {
+  checkSteps,
   type Step,
   type StepResults,
   TransactionBuilder,
@@ -53,6 +54,7 @@ const searchedKeysMax = 10_000;
 export async function connect(address: string | readonly string[], options: ClientOptions = {}): Promise<Client> {
   const problem = nodeVersionProblem("the Quipu SDK", process.versions.node);
   if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
+  if (!isRecord(options)) throw new QuipuError("INVALID_CONFIGURATION", "the options must be an object");
   const parsed = parseAddress(address);
   const client = new Client(parsed, resolveOptions(options, parsed));
   try {
@@ -127,8 +129,10 @@ export class Client {
     build: (transaction: TransactionBuilder) => Steps,
     options: TransactionOptions = {},
   ): Promise<StepResults<Steps>> {
+    checkRecord(options);
     const builder = new TransactionBuilder();
     const steps = build(builder);
+    checkSteps(steps);
     const words = builder.take();
     const replies = words === undefined ? [] : await this.#send(words, options);
     const results = transactionResults(words?.asked ?? [], replies);
@@ -188,6 +192,7 @@ export class Client {
    * @throws QuipuError as {@link Counter.set}
    */
   async presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
+    checkRecord(options);
     const { clock } = this.#options.ports;
     return await makePresence(this.counter(key), (lockOptions) => this.lock(key, lockOptions), clock, options);
   }
@@ -231,6 +236,7 @@ export class Client {
 
   /** Reads the values of up to 16,384 counters at one moment; 0n for those that do not exist. */
   async getMany(keys: readonly string[]): Promise<readonly bigint[]> {
+    if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "give the keys as an array");
     const [first] = keys;
     if (first === undefined) return [];
     for (const key of keys) checkKey(key);
@@ -241,7 +247,9 @@ export class Client {
    * Finds counters, in no order. One that exists the whole time comes exactly once; others may be missing. A user
    * without rights to all keys has to give a prefix of its own.
    */
-  async *list({ prefix = "" }: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
+  async *list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
+    checkRecord(options);
+    const { prefix = "" } = options;
     const dispatcher = this.#dispatcherOf("");
     checkText(prefix, "a prefix");
     const match = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];

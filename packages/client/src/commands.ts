@@ -6,8 +6,7 @@
  */
 import crypto from "node:crypto";
 import { QuipuError } from "@quipu/core";
-import { utf8Length } from "@quipu/protocol";
-import { checkText, notInt64, toInt64, wordText } from "./arguments.ts";
+import { checkRecord, checkSize, checkText, isLonger, isRecord, notInt64, toInt64, wordText } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
@@ -34,17 +33,21 @@ export interface Fence {
   readonly token: bigint;
 }
 
-/** True if the change is a request of its own, and no part of a batch. */
+/** True if the change is a request of its own, and no part of a batch. Also for options of a wrong type, which {@link outerWords} refuses. */
 export function needsOwnRequest(options: ChangeOptions | undefined): options is ChangeOptions {
-  return options?.idempotencyKey !== undefined || options?.fence !== undefined;
+  if (options === undefined) return false;
+  return !isRecord(options) || options.idempotencyKey !== undefined || options.fence !== undefined;
 }
 
 /** The words before a change that {@link needsOwnRequest}. */
-export function outerWords({ idempotencyKey, fence }: ChangeOptions): readonly string[] {
+export function outerWords(options: ChangeOptions): readonly string[] {
+  checkRecord(options);
+  const { idempotencyKey, fence } = options;
   if (idempotencyKey !== undefined) checkText(idempotencyKey, "an idempotency key");
   // If the lock is lost before a repetition, this still gets the first reply.
   const once = ["Q.ONCE", idempotencyKey ?? crypto.randomUUID()];
   if (fence === undefined) return once;
+  checkRecord(fence, "a fence");
   checkText(fence.name, "the name of a lock");
   return [...once, "Q.FENCE", fence.name, digitsOf(fence.token)];
 }
@@ -110,8 +113,7 @@ export function runCommand(
   if (key === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", 'give an array with a command and its key, such as ["INCR", "visits"]');
   }
-  const keyBytes = typeof key === "string" ? utf8Length(key) : key.length;
-  if (keyBytes > keyBytesMax) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
+  if (isLonger(key, keyBytesMax)) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
   const isRequest = needsOwnRequest(options);
   // In a batch, a count in front says where the command ends.
   const first = isRequest ? outerWords(options) : [`*${words.length}`];
@@ -127,7 +129,10 @@ function send<Result>(
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
     // Before `begin`: an exception after it would leave half an operation in the batch.
-    for (const word of words) if (!(word instanceof Uint8Array)) checkText(word, "an argument");
+    for (const word of words) {
+      if (word instanceof Uint8Array) checkSize(word, "an argument");
+      else checkText(word, "an argument");
+    }
     const length = words.reduce((sum, word) => sum + word.length, 0);
     const out = dispatcher.begin(operation, key, words.length, resolve as Resolve, reject as Reject, length, isAlone);
     for (const word of words) {

@@ -1,6 +1,6 @@
 /** One counter: an exact signed 64-bit integer under a key, always returned as a bigint. */
 import { type Int64, QuipuError } from "@quipu/core";
-import { checkKey, notInt64, toInt64 } from "./arguments.ts";
+import { checkKey, checkRecord, notInt64, toInt64 } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import {
   type ChangeOptions,
@@ -158,8 +158,9 @@ export class Counter {
    * some seconds later. Other calls do not wait for it, and `requestTimeoutMs` is not its limit.
    * @throws QuipuError NOT_FOUND (the server has no archive, or that has no backup), OVERLOADED (it takes longer than a minute)
    */
-  history(options: HistoryOptions = {}): Promise<CounterHistory> {
-    return readHistory(this.#slow, this.key, options);
+  async history(options: HistoryOptions = {}): Promise<CounterHistory> {
+    checkRecord(options);
+    return await readHistory(this.#slow, this.key, options);
   }
 
   /**
@@ -234,6 +235,7 @@ export class Counter {
    * @throws QuipuError NOT_FOUND: there is no counter with this key
    */
   async renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
+    checkRecord(options);
     // The two keys may be on different shards, so a session cannot recognize a repetition.
     const idempotencyKey = options.idempotencyKey ?? crypto.randomUUID();
     return await this.#change(whether, { ...options, idempotencyKey }, () => {

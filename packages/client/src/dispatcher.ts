@@ -20,7 +20,13 @@ import { InFlight } from "./in-flight.ts";
 import type { Link } from "./link.ts";
 import { type Operation, transaction } from "./operations.ts";
 import type { OpenOperations } from "./open-operations.ts";
-import { batchesInFlightMax, operationOverheadBytes, type ResolvedOptions, aloneInFlightMax } from "./options.ts";
+import {
+  batchesInFlightMax,
+  operationOverheadBytes,
+  requestWordsMax,
+  type ResolvedOptions,
+  aloneInFlightMax,
+} from "./options.ts";
 import type { AttemptResult, Pool } from "./pool.ts";
 import { isRefusal, isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import { Route } from "./route.ts";
@@ -92,6 +98,12 @@ export class Dispatcher implements AttemptOwner {
       reject(new QuipuError("CONNECTION_LOST", "the client is closed", { outcome: "definite" }));
       return undefined;
     }
+    if (words > requestWordsMax) {
+      reject(
+        new QuipuError("INVALID_ARGUMENT", `a call has at most ${requestWordsMax} words; send fewer keys at once`),
+      );
+      return undefined;
+    }
     const bytes = bodyBytes + operationOverheadBytes;
     const refusal = this.#open.admit(bytes);
     if (refusal !== undefined) {
@@ -99,7 +111,7 @@ export class Dispatcher implements AttemptOwner {
       return undefined;
     }
     if (!this.#flushScheduled) this.#scheduleFlush();
-    const batch = this.#queue.openFor(key, isCommand || operation === transaction, this.#newBatch);
+    const batch = this.#queue.openFor(words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
     batch.isCommand = isCommand;
     batch.push(operation, key, words, resolve, reject);
     batch.bytes += bytes;

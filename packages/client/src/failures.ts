@@ -13,6 +13,7 @@ import { QuipuError } from "@quipu/core";
 export const commonFailureCodes = [
   "INVALID_ARGUMENT",
   "KEY_TOO_LARGE",
+  "VALUE_TOO_LARGE",
   "UNAUTHENTICATED",
   "NOT_PERMITTED",
   "READ_ONLY",

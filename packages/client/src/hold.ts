@@ -11,7 +11,7 @@ import crypto from "node:crypto";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8, type ReplyValue, utf8Length } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
-import { checkKey, checkText } from "./arguments.ts";
+import { checkKey, checkRecord, checkText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, needsOwnRequest, outerWords, sendAlone, sendChange } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import { integersIn, invalidReply, type Operation, operation, readInteger } from "./operations.ts";
@@ -119,6 +119,7 @@ export class Hold implements AsyncDisposable {
     options: ChangeOptions,
     more: Amounts = {},
   ): Promise<Result> {
+    checkRecord(options);
     const isTogether = this.amounts.size > 0 && areTogether([this.id, ...this.amounts.keys(), ...Object.keys(more)]);
     // A session recognizes a repetition only on one shard.
     const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
@@ -138,6 +139,7 @@ function givenWords(options: ChangeOptions): readonly string[] {
 }
 
 function amountWords(amounts: Amounts): readonly string[] {
+  checkRecord(amounts, "the amounts");
   return Object.entries(amounts).flatMap(([key, amount]) => {
     checkKey(key);
     return ["ADD", key, digitsOf(amount)];

@@ -1,4 +1,5 @@
 /** Leader election: one process at a time does a job, and another one continues when it fails. */
+import { checkRecord } from "./arguments.ts";
 import type { Lock, LockOptions } from "./lock.ts";
 
 export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "delayMs"> {
@@ -18,6 +19,7 @@ export async function lead<Result>(
   work: (leadership: Lock) => Promise<Result>,
   options: LeadOptions,
 ): Promise<Result | undefined> {
+  checkRecord(options);
   const { signal } = options;
   while (signal?.aborted !== true) {
     const leadership = await lock({ ...options, waitMs }).catch((error: unknown) => {

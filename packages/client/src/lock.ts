@@ -12,7 +12,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
-import { checkText } from "./arguments.ts";
+import { checkRecord, checkText } from "./arguments.ts";
 import { digitsOf, type Fence, sendAlone, sendChange } from "./commands.ts";
 import type { Dispatcher } from "./dispatcher.ts";
 import { invalidReply, type Operation, operation, readInteger, readResult } from "./operations.ts";
@@ -189,6 +189,7 @@ function unlock({ dispatcher }: LockPorts, { name, token }: Fence): Promise<bigi
 
 /** Resolves to null if others have the lock, and it does not come free in time. */
 export async function takeLock(ports: LockPorts, name: string, options: LockOptions): Promise<Lock | null> {
+  checkRecord(options);
   const { signal } = options;
   const [forMs, waitMs] = [Number(digitsOf(options.forMs ?? forMsDefault)), Number(options.waitMs ?? 0)];
   const { clock, dispatcher } = ports;

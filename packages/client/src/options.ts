@@ -26,6 +26,13 @@ export const transactionBytesMax: number = 768 * 1024;
 /** A batch is closed at this size, so that it stays far below the server's limits for commands and records. */
 export const batchBodyBytesMax: number = 256 * 1024;
 
+/** A batch is also closed at this number of words, so that together its calls name no more keys than one request may. */
+export const batchWordsMax = 16_384;
+
+/** The longest value that a server stores, and the most words in a request. Far beyond these, it would close the connection. */
+export const wordBytesMax: number = 1024 * 1024;
+export const requestWordsMax = 131_072;
+
 /** The longest key that a server stores. Checked here, because the server would refuse the whole batch. */
 export const keyBytesMax = 65_535;
 

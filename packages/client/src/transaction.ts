@@ -9,7 +9,7 @@
 import { Buffer } from "node:buffer";
 import { type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
-import { checkKey, notInt64, toInt64, wordText } from "./arguments.ts";
+import { checkKey, checkRecord, notInt64, toInt64, wordText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf } from "./commands.ts";
 import {
   add,
@@ -70,10 +70,12 @@ export class TransactionBuilder {
    * @throws QuipuError KEY_TOO_LARGE, INVALID_ARGUMENT
    */
   require(key: string, requirement: Requirement): void {
-    const words = ["IF", key, ...conditionWords(requirement)];
-    this.#begin(key);
-    for (const word of words) this.#requirements.bulkText(word);
-    this.#words += words.length;
+    for (const condition of conditionsOf(requirement)) {
+      const words = ["IF", key, ...condition];
+      this.#begin(key);
+      for (const word of words) this.#requirements.bulkText(word);
+      this.#words += words.length;
+    }
   }
 
   /** Adds `n`, which may be negative. A counter that does not exist counts as 0. Resolves to the value afterwards. */
@@ -173,12 +175,33 @@ export function transactionResults(
   });
 }
 
-function conditionWords(requirement: Requirement): readonly string[] {
-  if ("exists" in requirement) return [requirement.exists ? "EXISTS" : "ABSENT"];
-  if ("equals" in requirement) return ["EQUALS", digitsOf(requirement.equals)];
-  return "atLeast" in requirement
-    ? ["ATLEAST", digitsOf(requirement.atLeast)]
-    : ["ATMOST", digitsOf(requirement.atMost)];
+/** Before the transaction is sent: an exception after its commit would look as if it had failed. */
+export function checkSteps(steps: unknown): void {
+  if (Array.isArray(steps) && steps.every((step: Step<unknown> | undefined) => typeof step?.place === "number")) return;
+  // Its rejection would end the process.
+  if (steps instanceof Promise) steps.catch(() => undefined);
+  const text = "the function of a transaction must return an array of its steps, and cannot be async; nothing was done";
+  throw new QuipuError("INVALID_ARGUMENT", text);
+}
+
+const comparisons: ReadonlyMap<string, string> = new Map([
+  ["equals", "EQUALS"],
+  ["atLeast", "ATLEAST"],
+  ["atMost", "ATMOST"],
+]);
+
+/** The words of each part: the type allows several, as in `{ atLeast: 1, atMost: 5 }`. */
+function conditionsOf(requirement: Requirement): readonly (readonly string[])[] {
+  checkRecord(requirement, "a requirement");
+  const parts: readonly (readonly [string, unknown])[] = Object.entries(requirement);
+  const wrong = (): never => {
+    throw new QuipuError("INVALID_ARGUMENT", "a requirement has exists (true or false), equals, atLeast or atMost");
+  };
+  if (parts.length === 0) wrong();
+  return parts.map(([name, value]) => {
+    if (name === "exists" && typeof value === "boolean") return [value ? "EXISTS" : "ABSENT"];
+    return [comparisons.get(name) ?? wrong(), digitsOf(value as bigint)];
+  });
 }
 
 function exactInt64(value: bigint | number): Int64 {

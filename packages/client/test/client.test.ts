@@ -264,6 +264,19 @@ describe("errors of a whole batch", () => {
     server.fault = () => (++batch === 1 ? "drop-after" : "error:NOAUTH Authentication required.");
     await expect(client.counter("a").add()).rejects.toMatchObject({ code: "UNAUTHENTICATED", outcome: "unknown" });
   });
+
+  test("so is that of one operation, if the user has lost the right to its key since that attempt", async () => {
+    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0 });
+    const apply = server.store.batch.bind(server.store);
+    let batch = 0;
+    server.fault = () => (++batch === 1 ? "drop-after" : "none");
+    server.store.batch = (...words) => {
+      const reply = apply(...words);
+      return batch === 1 || typeof reply === "string" ? reply : { ...reply, replies: [new Error("NOPERM not a")] };
+    };
+    await expect(client.counter("a").add()).rejects.toMatchObject({ code: "NOT_PERMITTED", outcome: "unknown" });
+    await expect(client.counter("a").add()).rejects.toMatchObject({ code: "NOT_PERMITTED", outcome: "definite" });
+  });
 });
 
 describe("TRYAGAIN", () => {

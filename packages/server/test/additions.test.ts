@@ -23,7 +23,7 @@ async function openDirectory(name = `${directories++}`): Promise<ImportDirectory
 }
 
 const list = (count: number): readonly Addition[] =>
-  Array.from({ length: count }, (_, index) => ({ key: `key ${index}`, delta: "1" }));
+  Array.from({ length: count }, (_, index) => ({ key: `key ${index}`, delta: "1", total: "1" }));
 
 /** Answers each batch with the next of `replies`; an error as reply is a lost connection. */
 class FakeServer {
@@ -103,7 +103,7 @@ test("thousands are added once, however often they are sent, also by another pro
   // Part 2 is complete, and part 1 is not: its replies must stay on the server.
   const job = await first.begin(1, wanted);
   expect(await first.make(job)).toEqual(wanted.map(() => undefined));
-  const other = await first.begin(2, [{ key: "other", delta: "5", expiresAtMs: 4_000_000_000_000 }]);
+  const other = await first.begin(2, [{ key: "other", delta: "5", total: "5", expiresAtMs: 4_000_000_000_000 }]);
   await first.make(other);
   await first.finish(2);
   await firstLink.close();
@@ -112,13 +112,21 @@ test("thousands are added once, however often they are sent, also by another pro
   expect(second.unfinished(2)).toBeUndefined();
   const again = second.unfinished(1);
   expect(again).toEqual(job);
-  const next = await second.begin(3, [{ key: "other", delta: "1" }]);
+  const next = await second.begin(3, [{ key: "other", delta: "1", total: "6" }]);
   expect(await second.make(next)).toEqual([undefined]);
   expect(await second.make(again ?? next)).toEqual(wanted.map(() => undefined));
   await second.finish(1);
   await secondLink.close();
   expect(new Set(await client.getMany(wanted.map(({ key }) => key)))).toEqual(new Set([1n]));
   expect(await client.counter("other").info()).toMatchObject({ value: 6n, expiresAtMs: 4_000_000_000_000 });
+});
+
+test("an addition that is forbidden at its repetition may have been made", async () => {
+  const forbidden = [Buffer.from("1-0"), 0, [new ReplyError("NOPERM user shop may not change key 0")]];
+  const server = new FakeServer([forbidden, new QuipuError("CONNECTION_LOST", "cut"), forbidden]);
+  const additions = await Additions.open(await openDirectory(), new SessionLink(server.open, async () => undefined));
+  for (const isMade of [false, true])
+    expect(await additions.make(await additions.begin(1, list(1)))).toMatchObject([{ isMade }]);
 });
 
 test("creations are numbered batches, too: each is repeated until it is answered, and then forgotten", async () => {

@@ -1,4 +1,5 @@
 /** A renewal that fails half-way leaves the old certificates in use, with an error in the log. */
+import { generateKeyPairSync } from "node:crypto";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { beforeAll, expect, test } from "vitest";
@@ -57,6 +58,11 @@ for (const name of names) {
     expectOldFiles((directory) => rmSync(path.join(directory, name)), new RegExp(`cannot read .*${name}`));
   });
 }
+
+test("the new key is of another type, and its certificate is not there yet", () => {
+  const key = generateKeyPairSync("ed25519").privateKey.export({ type: "pkcs8", format: "pem" });
+  expectOldFiles((directory) => writeFileSync(path.join(directory, "tls.key"), key), /is not the key of/);
+});
 
 test("the new certificate has expired", () => {
   expectOldFiles((directory) => place("expired", directory), /has expired/);

@@ -130,7 +130,9 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
       "DELETE FROM quipu_changes WHERE key = 'stock:z'; INSERT INTO quipu_changes VALUES ('stock:own', 1, now(), 99)",
     );
     await untilEqual(all);
-    for (const statement of ["TRUNCATE quipu_changes", "DROP TABLE quipu_changes"]) {
+    // Tools that load or clean a database switch ordinary triggers off in this way.
+    const quietly = "SET LOCAL session_replication_role = replica; DELETE FROM quipu_changes";
+    for (const statement of [quietly, "TRUNCATE quipu_changes", "DROP TABLE quipu_changes"]) {
       await follower?.stop("SIGTERM");
       await pool.query(statement);
       await start();

@@ -12,6 +12,7 @@ import type { NodeStatus } from "../src/node-status.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { RawClient } from "./resp-client.ts";
 import { afterTest } from "./resp-door.ts";
+import { until } from "./until.ts";
 
 interface FakeNode {
   readonly name: string;
@@ -257,6 +258,21 @@ describe("HTTP", () => {
     const answers = await Promise.all(all);
     expect(answers.filter(([status]) => status === 200)).toHaveLength(3);
     expect(answers.find(([status]) => status === 503)?.[1]).toContain("CONNECTION_LOST");
+  });
+
+  test("requests that wait at a node, however many, keep no other from it", { timeout: 30_000 }, async () => {
+    const [node] = (await fakeCell("n1")) as [FakeNode];
+    let waiting = 0;
+    node.onRequest = ({ url }, response) => (url === "/v1/events" ? (waiting += 1) : response.end("done"));
+    const { httpPort } = await openGateway([node.url]);
+    // In rounds, so that no queue of a listener overflows.
+    for (let count = 1; count <= 1_100; count++) {
+      const socket = connect(httpPort, "127.0.0.1").on("error", () => undefined);
+      afterTest(() => socket.destroy());
+      socket.write("GET /v1/events HTTP/1.1\r\nHost: quipu\r\nAuthorization: Bearer reader\r\n\r\n");
+      if (count % 100 === 0) await until(() => waiting === count);
+    }
+    expect(await (await fetch(`http://127.0.0.1:${httpPort}/v1/counters/a`)).text()).toBe("done");
   });
 
   test("bodies pass completely in both directions, chunked or not", async () => {

@@ -1,6 +1,7 @@
 /** What an import does about one key, by what Redis has and what was taken over. */
 import { describe, expect, test } from "vitest";
-import { changeFor, type Plan } from "../src/transfer/change.ts";
+import { changeFor, isLost, type Plan } from "../src/transfer/change.ts";
+import { Comparison, comparePage } from "../src/transfer/compare.ts";
 import type { Taken } from "../src/transfer/entry-file.ts";
 import { splitHosts } from "../src/transfer/resp-address.ts";
 import { isSameSource, lossSince, type ServerMark } from "../src/transfer/source-history.ts";
@@ -29,7 +30,7 @@ describe("change", () => {
   test.each([
     ["the same: nothing", entry("5"), entry("5"), undefined],
     ["more: the difference", entry("7"), entry("5"), { type: "add", delta: 2n }],
-    ["less: Redis may have lost it", entry("1"), entry("5"), { type: "keep", before: 5n }],
+    ["less: Redis may have lost it", entry("1"), entry("5"), { type: "keep", before: Buffer.from("5") }],
     ["new and negative: only if Quipu has none", entry("-1"), undefined, { type: "create" }],
     [
       "perhaps the old one with a later expiry: only if Quipu has none",
@@ -74,11 +75,27 @@ describe("change", () => {
     expect(changeFor(entry("3"), entry("5"), { ...unnamed, mayHaveLost: true })?.step.type).toBe("keep");
   });
 
+  test("a decimal does not fall either, if it is named as a counter or Redis may have lost it", () => {
+    const unnamed = { ...plan, isCounter: () => false };
+    const [before, now] = [entry("1000.5"), entry("1")];
+    const plans = [plan, { ...unnamed, mayHaveLost: true }, unnamed];
+    expect(plans.map((each) => changeFor(now, before, each)?.step.type)).toEqual(["keep", "keep", "replace"]);
+    expect(plans.map((each) => isLost(before, each))).toEqual([true, true, false]);
+    expect(changeFor(before, now, plan)?.step.type).toBe("replace");
+  });
+
   test("an addition sets the expiry again: Quipu may have deleted the counter a moment ago", () => {
     expect(changeFor(entry("7", later), entry("5", later), plan)).toMatchObject({ setsExpiry: true });
     expect(changeFor(entry("7"), entry("5"), plan)).toMatchObject({ setsExpiry: false });
     expect(changeFor(entry("7"), entry("5", later), plan)).toMatchObject({ setsExpiry: true });
   });
+});
+
+test("a key that keeps changing in Redis does not pass for the same in Quipu", async () => {
+  const result = new Comparison();
+  const stores = { quipu: async () => [undefined], source: async () => [entry("6")], expiryToleranceMs: 0 };
+  await comparePage(result, [entry("5")], stores);
+  expect([result.changing, result.isAllSame]).toEqual([1, false]);
 });
 
 describe("the history of the source", () => {

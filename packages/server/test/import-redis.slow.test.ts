@@ -1,5 +1,5 @@
 /** `quipu import redis://…`: from a real Redis, while both sides count, and stopped at every point. */
-import { rmSync } from "node:fs";
+import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
 import { freePort, freePorts, type LocalService, startRedis } from "@quipu/processes";
 import { stride } from "@quipu/processes/testing";
@@ -20,6 +20,7 @@ import { openFirst, RespLink } from "../src/transfer/resp-link.ts";
 import type { Report } from "../src/transfer/report.ts";
 import { hasRedis } from "./real-redis.ts";
 import { afterTest, openTestDoor } from "./resp-door.ts";
+import { openSecuredShards } from "./sharded-door.ts";
 import { temporaryDirectory } from "./temporary.ts";
 import { until } from "./until.ts";
 
@@ -262,7 +263,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     expect(report.problems).toEqual([{ key: "a", why: "1 in the source, 7 in Quipu", next: "left alone" }]);
     // It is not added to in later runs either.
     await move.redis.run("INCR", "a");
-    expect(await move.run()).toMatchObject({ added: 0, problemCount: 1 });
+    expect(await move.run({ takesOver: true })).toMatchObject({ added: 0, problemCount: 1 });
     expect(await move.values("a", "b")).toEqual(["7", "2"]);
     expect(await move.run({ overwrites: true })).toMatchObject({ replaced: 1, problemCount: 0 });
     expect(await move.values("a", "b")).toEqual(["2", "2"]);
@@ -345,6 +346,122 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     expect(await move.run({ takesOver: true }, second)).toMatchObject({ added: 1 });
     expect(await move.run({}, second)).toMatchObject({ unchanged: 1 });
     expect(await move.values("hits")).toEqual(["11"]);
+  });
+
+  test.each([false, true])(
+    "a second directory is noticed if the counters differ, too; overwrite: %s",
+    async (overwrites) => {
+      const move = await Move.open();
+      const second = `${move.state}-second`;
+      await move.redis.run("SET", "hits", "10");
+      await move.run();
+      await move.redis.run("INCR", "hits");
+      await move.run({ overwrites }, second);
+      await move.redis.run("SET", "new", "5");
+      await move.run();
+      await expect(move.run({}, second)).rejects.toThrow("add --take-over");
+      expect(await move.values("new")).toEqual(["5"]);
+    },
+  );
+
+  test("an old copy of the directory does not pass for the present one", async () => {
+    const move = await Move.open();
+    const copy = `${move.state}-copy`;
+    for (let run = 0; run < 3; run++) {
+      if (run === 2) cpSync(move.state, copy, { recursive: true });
+      await move.redis.run("INCRBY", "hits", "10");
+      await move.run();
+    }
+    await move.redis.run("INCR", "hits");
+    expect(await move.run({}, copy)).toMatchObject({ added: 0, conflicts: { count: 1 } });
+  });
+
+  test("a counter that was gone and is back at its old value is named", async () => {
+    const move = await Move.open();
+    await move.redis.run("MSET", "hits", "1", "other", "1");
+    await move.run();
+    await move.redis.run("DEL", "hits");
+    rmSync((await move.run()).conflicts?.file ?? "");
+    await move.redis.run("INCR", "hits");
+    expect((await move.run()).conflicts?.first).toEqual([expect.stringContaining("hits: both sides")]);
+  });
+
+  test("what Quipu has deleted does not come back because Redis has changed it", async () => {
+    const move = await Move.open();
+    await move.redis.run("MSET", "coupon", "valid", "other", "1");
+    await move.redis.run("HSET", "user", "coupon", "valid");
+    await move.run();
+    for (const key of ["coupon", "user"]) await move.quipu.counter(key).delete();
+    await move.redis.run("SET", "coupon", "extended");
+    await move.redis.run("HSET", "user", "coupon", "extended");
+    for (let run = 0; run < 2; run++) expect(await move.run()).toMatchObject({ replaced: 0, problemCount: 2 });
+    expect(await move.quipu.run(["EXISTS", "coupon"])).toBe(0);
+    expect(await move.quipu.run(["EXISTS", "user"])).toBe(0);
+    expect(await move.run({ overwrites: true })).toMatchObject({ problemCount: 0 });
+    expect(await move.compare()).toMatchObject({ same: 3 });
+  });
+
+  test("a user with prefixes: a new counter that is forbidden is named, and holds up no other", async () => {
+    const move = await Move.open();
+    const { port, token } = await openSecuredShards(["{a}:"]);
+    const address = `quipu://shop:${token}@127.0.0.1:${port}`;
+    const target = await connect(address);
+    afterTest(() => target.close());
+    const options = { target, openLink: () => openFirst(address) };
+    await move.redis.run("SET", "{a}:hits", "1");
+    await move.run(options);
+    await move.redis.run("MSET", "{a}:hits", "2", "secret", "1");
+    const problems = [{ key: "secret", why: expect.stringContaining("NOPERM") }];
+    expect(await move.run(options)).toMatchObject({ added: 1, problems });
+    await move.redis.run("DEL", "secret");
+    expect(await move.run(options)).toMatchObject({ unchanged: 1, problemCount: 0 });
+  });
+
+  describe("a counter whose expiry slides", () => {
+    const hourMs = 3_600_000;
+
+    /** The first run has copied 40. Since then, Redis has counted `delta`, and has moved the expiry. */
+    async function slid(delta: number): Promise<{ readonly move: Move; readonly ends: number }> {
+      const move = await Move.open();
+      const ends = Date.now() + hourMs;
+      await move.redis.run("SET", "hits", "40", "PXAT", String(ends));
+      await move.run();
+      await move.redis.run("SET", "hits", String(40 + delta), "PXAT", String(ends + hourMs));
+      return { move, ends };
+    }
+
+    test("is not added a second time after the expiry that the last run saw", async () => {
+      const { move, ends } = await slid(5);
+      const options = { nowMs: async () => ends + 1 };
+      expect(await move.run(options)).toMatchObject({ added: 0, problems: [{ key: "hits" }] });
+      await move.quipu.counter("hits").delete();
+      expect(await move.run(options)).toMatchObject({ created: 1, problemCount: 0 });
+      expect(await move.values("hits")).toEqual(["45"]);
+    });
+
+    test.each([5, 0])("arrives whole if it ends in Quipu between reading and writing: %i more", async (delta) => {
+      const { move, ends } = await slid(delta);
+      await move.quipu.counter("hits").delete();
+      let looks = 0;
+      expect(await move.run({ nowMs: async () => (looks++ === 0 ? ends - 1 : ends + 1) })).toMatchObject({
+        created: 1,
+      });
+      expect(await move.values("hits")).toEqual([String(40 + delta)]);
+    });
+
+    test.each([5, 0])("is named if Quipu has lost it at another time: %i more", async (delta) => {
+      const { move } = await slid(delta);
+      await move.quipu.counter("hits").delete();
+      expect(await move.run()).toMatchObject({ problems: [{ key: "hits" }] });
+    });
+
+    test.each([5, 0])("keeps a later expiry that it has got in Quipu: %i more", async (delta) => {
+      const { move, ends } = await slid(delta);
+      const counter = move.quipu.counter("hits");
+      await counter.expire({ expiresAtMs: ends + 2 * hourMs });
+      expect(await move.run()).toMatchObject({ problemCount: 0 });
+      expect(await counter.info()).toMatchObject({ value: BigInt(40 + delta), expiresAtMs: ends + 2 * hourMs });
+    });
   });
 
   test("a value that a rule refuses leaves the old one", async () => {

@@ -78,6 +78,17 @@ test.each([
   await until(() => !pids.some(isAlive));
 });
 
+test("if quipu lock is killed, so is a process with a group and an environment of its own", async () => {
+  const file = path.join(directory, "own-group");
+  // timeout begins a process group.
+  const script = `env -i timeout 600 sh -c 'echo $PPID $$ > ${file}; exec sleep 600' & wait`;
+  const child = await started(file, "own-group", "--", "sh", "-c", script);
+  const pids = readFileSync(file, "utf8").split(" ").map(Number);
+  onTestFinished(() => pids.filter(isAlive).forEach((pid) => process.kill(pid, "SIGKILL")));
+  child.kill("SIGKILL");
+  await until(() => !pids.some(isAlive));
+});
+
 test.each(["setsid", "env -i"])("a process that the command leaves behind keeps the lock: %s", async (prefix) => {
   const script = `${prefix} sleep 600 >/dev/null 2>&1 & echo $!; exit 3`;
   const words = ["lock", "left", "--endpoint", endpoint, "--", "sh", "-c", script];

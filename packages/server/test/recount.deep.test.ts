@@ -21,7 +21,10 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
   let server: ChildServer;
 
   beforeAll(async () => {
-    postgres = await startPostgres({ hasReplica: true, settings: ["max_prepared_transactions=2"] });
+    postgres = await startPostgres({
+      hasReplica: true,
+      settings: ["max_prepared_transactions=2", "wal_level=logical"],
+    });
     database = new pg.Pool({ connectionString: address(), max: 8 });
     await database.query("CREATE TABLE orders (item text NOT NULL, amount integer NOT NULL)");
     const extraArguments = ["--log-level", "warn"];
@@ -91,6 +94,29 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     await expect(mend(address().replace("postgres@", "tenant@"))).rejects.toThrow(/row-level security.*BYPASSRLS/);
     await expect(mend(address(), "SELECT item::char(8), amount FROM stock")).rejects.toThrow('"cap     " is padded');
     expect(await mend()).toMatchObject({ compared: 2, mended: 2 });
+  });
+
+  test("a logical replica and a foreign table mend nothing, also behind a view", async () => {
+    const [port] = postgres.ports;
+    await database.query("CREATE DATABASE reports");
+    await database.query("CREATE PUBLICATION shop FOR TABLE stock");
+    // A subscription cannot create its slot on its own server.
+    await database.query("SELECT pg_create_logical_replication_slot('shop', 'pgoutput')");
+    const reports = `postgresql://postgres@127.0.0.1:${port}/reports`;
+    const client = new pg.Client(reports);
+    await client.connect();
+    onTestFinished(() => client.end());
+    await client.query(`CREATE TABLE stock (item text, amount integer); CREATE VIEW copied AS SELECT * FROM stock;
+      CREATE EXTENSION postgres_fdw;
+      CREATE SERVER shop FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '${port}', dbname 'postgres');
+      CREATE USER MAPPING FOR postgres SERVER shop;
+      CREATE FOREIGN TABLE far (item text, amount integer) SERVER shop OPTIONS (table_name 'stock')`);
+    await client.query(
+      `CREATE SUBSCRIPTION shop CONNECTION '${address()}' PUBLICATION shop WITH (create_slot = false, enabled = false)`,
+    );
+    await expect(mend(reports, "SELECT 'cap', count(*) FROM copied")).rejects.toThrow("stock is a logical replica");
+    await expect(mend(reports, "SELECT * FROM far")).rejects.toThrow("far is a foreign table");
+    await database.query("DROP PUBLICATION shop");
   });
 
   test("what is still on its way to Quipu or to the database is not mended", async () => {

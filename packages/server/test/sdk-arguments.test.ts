@@ -1,6 +1,6 @@
 /** The SDK as a user with prefixes on several shards: wrong arguments fail their own call, and holds work with their defaults. */
 import { keySlot } from "@quipu/routing";
-import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { type Client, type ClientOptions, connect, type TransactionBuilder } from "quipudb-client";
 import { expect, test } from "vitest";
 import { afterTest } from "./resp-door.ts";
 import { openSecuredShards } from "./sharded-door.ts";
@@ -94,6 +94,80 @@ test("a command that the server refuses fails alone, with the server's reason", 
     { value: 1n },
     { reason: { code: "INVALID_ARGUMENT", outcome: "definite" } },
   ]);
+});
+
+test("a forbidden key fails only its own call, which names it", async () => {
+  const client = await open();
+  const [own, other] = [client.counter("stock:a"), client.counter("secret")];
+  const forbidden = (what: string): object => ({
+    reason: { code: "NOT_PERMITTED", outcome: "definite", message: `NOPERM user shop may not ${what}` },
+  });
+  const asked = [other.add(), own.add(), other.get(), client.hash("h").add("f"), own.add(), client.run(["INRC", "x"])];
+  expect(await Promise.allSettled(asked)).toMatchObject([
+    forbidden("change secret"),
+    { value: 1n },
+    forbidden("read secret"),
+    forbidden("change h"),
+    { value: 2n },
+    forbidden("read x"),
+  ]);
+  expect(await Promise.allSettled([other.add(), client.counter("b").add()])).toMatchObject([
+    forbidden("change secret"),
+    forbidden("change b"),
+  ]);
+});
+
+test.each<[string, (client: Client) => Promise<unknown>]>([
+  ["VALUE_TOO_LARGE", (client) => client.run(["SET", "stock:b", "x".repeat(2_000_000)])],
+  ["VALUE_TOO_LARGE", (client) => client.run(["SET", "stock:b", new Uint8Array(2_000_000)])],
+  ["VALUE_TOO_LARGE", (client) => client.transaction((t) => [t.run("SET", "stock:b", "x".repeat(2_000_000))])],
+  ["INVALID_ARGUMENT", (client) => client.lock("stock:".padEnd(70_000))],
+  ["INVALID_ARGUMENT", (client) => client.run(["DEL", "stock:b", ...Array<string>(140_000).fill("stock:b")])],
+  [
+    "INVALID_ARGUMENT",
+    (client) => client.run(["HSET", "stock:h", ...[..."abcd"].flatMap((field) => [field, new Uint8Array(1_000_000)])]),
+  ],
+])("a call that is too large fails alone: %# %s", async (code, call) => {
+  const client = await open();
+  const beside = client.counter("stock:a");
+  const results = await Promise.allSettled([beside.add(), call(client), beside.add()]);
+  expect(results).toMatchObject([{ value: 1n }, { reason: { code, outcome: "definite" } }, { value: 2n }]);
+});
+
+test("an argument that would be ignored is refused, and nothing changes", async () => {
+  const client = await open();
+  const counter = client.counter("stock:a");
+  const hold = await client.hold({ "stock:a": -5n }, { forMs: 60_000 });
+  const refused: readonly (() => Promise<unknown>)[] = [
+    () => hold.settle(-1n as never),
+    () => hold.settle(new Map([["stock:a", -1n]]) as never),
+    () => hold.settle(undefined, "payment-1" as never),
+    () => counter.add(1, "order-1" as never),
+    () => counter.set(1, 60_000 as never),
+    () => counter.renameTo("stock:b", true as never),
+    () => client.lock("stock:lock", 5000 as never),
+    () => client.presence("stock:a", 5000 as never),
+    () => client.lead("stock:lock", async () => undefined, 5000 as never),
+    () => client.list("stock:" as never).next(),
+    () => client.getMany("stock:a" as never),
+    () => client.transaction((t) => [t.add("stock:a")], "order-1" as never),
+    () => client.transaction(((t: TransactionBuilder) => t.add("stock:a")) as never),
+    () => client.transaction((async (t: TransactionBuilder) => [t.add("stock:a")]) as never),
+    () => client.transaction((async (t: TransactionBuilder) => [t.add("stock:a", 0.5)]) as never),
+    () => client.transaction((t) => [t.add("stock:a"), undefined as never]),
+    () => client.transaction((t) => (t.require("stock:a", { exists: undefined as never }), [t.add("stock:a")])),
+  ];
+  for (const call of refused) await expect(call(), String(call)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  expect(await client.run(["EXISTS", "stock:a"])).toBe(0);
+});
+
+test("all parts of a requirement hold", async () => {
+  const client = await open();
+  await client.counter("stock:a").set(9);
+  const within = (atMost: number): Promise<unknown> =>
+    client.transaction((t) => (t.require("stock:a", { exists: true, atLeast: 1, atMost }), []));
+  await expect(within(5)).rejects.toMatchObject({ code: "PRECONDITION_FAILED" });
+  await within(9);
 });
 
 test("wrong options are refused by connect, and a timeout may be longer than a timer of Node.js", async () => {

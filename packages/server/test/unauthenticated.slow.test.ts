@@ -158,8 +158,48 @@ describe("a gateway", () => {
       ports.push((front.server.address() as AddressInfo).port);
     }
     const [resp = 0, http = 0] = ports;
-    return { clock, resp, http };
+    return { clock, resp, http, node };
   }
+
+  test.each([
+    ["resp", `AUTH ${secret}\r\n`],
+    ["resp", `AUTH guess\r\nhello 2 setname auth auth admin ${secret}\r\nAUTH other-guess\r\n`],
+    ["http", get("/v1/users", secret)],
+  ] as const)("one user cannot take all places, and gets those back that it closes: %s %j", async (protocol, text) => {
+    const gateway = await openGateway();
+    const headers = { authorization: `Bearer ${secret}`, "content-type": "application/json" };
+    const body = JSON.stringify({ write: ["a"] });
+    const added = await fetch(`http://127.0.0.1:${gateway.node.http}/v1/users/shop`, { method: "PUT", headers, body });
+    const { token } = (await added.json()) as { readonly token: string };
+    const accepted = /\+OK|\$6\r\nserver|^HTTP\/1.1 200/;
+    /** Undefined: it was refused. */
+    const enter = async (words: string): Promise<Socket | undefined> => {
+      const socket = connectTcp(gateway[protocol], "127.0.0.1").on("error", () => undefined);
+      afterTest(() => socket.destroy());
+      let replies = "";
+      socket.on("data", (bytes: Buffer) => (replies += bytes.toString())).write(words);
+      await until(() => accepted.test(replies) || socket.destroyed);
+      if (accepted.test(replies)) return socket;
+      expect(replies).toContain("this token has as many connections to the gateway as it may have");
+      return undefined;
+    };
+    const own = (await Promise.all(Array.from({ length: clientsMax }, () => enter(text)))).filter(Boolean);
+    expect(own.length).toBe(0.75 * clientsMax);
+    expect(await enter(protocol === "resp" ? `AUTH ${token}\r\n` : get("/v1/rules?prefix=a", token))).toBeDefined();
+    for (const socket of own) socket?.destroy();
+    await until(async () => (await enter(text)) !== undefined);
+  });
+
+  test("strangers that have said QUIT, and do not close, give up their places", async () => {
+    const { resp } = await openGateway();
+    for (let count = 0; count < clientsMax; count++) {
+      const socket = connectTcp({ port: resp, host: "127.0.0.1", allowHalfOpen: true }).on("error", () => undefined);
+      afterTest(() => socket.destroy());
+      socket.resume().write("AUTH guess\r\nQUIT\r\n");
+      await once(socket, "end");
+    }
+    for (let count = 0; count < 0.75 * clientsMax; count++) await logIn("resp", resp);
+  });
 
   test.each([
     ["resp", ""],

@@ -9,6 +9,7 @@ export const writerSetting = "quipu.writes_changes";
  *
  * If anybody else changes the rows, the trigger forgets all positions, so that the counters are read anew. It runs before the statement, so that
  * both writers lock the position first, and with the rights of its owner, so that the other writer needs none for the second table.
+ * `ALWAYS`: also under `session_replication_role = replica`, with which tools load and clean databases.
  */
 export const schema: string = `CREATE TABLE quipu_changes (
   key text PRIMARY KEY,
@@ -35,4 +36,5 @@ END $$;
 REVOKE ALL ON FUNCTION quipu_changes_refill FROM PUBLIC;
 CREATE TRIGGER quipu_changes_refill BEFORE INSERT OR UPDATE OF key, value, round OR DELETE OR TRUNCATE ON quipu_changes
   FOR EACH STATEMENT EXECUTE FUNCTION quipu_changes_refill();
+ALTER TABLE quipu_changes ENABLE ALWAYS TRIGGER quipu_changes_refill;
 `;

@@ -16,7 +16,10 @@ export function importCommand(): Command {
       (pattern: string, earlier: readonly string[] | undefined) => [...(earlier ?? []), pattern],
     )
     .option("--same-source", "of Redis: it was restarted or replaced, and has the data that the last run has read")
-    .option("--take-over", "of Redis: an import with another --state has copied these keys, and will never run again")
+    .option(
+      "--take-over",
+      "of Redis: Quipu had some of the keys before the first run, and no import with another --state will run",
+    )
     .addOption(databaseOption("the database in Quipu; default: the same as in Redis, for a file 0"))
     .option("--state <DIR>", "of Redis: directory that remembers what was copied", "quipu-import")
     .option("--overwrite", "replace other values that Quipu has, instead of leaving them alone")

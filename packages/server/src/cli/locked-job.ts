@@ -14,14 +14,15 @@ import { QuipuError } from "@quipu/core";
 
 /**
  * Kills the job when its standard input ends, that is when `quipu lock` has died. It first reads what to give to `kill`. `$1` is the variable.
- * It looks several times, because a process may start another one meanwhile.
+ * A negative target is also the session, the fourth field behind the name in `stat` (proc(5)). It looks several times, because a process may start another one meanwhile.
  */
 const watchdogScript = `read target; read _
 [ -z "$target" ] || kill -s KILL -- "$target"
 for attempt in 1 2 3 4 5 6 7 8 9 10; do
-  files=$(grep -ls "$1" /proc/[0-9]*/environ)
+  files=$(grep -ls "$1" /proc/[0-9]*/environ
+    case $target in -*) grep -ls ") [^Z] [0-9]* [0-9]* \${target#-} [^)]*$" /proc/[0-9]*/stat; esac)
   [ -n "$files" ] || break
-  for file in $files; do file=\${file#/proc/}; kill -s KILL "\${file%/environ}"; done
+  for file in $files; do file=\${file#/proc/}; kill -s KILL "\${file%/*}"; done
 done`;
 
 export class LockedJob {

@@ -33,7 +33,7 @@ Clients can count meanwhile. A counter is wrong only if neither the counter nor 
 mended by adding the difference, and only if it still has the compared value, so that no count is lost. --settle must be longer than your
 application takes from its change in the database to that in Quipu.
 
---mend needs the primary, not a standby. It leaves counters alone while their commands wait in quipu_commands, or while a transaction
+--mend needs the original tables on the primary. It leaves counters alone while their commands wait in quipu_commands, or while a transaction
 that has written to the tables stays open.
 
 A file does not change. So with --mend, nothing may have counted since it was written.

@@ -197,7 +197,7 @@ function finishComparison(result: Comparison, report: Report, options: ImportCom
   const { badLines, badLineCount, skipped } = report;
   const document = Object.assign({}, result, { badLineCount, badLines, skipped });
   printResult(options.output, document, () => describeComparison(result, report));
-  if (result.missing + result.different + badLineCount > 0) throw new AlreadyReported();
+  if (!result.isAllSame || badLineCount > 0) throw new AlreadyReported();
 }
 
 /** `use` also gets the address of the database, for more connections. */

@@ -17,6 +17,7 @@ import type { Socket } from "node:net";
 import { type Clock, QuipuError } from "@quipu/core";
 import { refuseConnection } from "../clients/refuse-connection.ts";
 import { UnauthenticatedConnections } from "../clients/unauthenticated.ts";
+import { bearerToken } from "../http/bearer-token.ts";
 import { plainTextRefusal } from "../http/client-connections.ts";
 import { problemMediaType, problemOf, withError } from "../http/problem.ts";
 import { inTurn, refuseMalformed, wholeResponse } from "../http/turns.ts";
@@ -24,6 +25,7 @@ import type { Log } from "../log.ts";
 import { type ClientTls, guardTlsServer, tlsOptions } from "../tls/tls-listener.ts";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
 import { closeWaitMs, connectionsMax, connectTimeoutMs, idleHttpSocketsMax, unreadyMsMax } from "./limits.ts";
+import { TokenShares, tooManyWithToken } from "./token-shares.ts";
 
 export interface HttpFrontOptions {
   readonly nodes: GatewayNodes;
@@ -84,9 +86,10 @@ export class HttpFront {
   constructor(options: HttpFrontOptions) {
     this.#options = options;
     this.#unauthenticated = new UnauthenticatedConnections({ clock: options.clock });
-    const shared = { agents: this.#agents, underWay: this.#underWay, unauthenticated: this.#unauthenticated };
+    const shares = new TokenShares(options.connectionsMax ?? connectionsMax);
+    const shared = { shares, agents: this.#agents, underWay: this.#underWay, unauthenticated: this.#unauthenticated };
     const answer = (request: IncomingMessage, response: ServerResponse): void => {
-      inTurn(request, response, () => new Forwarding(options, shared, request, response).next());
+      inTurn(request, response, () => new Forwarding(options, shared, request, response).begin());
     };
     if (options.tls === undefined) {
       this.server = createServer(answer).prependListener("connection", (socket: Socket) => this.#admit(socket));
@@ -142,6 +145,7 @@ export class HttpFront {
 
 /** What all requests share. */
 interface Shared {
+  readonly shares: TokenShares;
   readonly agents: { readonly plain: Agent; readonly tls: TlsAgent };
   readonly underWay: Set<UnderWay>;
   readonly unauthenticated: UnauthenticatedConnections;
@@ -162,7 +166,13 @@ class Forwarding {
     this.#response = response;
   }
 
-  next(): void {
+  begin(): void {
+    const token = bearerToken(this.#request.headers);
+    if (token === undefined || this.#shared.shares.claimOnly(this.#request.socket, token)) this.#next();
+    else this.#refuse(new QuipuError("OVERLOADED", tooManyWithToken));
+  }
+
+  #next(): void {
     const { nodes, clock } = this.#options;
     const node = isOfOneNode(this.#request) ? nodes.takeSame(this.#tried) : nodes.take(this.#tried);
     if (node === undefined) {
@@ -179,7 +189,7 @@ class Forwarding {
       );
       if (isWell) return;
       if (fate === "unreachable") nodes.unreachable(node);
-      if (fate === "unreachable" || isRepeatable(this.#request)) return this.next();
+      if (fate === "unreachable" || isRepeatable(this.#request)) return this.#next();
       this.#refuse(new QuipuError("CONNECTION_LOST", `${node.name} did not answer: ${cause}`));
     });
   }
@@ -191,7 +201,7 @@ class Forwarding {
     const { http, isTls } = node.addresses;
     const { method, url: path, rawHeaders } = request;
     const options = { ...http, method, path, headers: passedOn(rawHeaders) };
-    const { agents, unauthenticated } = this.#shared;
+    const { agents } = this.#shared;
     const upstream = isTls
       ? sendTlsRequest({ ...options, agent: agents.tls })
       : sendRequest({ ...options, agent: agents.plain });
@@ -208,7 +218,7 @@ class Forwarding {
     });
     // A node answers a request without a valid token at once. So one that is still open waits for a lock, or for events.
     upstream.on("finish", () => {
-      if (!response.headersSent) unauthenticated.loggedIn(request.socket);
+      if (!response.headersSent) this.#loggedIn();
     });
     const leave = (): void => {
       if (!response.writableFinished) upstream.destroy();
@@ -217,7 +227,7 @@ class Forwarding {
     upstream.on("response", (answer) => {
       tell("answered", "");
       if (answer.headers.connection === "close") this.#closeAfterResponse();
-      else unauthenticated.loggedIn(request.socket);
+      else this.#loggedIn();
       // The rest of the body is of no use, and would occupy the connection to the node.
       answer.on("end", () => {
         if (!request.complete) upstream.destroy();
@@ -237,10 +247,16 @@ class Forwarding {
     });
   }
 
+  #loggedIn(): void {
+    this.#shared.unauthenticated.loggedIn(this.#request.socket);
+    this.#shared.shares.setLoggedIn(this.#request.socket, true);
+  }
+
   /** No node has accepted a token with this request. */
   #closeAfterResponse(): void {
     this.#response.shouldKeepAlive = false;
     this.#shared.unauthenticated.loggedOut(this.#request.socket);
+    this.#shared.shares.setLoggedIn(this.#request.socket, false);
   }
 
   #refuse(error: QuipuError): void {

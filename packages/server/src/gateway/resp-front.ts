@@ -5,11 +5,14 @@
 import { connect, isIP, type Server, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import type { Clock } from "@quipu/core";
+import { RespRequestParser } from "@quipu/protocol";
 import { UnauthenticatedConnections } from "../clients/unauthenticated.ts";
 import type { Log } from "../log.ts";
+import { keywordAt, nameAt, textAt } from "../resp/command-arguments.ts";
 import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
 import { closeWaitMs, connectionsMax, connectTimeoutMs, unreadyMsMax } from "./limits.ts";
+import { TokenShares, tooManyWithToken } from "./token-shares.ts";
 
 export interface RespFrontOptions {
   readonly nodes: GatewayNodes;
@@ -37,11 +40,13 @@ export class RespFront {
   /** The node closes those that do not log in in time. */
   readonly #unauthenticated = new UnauthenticatedConnections();
   readonly #joined = new Set<Joined>();
+  readonly #shares: TokenShares;
   #onEmpty: (() => void) | undefined;
   #isClosed = false;
 
   constructor(options: RespFrontOptions) {
     this.#options = options;
+    this.#shares = new TokenShares(options.connectionsMax ?? connectionsMax);
     this.#server = createClientListener(
       // Read nothing before a node is connected. A client may close its sending side and still wait for replies.
       { pauseOnConnect: options.tls === undefined, allowHalfOpen: true, noDelay: true, keepAlive: true },
@@ -141,14 +146,34 @@ export class RespFront {
       upstream.destroy();
       return;
     }
+    this.#watchLogin(client, upstream);
+    upstream.pipe(client);
+    client.pipe(upstream);
+    if (this.#isClosed) this.#end(joined);
+  }
+
+  /** Reads both directions until the client has logged in. Call it before they are piped, so that the node gets nothing of a refused login. */
+  #watchLogin(client: Socket, upstream: Socket): void {
+    const parser = new RespRequestParser();
+    parser.authenticated = false;
+    const noticeTokens = (requests: Buffer): void => {
+      // A copy, because the parser may change the bytes.
+      parser.feed(Buffer.from(requests));
+      while (!upstream.destroyed && parser.next() === "command") {
+        if (tokensIn(parser).every((token) => this.#shares.claim(client, token))) continue;
+        upstream.destroy();
+        client.write(`-ERR max number of clients reached: ${tooManyWithToken}\r\n`);
+      }
+    };
     const noticeLogin = (replies: Buffer): void => {
       if (!replyToUser.test(replies.toString("latin1"))) return;
       upstream.off("data", noticeLogin);
+      client.off("data", noticeTokens);
       this.#unauthenticated.loggedIn(client);
+      this.#shares.setLoggedIn(client, true);
     };
-    upstream.on("data", noticeLogin).pipe(client);
-    client.pipe(upstream);
-    if (this.#isClosed) this.#end(joined);
+    client.on("data", noticeTokens);
+    upstream.on("data", noticeLogin).once("close", () => client.off("data", noticeTokens));
   }
 
   /** Closes the sending side towards the node. The node answers what it has received, and then closes the connection. */
@@ -167,9 +192,11 @@ export class RespFront {
 
   /**
    * Closes the client's connection after the last replies. Further input is read and dropped: closing a socket with unread
-   * bytes resets the connection, and the client would lose those replies.
+   * bytes resets the connection, and the client would lose those replies. A new connection may take its place meanwhile.
    */
   #release(client: Socket): void {
+    this.#unauthenticated.loggedOut(client);
+    this.#shares.setLoggedIn(client, false);
     client.end();
     client.resume();
     client.once(
@@ -177,6 +204,15 @@ export class RespFront {
       this.#options.clock.setTimer(closeWaitMs, () => client.destroy()),
     );
   }
+}
+
+/** The words of the parser's command that a node may take for a token: in `AUTH [user] token` and `HELLO 3 AUTH user token`. */
+function tokensIn(parser: RespRequestParser): readonly string[] {
+  const name = nameAt([parser.argument(0)], 0);
+  if (name !== "auth" && name !== "hello") return [];
+  const words = Array.from({ length: parser.argumentCount }, (_, index) => parser.argument(index));
+  if (name === "auth") return [textAt(words, words.length - 1)];
+  return words.slice(0, -2).flatMap((_, index) => (keywordAt(words, index) === "AUTH" ? textAt(words, index + 2) : []));
 }
 
 function refuse(client: Socket, text: string): void {

@@ -8,6 +8,7 @@ import { namedDoor } from "../users/named-door.ts";
 import { everyone, type User } from "../users/rights.ts";
 import { tooManyConnections } from "../users/user-connections.ts";
 import type { Users } from "../users/users.ts";
+import { bearerToken } from "./bearer-token.ts";
 import { tracedDoor } from "./traces.ts";
 
 /** Open without a token: probes have none, nor has a browser that reads the documentation. */
@@ -115,7 +116,7 @@ export function requireReading(request: FastifyRequest, users: Users, prefix: Ui
 }
 
 function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError {
-  const token = /^Bearer +(\S+)$/i.exec(headers.authorization ?? "")?.[1];
+  const token = bearerToken(headers);
   if (token === undefined) return new QuipuError("UNAUTHENTICATED", "send Authorization: Bearer <token>");
   const user = users.find(undefined, token);
   if (user !== undefined) return user;

@@ -2,7 +2,7 @@
  * The certificates of one purpose: files in one directory, under the names that Kubernetes and cert-manager give them. They are read
  * again while the server runs, so that a renewed certificate needs no restart.
  */
-import { X509Certificate } from "node:crypto";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { createSecureContext } from "node:tls";
@@ -126,6 +126,13 @@ export class CertificateFiles {
     const ca = this.#readFile(authorityName, needsCa);
     try {
       createSecureContext({ cert: certificate, key, ca });
+      // OpenSSL compares them only if they are of the same type. After a change from RSA to ECDSA, every handshake would fail.
+      if (
+        certificate !== undefined &&
+        key !== undefined &&
+        !new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
+      )
+        throw new Error(`${keyName} is not the key of ${certificateName}`);
     } catch (error) {
       throw this.#refuse(`the files in ${this.directory} do not work: ${(error as Error).message}`, error);
     }

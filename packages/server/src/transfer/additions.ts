@@ -19,8 +19,8 @@ export interface AdditionProblem {
 
 /** A server keeps the replies to 1,024 open batches: enough for four jobs. */
 const batchesPerJob = 200;
-/** With the expiry these are two operations each; a batch has at most 1,024. */
-const additionsPerBatch = 500;
+/** With the expiry these are up to three operations each; a batch has at most 1,024. */
+const additionsPerBatch = 340;
 /** Far below what one record of a log holds. */
 const batchBytesMax: number = 256 * 1024;
 const batchesInFlight = 8;
@@ -32,6 +32,8 @@ export class Additions {
   readonly #server: SessionLink;
   /** By part: on disk, and not yet finished. */
   readonly #jobs: Map<number, AdditionJob>;
+  /** Those that an earlier run has begun. */
+  readonly #interrupted: ReadonlySet<AdditionJob>;
   #session: Promise<string> | undefined;
   #nextNumber = 0;
 
@@ -39,6 +41,7 @@ export class Additions {
     this.#directory = directory;
     this.#server = server;
     this.#jobs = jobs;
+    this.#interrupted = new Set(jobs.values());
   }
 
   static async open(directory: ImportDirectory, server: SessionLink): Promise<Additions> {
@@ -68,14 +71,15 @@ export class Additions {
   }
 
   /** The results, in the order of the additions. */
-  async make({ session, firstNumber, additions }: AdditionJob): Promise<readonly (AdditionProblem | undefined)[]> {
+  async make(job: AdditionJob): Promise<readonly (AdditionProblem | undefined)[]> {
+    const { session, firstNumber, additions } = job;
     const batches = [...batchesOf(additions)];
     const results: (readonly (AdditionProblem | undefined)[])[] = [];
     let next = 0;
     const worker = async (): Promise<void> => {
       for (let index = next++; index < batches.length; index = next++) {
         const batch = batches[index] as readonly Addition[];
-        results[index] = await this.#send(session, firstNumber + index, batch);
+        results[index] = await this.#send(session, firstNumber + index, batch, this.#interrupted.has(job));
       }
     };
     await Promise.all(Array.from({ length: Math.min(batchesInFlight, batches.length) }, worker));
@@ -107,20 +111,25 @@ export class Additions {
     session: string,
     number: number,
     batch: readonly Addition[],
+    wasSent: boolean,
   ): Promise<readonly (AdditionProblem | undefined)[]> {
-    const replies = await this.#server.send((out) => this.#write(out, session, number, batch));
-    return replies === undefined ? batch.map(() => forgotten) : resultsOf(batch, replies);
+    let attempts = wasSent ? 1 : 0;
+    const replies = await this.#server.send((out) => {
+      attempts += 1;
+      this.#write(out, session, number, batch);
+    });
+    return replies === undefined ? batch.map(() => forgotten) : resultsOf(batch, replies, attempts > 1);
   }
 
   #write(out: RespWriter, session: string, number: number, batch: readonly Addition[]): void {
     const open = [...this.#jobs.values()].filter((job) => job.session === session).map((job) => job.firstNumber);
-    const words = batch.flatMap(wordsOf);
+    const words = batch.flatMap(commandsOf).flatMap((command) => [`*${command.length}`, ...command]);
     appendCommand(out, ["Q.BATCH", session, String(number), String(Math.min(number, ...open)), ...words]);
   }
 }
 
 const forgotten: AdditionProblem = {
-  why: "may be missing, because the import was interrupted for too long; compare the values",
+  why: "may be missing, because the import was interrupted for too long, or its directory is an old copy; compare the values",
   isMade: true,
 };
 
@@ -139,27 +148,40 @@ function* batchesOf(additions: readonly Addition[]): Generator<readonly Addition
   if (batch.length > 0) yield batch;
 }
 
-/** Each command after its number of words. */
-function wordsOf({ key, delta, expiresAtMs }: Addition): readonly (string | Uint8Array)[] {
+/** The addition, and then the commands for its expiry. */
+function commandsOf({
+  key,
+  delta,
+  expiresAtMs,
+  keepsLaterExpiry,
+}: Addition): readonly (readonly (string | Uint8Array)[])[] {
   const { key: name, field } = nameFrom(key);
-  const add = field === undefined ? ["*3", "INCRBY", name, delta] : ["*4", "HINCRBY", name, field, delta];
-  if (expiresAtMs === undefined) return add;
-  return expiresAtMs === null
-    ? [...add, "*2", "PERSIST", name]
-    : [...add, "*3", "PEXPIREAT", name, String(expiresAtMs)];
+  const add = field === undefined ? ["INCRBY", name, delta] : ["HINCRBY", name, field, delta];
+  if (expiresAtMs === undefined) return [add];
+  if (expiresAtMs === null) return [add, ["PERSIST", name]];
+  const expire = ["PEXPIREAT", name, String(expiresAtMs)];
+  // GT alone would leave a counter without an expiry as it is.
+  return keepsLaterExpiry === true ? [add, [...expire, "NX"], [...expire, "GT"]] : [add, expire];
 }
 
 function resultsOf(
   batch: readonly Addition[],
   replies: readonly ReplyValue[],
+  isRepeated: boolean,
 ): readonly (AdditionProblem | undefined)[] {
   let at = 0;
-  return batch.map(({ expiresAtMs }) => {
-    const added = replies[at++];
-    const expiry = expiresAtMs === undefined ? undefined : replies[at++];
-    if (added instanceof ReplyError) return { why: added.text, isMade: false };
-    return expiry instanceof ReplyError
-      ? { why: `its expiry was not changed: ${expiry.text}`, isMade: true }
-      : undefined;
+  return batch.map((addition) => {
+    const [sum, ...expiry] = replies.slice(at, (at += commandsOf(addition).length));
+    // The user may still have had the right at the earlier attempt.
+    if (sum instanceof ReplyError && sum.code === "NOPERM" && isRepeated)
+      return { why: `may be missing; compare the values: ${sum.text}`, isMade: true };
+    if (sum instanceof ReplyError) return { why: sum.text, isMade: false };
+    const { delta, total } = addition;
+    if ((typeof sum === "number" || typeof sum === "bigint") && sum < BigInt(total)) {
+      const why = `Quipu has ${sum} after adding ${delta}, and Redis ${total}, so Quipu has lost counts or subtracted; correct it there`;
+      return { why, isMade: true };
+    }
+    const error = expiry.find((reply) => reply instanceof ReplyError);
+    return error === undefined ? undefined : { why: `its expiry was not changed: ${error.text}`, isMade: true };
   });
 }

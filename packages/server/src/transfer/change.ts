@@ -7,6 +7,8 @@ export interface Change {
   readonly entry: Entry;
   /** Whether the counter gets the expiry of the entry, or loses its own if the entry has none. */
   readonly setsExpiry: boolean;
+  /** Redis has not made the expiry earlier. So a later one stays, which the application has set in Quipu. */
+  readonly keepsLaterExpiry: boolean;
   readonly step: Step;
 }
 
@@ -18,7 +20,7 @@ export type Step =
   /** Another value, if Quipu still has the one from before. */
   | { readonly type: "replace"; readonly from: Uint8Array }
   /** Redis has less than before, and nothing shows that this is right: Quipu keeps what it has. */
-  | { readonly type: "keep"; readonly before: bigint }
+  | { readonly type: "keep"; readonly before: Uint8Array }
   /** Only the expiry. */
   | { readonly type: "none" };
 
@@ -50,12 +52,17 @@ export function changeFor(entry: Entry, taken: Taken | undefined, plan: Plan): C
   const setsExpiry = expiresAtMs !== null;
   if (taken === undefined || taken.isLeftAlone || hasEnded(taken, readAtMs)) {
     const isCounted = isCopied && integer !== undefined && plan.isCounter(entry) && isAllNew(integer, taken);
-    return { entry, setsExpiry, step: isCounted ? { type: "add", delta: integer } : { type: "create" } };
+    const step: Step = isCounted ? { type: "add", delta: integer } : { type: "create" };
+    return { entry, setsExpiry, keepsLaterExpiry: true, step };
   }
+  // Its expiry has slid in Redis, and Quipu has deleted it since the reading, so a difference would not be enough.
+  if (hasEnded(taken, nowMs)) return { entry, setsExpiry, keepsLaterExpiry: true, step: { type: "create" } };
   const keepsExpiry = isSameTime(expiresAtMs, taken.expiresAtMs, expiryToleranceMs);
-  if (isEqual(value, taken.value)) return keepsExpiry ? undefined : { entry, setsExpiry: true, step: { type: "none" } };
+  const keepsLaterExpiry = keepsExpiry || (expiresAtMs ?? 0) > (taken.expiresAtMs ?? Infinity);
+  if (isEqual(value, taken.value))
+    return keepsExpiry ? undefined : { entry, setsExpiry: true, keepsLaterExpiry, step: { type: "none" } };
   // Also if the expiry is the same: Quipu may have deleted the counter a moment ago, and creates it without one.
-  return { entry, setsExpiry: setsExpiry || !keepsExpiry, step: stepFor(entry, taken.value, plan) };
+  return { entry, setsExpiry: setsExpiry || !keepsExpiry, keepsLaterExpiry, step: stepFor(entry, taken.value, plan) };
 }
 
 /** True if Quipu has got nothing of this value. `ended`: what was taken over, if its expiry is over or it was left alone. */
@@ -68,15 +75,22 @@ function isAllNew(value: bigint, ended: Taken | undefined): boolean {
 
 function stepFor(entry: Entry, from: Uint8Array, { isCounter, mayHaveLost }: Plan): Step {
   const [now, before] = [integerOf(entry.value), integerOf(from)];
-  if (now === undefined || before === undefined) return { type: "replace", from };
+  const hasFallen = (now ?? decimalOf(entry.value)) < (before ?? decimalOf(from));
   // A counter that was deleted or evicted, and has begun again, looks like one from which somebody has subtracted.
-  if (isCounter(entry)) return now < before ? { type: "keep", before } : { type: "add", delta: now - before };
-  return mayHaveLost && now < before ? { type: "keep", before } : { type: "replace", from };
+  if (hasFallen && (mayHaveLost || isCounter(entry))) return { type: "keep", before: from };
+  if (now === undefined || before === undefined || !isCounter(entry)) return { type: "replace", from };
+  return { type: "add", delta: now - before };
 }
 
-/** True if Redis no longer has an integer that was taken over, and Quipu may lack counts or be right alone. */
+/** A value as `INCRBYFLOAT` writes it. NaN for other strings. */
+function decimalOf(value: Uint8Array): number {
+  const text = Buffer.from(value.buffer, value.byteOffset, value.length).toString("latin1");
+  return /^-?\d+(?:\.\d+)?$/.test(text) ? Number(text) : Number.NaN;
+}
+
+/** True if Redis no longer has a number that was taken over, and Quipu may lack counts or be right alone. */
 export function isLost(taken: Taken, { isCounter, mayHaveLost, nowMs }: Plan): boolean {
-  if (taken.isLeftAlone || hasEnded(taken, nowMs) || integerOf(taken.value) === undefined) return false;
+  if (taken.isLeftAlone || hasEnded(taken, nowMs) || Number.isNaN(decimalOf(taken.value))) return false;
   return mayHaveLost || isCounter(taken);
 }
 

@@ -20,6 +20,11 @@ export class Comparison {
   /** The source changed meanwhile, so its value cannot be compared. */
   changing = 0;
   readonly differences: Difference[] = [];
+
+  /** Keys that have changed meanwhile were not the same at any of the two looks. */
+  get isAllSame(): boolean {
+    return this.same === this.compared;
+  }
 }
 
 type Read = (names: readonly EntryName[]) => Promise<readonly (Entry | undefined)[]>;

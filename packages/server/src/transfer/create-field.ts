@@ -22,7 +22,7 @@ export type ScriptLink = Pick<SessionLink, "ask">;
 const script = `
 local key, field, value, expiry, mode, from = KEYS[1], ARGV[1], ARGV[2], ARGV[3], ARGV[4], ARGV[5]
 local present = redis.call('HGET', key, field)
-if present and (mode == 'create' or mode == 'replace' and present ~= from) then return present end
+if present and mode == 'create' or mode == 'replace' and present ~= from then return present end
 local setsExpiry = present or mode == 'overwrite' or redis.call('EXISTS', key) == 0
 redis.call(present and 'HSET' or ARGV[6], key, field, value)
 if setsExpiry then
@@ -44,10 +44,11 @@ export async function createField(server: ScriptLink, entry: FieldEntry, overwri
   }
 }
 
-/** If the field has another value than `from`, this stays. */
+/** If the field has another value than `from`, or is deleted, this stays. */
 export async function replaceField(server: ScriptLink, entry: FieldEntry, from: Uint8Array): Promise<Result> {
   const present = await write(server, entry, "replace", from);
-  if (present === null || isEqual(present, from)) return "replaced";
+  if (present === null) return different(entry, null);
+  if (isEqual(present, from)) return "replaced";
   return isEqual(present, entry.value) ? "unchanged" : different(entry, present);
 }
 

@@ -26,7 +26,7 @@ export interface Progress extends ImportNames {
   readonly skipped: Readonly<Record<string, number>>;
   /** Every key was copied once. */
   readonly isCopied: boolean;
-  /** Quipu had some integers before the first copy, with the same values. Another directory may be importing them. */
+  /** Quipu had some integers before the first copy. Another directory may be importing them. */
   readonly hasRival: boolean;
   /** The servers when the last reading began, and when it ended. Empty: there was none. */
   readonly marksBefore: readonly ServerMark[];
@@ -44,8 +44,11 @@ export interface Addition {
   readonly key: string;
   /** Decimal: JSON has no exact 64-bit integers. */
   readonly delta: string;
+  /** What Redis has, in decimal digits. Quipu has at least as much after the addition, because both sides only count up. */
+  readonly total: string;
   /** The expiry of the counter from now on; null: none. Undefined: it stays. */
   readonly expiresAtMs?: number | null;
+  readonly keepsLaterExpiry?: boolean;
 }
 
 /** Additions that are sent in numbered batches. */

@@ -51,7 +51,7 @@ async function checkRival({ directory, counters, takesOver }: ImportOptions): Pr
   if (counters.length === 0) return;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    "Quipu had keys of this Redis before the first run with this --state, so another import may be adding the same counts, and nothing was changed. Use the directory of that import; or, if it will never run again, add --take-over",
+    "Quipu had keys of this Redis before the first run with this --state, so another import may be adding the same counts, and nothing was changed. Use the directory of that import; or, if there is none or it will never run again, add --take-over",
   );
 }
 
@@ -60,17 +60,19 @@ const checkedKeys = 100;
 
 /** Another Quipu would get only what has been counted since the last run. */
 async function checkTarget({ directory, target }: ImportOptions): Promise<void> {
-  for (let part = 0; part < partCount; part++) {
+  let checked = 0;
+  for (let part = 0; part < partCount && checked < checkedKeys; part++) {
     const { taken } = await directory.part(part);
     const lasting = [...taken.values()].filter((entry) => !entry.isLeftAlone && entry.expiresAtMs === null);
-    if (lasting.length === 0) continue;
     const found = await Promise.all(lasting.slice(0, checkedKeys).map(({ key }) => target.run(["EXISTS", key])));
     if (found.includes(1)) return;
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      "this Quipu has none of the keys that earlier runs have copied: check --endpoint, or choose another directory with --state",
-    );
+    checked += found.length;
   }
+  if (checked === 0) return;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    "this Quipu has none of the keys that earlier runs have copied: check --endpoint, or choose another directory with --state",
+  );
 }
 
 async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[], report: Report): Promise<void> {

@@ -21,7 +21,8 @@ export function makeChange(targets: Targets, change: OtherChange, overwrites: bo
   return changeEntry(targets, change, overwrites).catch((error: unknown) => refused(entry, error));
 }
 
-async function changeEntry(targets: Targets, { entry, step }: OtherChange, overwrites: boolean): Promise<Result> {
+async function changeEntry(targets: Targets, change: OtherChange, overwrites: boolean): Promise<Result> {
+  const { entry, step } = change;
   const { target, server } = targets;
   switch (step.type) {
     case "create":
@@ -32,31 +33,39 @@ async function changeEntry(targets: Targets, { entry, step }: OtherChange, overw
     case "keep":
       return fallen(entry, step.before);
     case "none":
-      await target.run(expiryWords(entry));
-      return "replaced";
+      return changeExpiry(targets, change, overwrites);
     default:
       return unreachable(step);
   }
 }
 
+async function changeExpiry(targets: Targets, change: OtherChange, overwrites: boolean): Promise<Result> {
+  const { entry, keepsLaterExpiry } = change;
+  const { target } = targets;
+  const isSet = (await target.run([...expiryWords(entry), ...(keepsLaterExpiry ? ["GT"] : [])])) === 1;
+  if (isSet || (await target.run(["EXISTS", entry.key])) === 1) return "replaced";
+  return overwrites ? makeChange(targets, { ...change, step: { type: "create" } }, true) : different(entry, null);
+}
+
 /** One step, so that no client finds the key missing, and a value that a rule refuses leaves the old one. Returns the value that the key had. */
 const replacingScript = `
 local present = redis.call('GET', KEYS[1])
-if not present or present == ARGV[1] then redis.call('SET', KEYS[1], unpack(ARGV, 2)) end
+if present == ARGV[1] then redis.call('SET', KEYS[1], unpack(ARGV, 2)) end
 return present`;
 
-/** If Quipu has another value than `from`, this stays. */
+/** If Quipu has another value than `from`, or has deleted the key, this stays. */
 async function replace(server: ScriptLink, entry: Entry, from: Uint8Array): Promise<Result> {
   const { key, value, expiresAtMs } = entry;
   const expiry = expiresAtMs === null ? [] : ["PXAT", String(expiresAtMs)];
   const present = await server.ask((out) =>
     appendCommand(out, ["EVAL", replacingScript, "1", key, from, value, ...expiry]),
   );
-  if (!(present instanceof Uint8Array) || isEqual(present, from)) return "replaced";
+  if (!(present instanceof Uint8Array)) return different(entry, null);
+  if (isEqual(present, from)) return "replaced";
   return isEqual(present, value) ? "unchanged" : different(entry, present);
 }
 
-function fallen(entry: Entry, before: bigint): Problem {
-  const why = `fell from ${before} to ${shownText(entry.value)} in Redis, which may have lost it; nothing was changed in Quipu`;
+function fallen(entry: Entry, before: Uint8Array): Problem {
+  const why = `fell from ${shownText(before)} to ${shownText(entry.value)} in Redis, which may have lost it; nothing was changed in Quipu`;
   return problem(entry, why, "taken");
 }

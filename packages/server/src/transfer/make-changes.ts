@@ -126,7 +126,7 @@ class ChangeRun {
   #noteLost({ read, taken }: PartContent, plan: Plan): boolean {
     const lost = [...taken].filter(([name, entry]) => !read.has(name) && isLost(entry, plan));
     for (const [name, entry] of lost) {
-      taken.set(name, { ...entry, isLeftAlone: true });
+      taken.set(name, { ...entry, value: new Uint8Array(0), isLeftAlone: true });
       const why = `was ${shownText(entry.value)} and is gone from Redis; it stays in Quipu, without what Redis has counted last`;
       this.#count(problem(entry, why, "taken"));
     }
@@ -183,8 +183,12 @@ class ChangeRun {
     const { isCopied, counters } = this.#options.directory.progress;
     const isInteger = integerOf(entry.value) !== undefined;
     const isFound = result === "unchanged" && isInteger && !this.#isResumed;
-    this.#hasRival ||= isFound && !isCopied;
-    if (!isCopied || result === "replaced" || taken.get(name)?.isLeftAlone === true) return result;
+    const isOther = result === "replaced" || (typeof result !== "string" && result.next === "left alone");
+    this.#hasRival ||= !isCopied && (isFound || (isInteger && isOther));
+    if (!isCopied || result === "replaced") return result;
+    const before = taken.get(name);
+    // The user may have given Quipu the value of Redis. But if Redis has only just reached that of Quipu, it is by chance.
+    if (before?.isLeftAlone === true && (!isFound || isEqual(before.value, entry.value))) return result;
     const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, name it with --counters" : "";
     if (isFound && !this.#options.overwrites) {
       const why = `both sides have changed it to ${shownText(entry.value)}, and Quipu lacks whatever Redis has counted for this`;
@@ -248,6 +252,7 @@ function changedTooMuch(entry: Entry): Problem {
   return problem(entry, why, "left alone");
 }
 
-function additionOf(name: string, { entry, setsExpiry }: Change, delta: bigint): Addition {
-  return { key: name, delta: delta.toString(), ...(setsExpiry ? { expiresAtMs: entry.expiresAtMs } : {}) };
+function additionOf(name: string, { entry, setsExpiry, keepsLaterExpiry }: Change, delta: bigint): Addition {
+  const expiry = setsExpiry ? { expiresAtMs: entry.expiresAtMs, keepsLaterExpiry } : {};
+  return { key: name, delta: delta.toString(), total: shownText(entry.value), ...expiry };
 }

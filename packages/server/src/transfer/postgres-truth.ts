@@ -86,12 +86,13 @@ async function tablesRead(client: pg.Client): Promise<string> {
   return `'{${rows.map(({ relation }) => relation).join()}}'::oid[]`;
 }
 
-/** A copy can be behind by any time, and cannot tell for sure by how much. */
+/** A copy can be behind by any time, and cannot tell for sure by how much. A foreign table may lead to a copy, and hides who writes to it. */
 async function requireCurrent(client: pg.Client, tables: string): Promise<void> {
   const { rows } = await client.query<{ readonly why: string }>(`
 SELECT 'this server is a standby' AS why WHERE pg_is_in_recovery()
 UNION ALL SELECT srrelid::regclass || ' is a logical replica' FROM pg_subscription_rel WHERE srrelid = ANY (${tables})
-UNION ALL SELECT oid::regclass || ' is a materialized view' FROM pg_class WHERE relkind = 'm' AND oid = ANY (${tables})`);
+UNION ALL SELECT oid::regclass || ' is a materialized view' FROM pg_class WHERE relkind = 'm' AND oid = ANY (${tables})
+UNION ALL SELECT oid::regclass || ' is a foreign table' FROM pg_class WHERE relkind = 'f' AND oid = ANY (${tables})`);
   const [copy] = rows;
   if (copy === undefined) return;
   const text = `${copy.why}, so it may lack the newest rows, and nothing was mended. For --mend, query the original tables on the primary`;

@@ -25,6 +25,9 @@ const temporary: ReadonlySet<string> = new Set([
   "TRYAGAIN",
 ]);
 
+/** The session has ended, or the number of a batch was used for other operations. No repetition tells what became of it. */
+const unanswerable: ReadonlySet<string> = new Set(["SESSIONEXPIRED", "SESSIONNUMBER", "IDEMPOTENCYMISMATCH"]);
+
 export class SessionLink {
   readonly #openLink: () => Promise<BatchLink>;
   readonly #pause: (ms: number) => Promise<void>;
@@ -43,7 +46,7 @@ export class SessionLink {
     return { id: Buffer.from(id).toString(), expiresAtMs: Number(expiresAtMs) };
   }
 
-  /** The replies to the operations of a batch. Undefined: the session has ended. */
+  /** The replies to the operations of a batch. Undefined: the server cannot tell them any more. */
   async send(write: (out: RespWriter) => void): Promise<readonly ReplyValue[] | undefined> {
     const reply = await this.ask(write);
     if (reply instanceof ReplyError) return undefined;
@@ -52,13 +55,13 @@ export class SessionLink {
     throw new QuipuError("INDOUBT", "the server sent an invalid reply to Q.BATCH");
   }
 
-  /** Repeats the command until the server answers it. An error as result: the session has ended. */
+  /** Repeats the command until the server answers it. An error as result: it cannot tell the reply to a batch any more. */
   async ask(write: (out: RespWriter) => void): Promise<ReplyValue> {
     for (let attempt = 1; ; attempt++) {
       if (this.#isClosed) throw new QuipuError("CONNECTION_LOST", "the import has ended");
       const reply = await this.#attempt(write);
       if (!(reply instanceof ReplyError)) return reply;
-      if (reply.code === "SESSIONEXPIRED" || reply.code === "SESSIONNUMBER") return reply;
+      if (unanswerable.has(reply.code)) return reply;
       if (!temporary.has(reply.code) || attempt === attemptsMax) throw refusal("Quipu", "a change", reply);
       await this.#pause(retryMs);
     }

@@ -26,6 +26,12 @@ export function guardedDoor(door: CounterDoor, user: User): CounterDoor {
   return user.reachesAllKeys ? new RuledDoor(owned) : new GuardedDoor(owned, user);
 }
 
+/** Why the user may not run the operation. Undefined: it may. */
+export function refusalOfOperation(user: User, operation: Operation): QuipuError | undefined {
+  if (user.reachesAllKeys || mayRun(user, operation)) return undefined;
+  return new QuipuError("NOT_PERMITTED", refusalText(user, forbiddenKeyOf(user, operation)));
+}
+
 class GuardedDoor extends RuledDoor {
   readonly #door: CounterDoor;
   readonly #user: User;
@@ -75,11 +81,11 @@ class GuardedDoor extends RuledDoor {
         return this.#mayAdd(request.add);
       case "write":
         return (
-          operationsOf(request.command).every((each) => this.#mayRun(each)) &&
+          operationsOf(request.command).every((each) => mayRun(this.#user, each)) &&
           this.#forbiddenTest(request.command) === undefined
         );
       default:
-        return this.#mayRun(request.operation);
+        return mayRun(this.#user, request.operation);
     }
   }
 
@@ -89,30 +95,21 @@ class GuardedDoor extends RuledDoor {
       return `user ${name} may not load scripts, because it may not change any keys`;
     }
     if (!("operation" in request && "pattern" in request.operation)) {
-      const forbidden = this.#forbiddenKey(request);
-      const what = forbidden === undefined ? "access all keys" : `${forbidden.need} ${keyText(forbidden.key)}`;
-      return `user ${name} may not ${what}`;
+      return refusalText(this.#user, this.#forbiddenKey(request));
     }
     const prefixes = readable.length === 0 ? "none" : readable.join(" ");
     return `user ${name} may only list keys that begin with a prefix of its own (${prefixes}); search for such a prefix`;
   }
 
   /** The first key of an operation that the user may not read or change. */
-  #forbiddenKey(request: DoorRequest): { readonly need: "read" | "change"; readonly key: Uint8Array } | undefined {
+  #forbiddenKey(request: DoorRequest): ForbiddenKey | undefined {
     if (request.type === "ride") return undefined;
     if (request.type === "add" || request.type === "onceAdd") {
       const { database, bytes, start, end } = request.type === "add" ? request : request.add;
       return { need: "change", key: clientKeyOf(database, bytes, start, end) };
     }
     const operations = request.type === "write" ? operationsOf(request.command) : [request.operation];
-    const keys: { readonly need: "read" | "change"; readonly key: Uint8Array }[] = [];
-    for (const operation of operations) {
-      const need = isRead(operation) ? "read" : "change";
-      eachKey(operation, (database, name) => {
-        const key = clientKeyOf(database, name);
-        if (need === "read" ? !this.#user.mayRead(key) : !this.#user.mayWrite(key)) keys.push({ need, key });
-      });
-    }
+    const keys = operations.flatMap((operation) => forbiddenKeyOf(this.#user, operation) ?? []);
     if ("operation" in request && request.operation.type === "holdsList" && request.operation.counter !== null) {
       return { need: "read", key: request.operation.counter };
     }
@@ -126,30 +123,49 @@ class GuardedDoor extends RuledDoor {
     return this.#user.mayWrite(clientKeyOf(database, bytes, start, end));
   }
 
-  #mayRun(operation: Operation): boolean {
-    const user = this.#user;
-    if (bringsScript(operation)) return user.isWriter;
-    const isReading = isRead(operation);
-    let isAllowed = true;
-    const isOnKeys = eachKey(operation, (database, name) => {
-      const key = clientKeyOf(database, name);
-      isAllowed &&= isReading ? user.mayRead(key) : user.mayWrite(key);
-    });
-    if (isOnKeys) return isAllowed;
-    if (operation.type === "knownScripts") return true;
-    if (!isReading) return user.mayWrite(none);
-    if (operation.type === "listRules") return user.mayRead(operation.prefix);
-    // With a counter, the list shows no amounts of others.
-    if (operation.type === "holdsList") return user.mayRead(operation.counter ?? none);
-    return user.mayRead("pattern" in operation ? literalStart(operation.pattern) : none);
-  }
-
   /** Conditions and watches of a transaction tell something about their keys. Returns the first that the user may not read. */
   #forbiddenTest(command: Command): Uint8Array | undefined {
     if (command.type === "once") return this.#forbiddenTest(command.command);
     if (command.type !== "transaction") return undefined;
     return [...command.conditions, ...command.watches].find(({ key }) => !this.#user.mayRead(key))?.key;
   }
+}
+
+function mayRun(user: User, operation: Operation): boolean {
+  if (bringsScript(operation)) return user.isWriter;
+  const isReading = isRead(operation);
+  let isAllowed = true;
+  const isOnKeys = eachKey(operation, (database, name) => {
+    const key = clientKeyOf(database, name);
+    isAllowed &&= isReading ? user.mayRead(key) : user.mayWrite(key);
+  });
+  if (isOnKeys) return isAllowed;
+  if (operation.type === "knownScripts") return true;
+  if (!isReading) return user.mayWrite(none);
+  if (operation.type === "listRules") return user.mayRead(operation.prefix);
+  // With a counter, the list shows no amounts of others.
+  if (operation.type === "holdsList") return user.mayRead(operation.counter ?? none);
+  return user.mayRead("pattern" in operation ? literalStart(operation.pattern) : none);
+}
+
+interface ForbiddenKey {
+  readonly need: "read" | "change";
+  readonly key: Uint8Array;
+}
+
+function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefined {
+  const need = isRead(operation) ? "read" : "change";
+  let first: ForbiddenKey | undefined;
+  eachKey(operation, (database, name) => {
+    const key = clientKeyOf(database, name);
+    if (need === "read" ? !user.mayRead(key) : !user.mayWrite(key)) first ??= { need, key };
+  });
+  return first;
+}
+
+function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): string {
+  const what = forbidden === undefined ? "access all keys" : `${forbidden.need} ${keyText(forbidden.key)}`;
+  return `user ${name} may not ${what}`;
 }
 
 /** These commands do not name the counters that they change, so the state machine checks those (holds/writable.ts). */

@@ -6,9 +6,18 @@
  */
 import { presentMsOf } from "@quipu/cluster";
 import { type ErrorCode, type Int64, int64Parse, type QuipuError } from "@quipu/core";
-import { eachKey, type KeyName, type Operation, type OutcomeValue, type SessionCommand } from "@quipu/counters";
-import type { RespWriter } from "@quipu/protocol";
+import {
+  clientKeyOf,
+  eachKey,
+  type KeyName,
+  type Operation,
+  type OutcomeValue,
+  type SessionCommand,
+} from "@quipu/counters";
+import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
+import { refusalOfOperation } from "../../users/guarded-door.ts";
+import type { User } from "../../users/rights.ts";
 import { viewOf } from "../byte-slices.ts";
 import { type CommandArguments, isWord } from "../command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
@@ -63,8 +72,8 @@ function readOrRefuse(list: OperationList, args: CommandArguments, at: number, d
     return end;
   } catch (error) {
     const count = Number(countAt(args, at) ?? 0);
-    const key = args[at + 2];
-    const isDelimited = count >= 2 && at + count < args.length && key !== undefined && key.length <= keyBytesMax;
+    const key = args[at + 2]?.subarray(0, keyBytesMax);
+    const isDelimited = count >= 2 && at + count < args.length && key !== undefined;
     if (!(error instanceof Refusal) || !isDelimited) throw error;
     list.push({ type: "typeOf", database, key }, refusedWith(error.text));
     return at + 1 + count;
@@ -93,6 +102,24 @@ function refuseSeveralSlots({ operations, replies }: OperationList): void {
       replies[last] = severalSlots;
     }
   });
+}
+
+/**
+ * A forbidden operation fails alone, too. The read that takes its place is on a key of the user: that of another operation if
+ * possible, so that the batch needs no further shard. The user's door still checks the whole batch.
+ */
+function refuseForbidden({ operations, replies }: OperationList, user: User, database: number): void {
+  if (user.reachesAllKeys) return;
+  const refusals = operations.map((operation) => refusalOfOperation(user, operation));
+  if (refusals.every((refusal) => refusal === undefined)) return;
+  let key = encodeUtf8(user.readable[0] ?? "");
+  const allowed = operations[refusals.indexOf(undefined)];
+  if (allowed !== undefined) eachKey(allowed, (inDatabase, name) => (key = clientKeyOf(inDatabase, name)));
+  for (const [index, refusal] of refusals.entries()) {
+    if (refusal === undefined) continue;
+    operations[index] = { type: "typeOf", database, key };
+    replies[index] = refusedWith(failureText(refusal));
+  }
 }
 
 /**
@@ -157,7 +184,10 @@ export function submitBatch(connection: RespConnection, words: Words): void {
     submitTransaction(connection, words, { session, expiresAtMs, number });
     return;
   }
-  const { operations, replies } = decode(words, connection.client.database);
+  const { user, database } = connection.client;
+  const list = decode(words, database);
+  if (user !== undefined) refuseForbidden(list, user, database);
+  const { operations, replies } = list;
   connection.submitCommand(
     { type: "session", session, expiresAtMs, number, lowestOpen, operations },
     formatByContext,
