@@ -136,6 +136,8 @@ export class RespFront {
     upstream.on("error", () => {
       hasFailed = true;
     });
+    // A node reads nothing after its last reply. A client that never closes its side would keep both sockets for ever.
+    upstream.on("end", () => upstream.destroy());
     upstream.on("close", () => {
       this.#joined.delete(joined);
       nodes.finished(node, hasFailed ? "failed" : "succeeded");
