@@ -183,6 +183,17 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
     await Promise.all([table.close(), other.close()]);
   });
 
+  test.each(["part", "part:a:"])("a prefix that overlaps with another one is refused: %s", async (prefix) => {
+    const [table, other] = [new ChangesTable(address(), "part:"), new ChangesTable(address(), prefix)];
+    onTestFinished(async () => void (await Promise.all([table.close(), other.close()])));
+    await table.prepare(true);
+    await table.progress();
+    const advice = "DELETE FROM quipu_changes_position WHERE prefix = 'part:'";
+    await expect(other.prepare(true)).rejects.toThrow(advice);
+    await pool.query(advice);
+    await other.prepare(true);
+  });
+
   test("the role needs no more rights than the guide says", async () => {
     await pool.query(`CREATE ROLE reporter LOGIN;
       GRANT SELECT, INSERT, UPDATE, DELETE ON quipu_changes, quipu_changes_position TO reporter`);

@@ -66,6 +66,14 @@ WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill'
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     for (const table of ["quipu_changes", "quipu_changes_position"]) await requireAllRows(this.#link, table);
+    // Each process would delete the rows that the other one has written last, because they have another round.
+    const own = pg.escapeLiteral(this.#prefix);
+    const [other] = await this.#link.query<{ readonly prefix: string }>(`SELECT prefix FROM quipu_changes_position
+WHERE prefix <> ${own} AND (starts_with(prefix, ${own}) OR starts_with(${own}, prefix))`);
+    if (other === undefined) return;
+    const literal = pg.escapeLiteral(other.prefix);
+    const text = `the prefix ${own} overlaps with ${literal}, which quipu_changes has already. Stop the process for that one, and run: DELETE FROM quipu_changes_position WHERE prefix = ${literal}`;
+    throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
   /** The lock of the processes that write into this table has it in its name. */

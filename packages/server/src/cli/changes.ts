@@ -21,7 +21,7 @@ The table has a row for each counter, for joins and reports:
 
 It follows some milliseconds later. After a stop or a crash, it continues where it was. If somebody empties or changes the table, it
 fills it anew. Whenever the table falls behind, the log says why. Start it on several machines: one of them does the work, and
-another one continues if it fails. Prefixes of different processes must not overlap.
+another one continues if it fails. It refuses a prefix that overlaps with another one in the same table.
 
 Example:
   quipu changes postgresql://shop@db/shop --prefix stock: --create`,
