@@ -7,8 +7,9 @@
  */
 import { QuipuError } from "@quipu/core";
 import type { OutcomeValue, TransactionCommand } from "@quipu/counters";
+import { keySlot, slotCount } from "@quipu/routing";
 import { check } from "../failure.ts";
-import { outcomeText } from "../text.ts";
+import { bytesOf, outcomeText } from "../text.ts";
 import { contentOf, drawHashAction, type HashAction, type HashModel, readAll } from "./hash-model.ts";
 import {
   itemsOf,
@@ -40,9 +41,14 @@ class ReplayedHash {
   readonly #waiting = new Map<string, Committed>();
   #last = "nil";
 
-  constructor(number: number) {
+  /** `isFar`: the register is about half of all slots away from the hash, so that most divisions into shards separate them. */
+  constructor(number: number, isFar: boolean) {
     this.key = `hash${number}`;
-    this.register = `last writer ${number}`;
+    const distanceOf = (name: string): number => Math.abs(keySlot(bytesOf(name)) - keySlot(bytesOf(this.key)));
+    let register = `last writer ${number}`;
+    for (let suffix = 0; isFar && Math.abs(distanceOf(register) - slotCount / 2) > slotCount / 32; suffix++)
+      register = `last writer ${number}.${suffix}`;
+    this.register = register;
   }
 
   /** `previous`: what the transaction found in the register. */
@@ -91,7 +97,7 @@ export class HashWorkload implements MixedWorkload {
     this.#options = options;
     // Other keys in each run: the hash is now on the shard that decides, and now on another one.
     const first = options.random.below(1_000);
-    this.#hashes = Array.from({ length: hashesCount }, (_, number) => new ReplayedHash(first + number));
+    this.#hashes = Array.from({ length: hashesCount }, (_, number) => new ReplayedHash(first + number, number === 0));
   }
 
   async step(): Promise<void> {

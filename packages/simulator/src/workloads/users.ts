@@ -30,6 +30,7 @@ import {
 
 const shops = ["ann", "bob"] as const;
 const talliesCount = 3;
+const lastCopies = 4;
 const retryUsMax = 50_000;
 /** Later than any clock gets in a run. */
 const expiresAtMs = wallOriginMs + 3 * 86_400_000;
@@ -75,6 +76,12 @@ export class UserWorkload implements MixedWorkload {
     if (draw < 7) return this.#repeatAtLimit();
     if (draw < 9) return this.#sendBatch();
     return draw < 11 ? this.#sendLateCopy() : this.#endSessions();
+  }
+
+  /** The latest copies come after all restarts, moves and splits. */
+  async finish(): Promise<void> {
+    await this.#endSessions();
+    await Promise.all(Array.from({ length: lastCopies }, () => this.#sendLateCopy()));
   }
 
   #any<Item>(items: readonly Item[]): Item | undefined {
