@@ -26,6 +26,7 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
   const features: Features = {
     ...others,
     archives,
+    separatesHashes: later.chance(9, 10),
     workloads: hasUsers ? [...others.workloads, "users"] : others.workloads,
   };
   const isAlone = fixed.nodes === 1;

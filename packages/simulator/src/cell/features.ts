@@ -21,7 +21,10 @@ export const workloadNames: readonly WorkloadName[] = [
 ];
 
 /** Draws the features that `fixed` leaves open, so that they fit those that it sets. */
-export function drawFeatures(random: Random, fixed: Partial<CellSwarm>): Omit<Features, "archives"> {
+export function drawFeatures(
+  random: Random,
+  fixed: Partial<CellSwarm>,
+): Omit<Features, "archives" | "separatesHashes"> {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
   const isAlone = fixed.nodes === 1;

@@ -34,7 +34,7 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm
   tallies: (options) => new TallyWorkload(options),
   locks: (options) => new LockWorkload(options),
   scripts: (options, { coldKeys }) => new ScriptWorkload(options, coldKeys),
-  hashes: (options) => new HashWorkload(options),
+  hashes: (options, { separatesHashes }) => new HashWorkload(options, separatesHashes),
   quotas: (options) => new QuotaWorkload(options),
   renames: (options) => new RenameWorkload(options),
   repeats: (options) => new RepeatWorkload(options),

@@ -148,6 +148,8 @@ export interface CellSwarm extends FaultRates, WorkloadShape, NetworkRates, Chao
   /** Of the bank: few of them, so that transactions meet. */
   readonly accounts: number;
   readonly registers: number;
+  /** One hash is far from the other key of its transactions, so that they are nearly always on two shards. */
+  readonly separatesHashes: boolean;
 }
 
 /**
@@ -182,6 +184,7 @@ export type Features = Pick<
   | "losesBatches"
   | "changesRules"
   | "usesHashes"
+  | "separatesHashes"
 >;
 
 /** Clients only count, on one shard. */
@@ -197,6 +200,7 @@ export const noFeatures: Features & Pick<CellSwarm, "plans"> = {
   losesBatches: false,
   changesRules: false,
   usesHashes: false,
+  separatesHashes: false,
 };
 
 /** Sizes and faults. {@link drawSettings} adds the features. */

@@ -93,11 +93,14 @@ export class HashWorkload implements MixedWorkload {
   readonly #reads: { readonly hash: ReplayedHash; readonly from: number; readonly reply: string }[] = [];
   #requests = 0;
 
-  constructor(options: WorkloadOptions) {
+  constructor(options: WorkloadOptions, separatesHashes: boolean) {
     this.#options = options;
     // Other keys in each run: the hash is now on the shard that decides, and now on another one.
     const first = options.random.below(1_000);
-    this.#hashes = Array.from({ length: hashesCount }, (_, number) => new ReplayedHash(first + number, number === 0));
+    this.#hashes = Array.from(
+      { length: hashesCount },
+      (_, number) => new ReplayedHash(first + number, separatesHashes && number === 0),
+    );
   }
 
   async step(): Promise<void> {
