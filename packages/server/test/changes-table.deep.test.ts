@@ -130,7 +130,9 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
       "DELETE FROM quipu_changes WHERE key = 'stock:z'; INSERT INTO quipu_changes VALUES ('stock:own', 1, now(), 99)",
     );
     await untilEqual(all);
-    for (const statement of ["TRUNCATE quipu_changes", "DROP TABLE quipu_changes"]) {
+    // Tools that load or clean a database switch ordinary triggers off in this way.
+    const quietly = "SET LOCAL session_replication_role = replica; DELETE FROM quipu_changes";
+    for (const statement of [quietly, "TRUNCATE quipu_changes", "DROP TABLE quipu_changes"]) {
       await follower?.stop("SIGTERM");
       await pool.query(statement);
       await start();
@@ -179,6 +181,17 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
     await pool.query("DELETE FROM quipu_changes_position WHERE prefix = 'shared:'");
     expect(await other.write(new Map(), later)).toBe(false);
     await Promise.all([table.close(), other.close()]);
+  });
+
+  test.each(["part", "part:a:"])("a prefix that overlaps with another one is refused: %s", async (prefix) => {
+    const [table, other] = [new ChangesTable(address(), "part:"), new ChangesTable(address(), prefix)];
+    onTestFinished(async () => void (await Promise.all([table.close(), other.close()])));
+    await table.prepare(true);
+    await table.progress();
+    const advice = "DELETE FROM quipu_changes_position WHERE prefix = 'part:'";
+    await expect(other.prepare(true)).rejects.toThrow(advice);
+    await pool.query(advice);
+    await other.prepare(true);
   });
 
   test("the role needs no more rights than the guide says", async () => {

@@ -20,6 +20,7 @@ const status = {
 class World {
   readonly clock = new HandClock();
   looks = 0;
+  status = status;
   transactions: ReturnType<OpenTransactions["list"]> = [];
   readonly overviews: Overviews;
   readonly #replica: Awaited<ReturnType<typeof memoryReplica>>;
@@ -31,7 +32,7 @@ class World {
       watched: () => undefined,
       status: () => {
         this.looks++;
-        return status;
+        return this.status;
       },
       transactions: () => ({ list: () => this.transactions, resolve: () => Promise.resolve() }),
       clock: this.clock,
@@ -168,4 +169,21 @@ test("a user gets three quarters of the places for pages, and gets them back whe
   overviews.open(b).close();
   readers[0]?.close();
   expect(() => overviews.open(a)).not.toThrow();
+});
+
+const archived = { lagMs: 61_000, restorableUntilMs: 2_000, lastBackupMs: 1_000, readAgoMs: 0, problem: null };
+const settings = { values: { archive: "/backups" }, warnings: [] };
+
+test.each<[Partial<NodeStatus>, Overview["backup"]]>([
+  [{}, { state: "off" }],
+  [{ settings }, { state: "unknown" }],
+  [{ settings, archive: { ...archived, readAgoMs: null } }, { state: "unknown" }],
+  [
+    { settings, archive: archived },
+    { state: "read", restorableUntilMs: 2_000, lastBackupMs: 1_000, isBehind: true },
+  ],
+])("the page shows only what the node has read from the archive: %#", async (change, backup) => {
+  const world = await World.open();
+  world.status = { ...status, ...change };
+  expect(sections(world.overviews.open(everyone)).backup).toEqual(backup);
 });
