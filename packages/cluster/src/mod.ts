@@ -41,7 +41,7 @@ export { Router } from "./router/router.ts";
 export type { RouterOptions } from "./router/router-options.ts";
 export type { ShardSet } from "./router/shard-set.ts";
 export { Replica } from "./replica.ts";
-export type { ReplicaOptions } from "./replica-options.ts";
+export type { ReplicaOptions, WriterIdentity } from "./replica-options.ts";
 export { Recurring } from "./recurring.ts";
 export { ShardDoor } from "./shard-door.ts";
 export { Shard } from "./shard.ts";
@@ -60,7 +60,6 @@ export { hasStateHash, loadMachine, type LoadOptions } from "./state-store.ts";
 export { Coordinator, type CoordinatorOptions } from "./transactions/coordinator.ts";
 export type { ListedParticipant, ListedTransaction } from "./transactions/listing.ts";
 export type { TransactionRunner } from "./transactions/runner.ts";
-export type { WriterIdentity } from "./replica-options.ts";
 export { type RecordTimes, type WriteStage, WriteTimes } from "./write-times.ts";
 export {
   type AutoscaleLimits,
@@ -159,7 +158,8 @@ export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./
 export { CellFollower, type CellFollowerOptions, mayAnswerLater } from "./replica-cell/cell-follower.ts";
 export { type ChangeEvent, type EventQuery, type GapEvent, parsePositions, type ReadEvent } from "./events/event.ts";
 export type { EventReader } from "./events/event-reader.ts";
-export { KeyEvents, type KeyEventsOptions, watchedShards, type WatchedShards } from "./events/key-events.ts";
+export { KeyEvents, type KeyEventsOptions, type WatchedShards } from "./events/key-events.ts";
+export { watchedShards } from "./cell/node-shards.ts";
 export { WriteGate } from "./write-gate.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
 export { isStoredMap } from "./cell/stored-map.ts";

@@ -324,3 +324,13 @@ export class ByteReader {
     return at;
   }
 }
+
+/** Returns a string with one character for each byte. */
+export function stringOfBytes(bytes: Uint8Array): string {
+  // String.fromCharCode takes only some ten thousand arguments.
+  const chunk = 4_096;
+  if (bytes.length <= chunk) return String.fromCharCode.apply(null, bytes as unknown as number[]);
+  let text = "";
+  for (let at = 0; at < bytes.length; at += chunk) text += stringOfBytes(bytes.subarray(at, at + chunk));
+  return text;
+}

@@ -1,6 +1,6 @@
 /** The basis of all other packages. Pure: no Node types, no clock, no global randomness. */
 export type { Brand } from "./brand.ts";
-export { ByteReader, ByteWriter, DecodeError, int64Narrow } from "./bytes.ts";
+export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from "./bytes.ts";
 export { InvariantViolation, invariant, unreachable } from "./invariant.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
 export { type Random, SeededRandom } from "./random.ts";

@@ -1,5 +1,5 @@
 /** Types for databases, keys and versions. */
-import type { Lsn } from "@quipu/core";
+import { type Lsn, stringOfBytes } from "@quipu/core";
 
 /** One of Redis' 16 numbered databases: a namespace, 0..15. */
 export type Database = number;
@@ -27,14 +27,4 @@ export function positionText(lsn: number, index: number): string {
 /** The key as text, for maps. */
 export function keyText(database: Database, key: Uint8Array): string {
   return String.fromCharCode(database) + stringOfBytes(key);
-}
-
-/** Returns a string with one character for each byte. */
-export function stringOfBytes(bytes: Uint8Array): string {
-  // String.fromCharCode takes only some ten thousand arguments.
-  const chunk = 4_096;
-  if (bytes.length <= chunk) return String.fromCharCode.apply(null, bytes as unknown as number[]);
-  let text = "";
-  for (let at = 0; at < bytes.length; at += chunk) text += stringOfBytes(bytes.subarray(at, at + chunk));
-  return text;
 }

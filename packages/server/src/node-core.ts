@@ -1,7 +1,7 @@
 /** What stands below the doors: the engine room of a node. */
 import type { CounterDoor, NodeBackupSource, WatchedShards } from "@quipu/cluster";
 import type { CellAnswer, CellRequest } from "./cell/cell-requests.ts";
-import type { OpenTransactions } from "./http/open-transactions.ts";
+import type { OpenTransactions } from "./cell/transaction-requests.ts";
 import type { NodeEndpoints, NodeStatus } from "./node-status.ts";
 import type { PeerStatus } from "./peers/peer-status.ts";
 import type { ClusterView } from "./resp/cluster/cluster-view.ts";
@@ -22,11 +22,6 @@ export type CoreStatus = Pick<
   | "follows"
   | "stoppedReplicas"
 >;
-
-/** For people; null: it serves. */
-export function waitingForOf({ waitingFor, cell }: Pick<NodeStatus, "waitingFor" | "cell">): string | null {
-  return waitingFor ?? cell?.waitingFor ?? null;
-}
 
 export interface NodeCore {
   readonly dataDirectory: string;

@@ -3,7 +3,6 @@
  * It needs only the node's status, so every program with that status gets the same result.
  */
 import type { ErrorCode } from "@quipu/core";
-import { waitingForOf } from "./node-core.ts";
 import type { CellNodeStatus, CellStatus, FollowingStatus, NodeStatus } from "./node-status.ts";
 
 export interface NodeHealth {
@@ -259,3 +258,8 @@ function names(nodes: readonly CellNodeStatus[]): string {
 
 const is = (many: readonly unknown[]): string => (many.length === 1 ? "is" : "are");
 const have = (many: readonly unknown[]): string => (many.length === 1 ? "has" : "have");
+
+/** For people; null: it serves. */
+export function waitingForOf({ waitingFor, cell }: Pick<NodeStatus, "waitingFor" | "cell">): string | null {
+  return waitingFor ?? cell?.waitingFor ?? null;
+}

@@ -6,3 +6,7 @@ import { detailText } from "./resp/error-detail.ts";
 export function errorOf({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): QuipuError {
   return new QuipuError(code, detail === undefined ? errorCatalogue[code].summary : detailText(code, detail));
 }
+
+export function unexpected(outcome: OutcomeValue): Error {
+  return new Error(`unexpected outcome: ${outcome.type}`);
+}

@@ -4,7 +4,7 @@ import type { CounterMachine, Operation } from "@quipu/counters";
 import { cellEngines, type Overview } from "@quipu/page";
 import { expect, test, vi } from "vitest";
 import { engineNames } from "../src/engines/engine-names.ts";
-import type { OpenTransactions } from "../src/http/open-transactions.ts";
+import type { OpenTransactions } from "../src/cell/transaction-requests.ts";
 import type { NodeStatus } from "../src/node-status.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";
 import { submit } from "../src/promise-caller.ts";

@@ -12,7 +12,7 @@ import {
   systemDatabase,
 } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
-import { isSameBytes } from "./cell/entry-registry.ts";
+import { isSameBytes } from "./text.ts";
 import { check } from "./failure.ts";
 import type { NaiveHeader } from "./naive-model.ts";
 

@@ -21,6 +21,7 @@ import { type BusySlot, SlotSampler } from "../slot-sampler.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import type { TakenBack } from "../taken-back.ts";
 import { hasState, isStateRejected, isStateStored, removeState } from "../state-store.ts";
+import type { WatchedShards } from "../events/key-events.ts";
 
 export interface NodeShardsOptions {
   readonly map: ShardMap;
@@ -384,4 +385,17 @@ export class NodeShards implements ShardSet {
       },
     });
   }
+}
+
+/** The shards of a node, as readers of events see them. */
+export function watchedShards(shards: NodeShards, cell?: string): WatchedShards {
+  return {
+    map: shards.map,
+    cell,
+    machineOf(number) {
+      const shard = shards.hasReplica(number) ? shards.find(number) : undefined;
+      return shard?.isServing === true ? shard.machine : undefined;
+    },
+    busiestKeys: (countMax) => shards.busiestKeys(countMax),
+  };
 }

@@ -9,7 +9,6 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/counters";
 import { keySlot, type ShardMap } from "@quipu/routing";
-import type { NodeShards } from "../cell/node-shards.ts";
 import type { BusyKey } from "../key-sampler.ts";
 import type { EventMutation } from "../mutation.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
@@ -32,18 +31,6 @@ export interface WatchedShards {
   machineOf(shard: number): CounterMachine | undefined;
   /** The keys with the most changes, the busiest first. Absent: nobody counts them. */
   busiestKeys?(countMax: number): readonly BusyKey[];
-}
-
-export function watchedShards(shards: NodeShards, cell?: string): WatchedShards {
-  return {
-    map: shards.map,
-    cell,
-    machineOf(number) {
-      const shard = shards.hasReplica(number) ? shards.find(number) : undefined;
-      return shard?.isServing === true ? shard.machine : undefined;
-    },
-    busiestKeys: (countMax) => shards.busiestKeys(countMax),
-  };
 }
 
 export interface KeyEventsOptions {

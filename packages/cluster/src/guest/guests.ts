@@ -1,11 +1,12 @@
 /** The doors of a node to the shards of which it has no replica. Each is opened when it is first needed, and stays for the life of the process. */
-import type { NodeOptions } from "../cell/cell-node-options.ts";
 import type { NodeHome } from "../cell/node-home.ts";
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import { drainInTime } from "../drain.ts";
 import type { Shard } from "../shard.ts";
 import type { TakenBack } from "../taken-back.ts";
 import { Guest } from "./guest.ts";
+import type { ReplicaLimits } from "../limits.ts";
+import type { ShardOptions } from "../shard-options.ts";
 
 /** What guests need to know of the node's shards. */
 interface ShardsOfNode {
@@ -18,7 +19,9 @@ interface ShardsOfNode {
 
 export interface GuestsOptions {
   readonly home: Pick<NodeHome, "linkOf" | "nextIdentity">;
-  readonly node: Pick<NodeOptions, "clock" | "random" | "settings" | "writeTimes" | "gate">;
+  readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
+    readonly settings?: { readonly guest?: Partial<ReplicaLimits> };
+  };
   /** Of this node; undefined while it starts. */
   readonly shards: () => ShardsOfNode | undefined;
 }

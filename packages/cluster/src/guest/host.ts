@@ -5,12 +5,13 @@
  * It handles each request at most once, so that what it has refused can never appear in the log later.
  */
 import type { MemberId } from "@quipu/consensus";
-import { ByteReader, DecodeError, type Int64, type Lsn, QuipuError } from "@quipu/core";
+import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/counters";
 import type { VirtualLog } from "@quipu/log";
 import { type HostRequest, hostBytesMax } from "@quipu/protocol";
 import type { Caller, DoorRequest, ReplicaDoor } from "../caller.ts";
-import type { ShardOptions } from "../shard-options.ts";
+import type { HostMutation } from "../mutation.ts";
+import type { SnapshotLink } from "../snapshot/settings.ts";
 import { searchShard, type ShardSearch } from "../shard-search.ts";
 import { KnownGuests } from "./known-guests.ts";
 import { defaultHostLimits, type HostLimits } from "./limits.ts";
@@ -18,10 +19,17 @@ import { placeText, type RememberedListener, type RememberedRecords } from "./re
 import { decodeRequest, encodeAnswer, type GuestRequest, type HostAnswer } from "./requests.ts";
 
 /** What a host needs of its shard. */
-export type HostOptions = Pick<
-  ShardOptions,
-  "shard" | "link" | "clock" | "random" | "leaderOf" | "host" | "hostMutation"
-> & { readonly log: Pick<VirtualLog, "append" | "isLeaderless"> };
+export interface HostOptions {
+  readonly shard: number;
+  readonly link: SnapshotLink;
+  readonly log: Pick<VirtualLog, "append" | "isLeaderless">;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Who leads the log of a shard, as far as this node knows. */
+  readonly leaderOf?: (shard: number) => MemberId | undefined;
+  readonly host?: Partial<HostLimits>;
+  readonly hostMutation?: HostMutation;
+}
 
 /** Who is to be answered. */
 interface Asker {

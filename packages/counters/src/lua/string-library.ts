@@ -4,7 +4,7 @@ import { findText } from "./find-text.ts";
 import { format } from "./format.ts";
 import { Matcher } from "./pattern.ts";
 import { stringOf } from "./runtime.ts";
-import { stringOfBytes } from "../keys.ts";
+import { stringOfBytes } from "@quipu/core";
 import { bytesOfString, isTrue, typeName } from "./value.ts";
 import type { Value } from "./table.ts";
 

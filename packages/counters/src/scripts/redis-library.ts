@@ -1,10 +1,9 @@
 /** The library `redis` of scripts (https://redis.io/docs/latest/develop/programmability/lua-api/). */
-import { redisErrorText } from "@quipu/core";
+import { redisErrorText, stringOfBytes } from "@quipu/core";
 import { type LibraryFunction, libraryOf } from "../lua/arguments.ts";
 import { formatGeneral } from "../lua/number.ts";
 import { errorSteps, fractionSteps, type Runtime } from "../lua/runtime.ts";
 import { LuaTable, type Value } from "../lua/table.ts";
-import { stringOfBytes } from "../keys.ts";
 import { bytesOfString, LuaError, textOfC } from "../lua/value.ts";
 import type { Operation } from "../operations.ts";
 import type { OutcomeValue } from "../outcome.ts";

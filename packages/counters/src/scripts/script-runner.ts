@@ -3,13 +3,12 @@
  *
  * It may use only the keys that it names, because rights, claims of transactions and the choice of the shard depend on them.
  */
-import { invariant } from "@quipu/core";
+import { invariant, stringOfBytes } from "@quipu/core";
 import { OutOfSteps } from "../budget.ts";
 import { clientKeyOf } from "../hashes/field-name.ts";
 import { Interpreter } from "../lua/interpreter.ts";
 import { errorSteps } from "../lua/runtime.ts";
 import { LuaTable, type LuaFunction, type Value } from "../lua/table.ts";
-import { stringOfBytes } from "../keys.ts";
 import { LuaError, LuaLimitError, textOfC } from "../lua/value.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations.ts";
 import type { OutcomeValue } from "../outcome.ts";

@@ -4,7 +4,7 @@
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
 import { connect, type Client } from "quipudb-client";
 import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
-import type { ResolveAnswer, TransactionList } from "../http/open-transactions.ts";
+import type { ResolveAnswer, TransactionList } from "../cell/transaction-requests.ts";
 import type { NodeStatus } from "../node-status.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";

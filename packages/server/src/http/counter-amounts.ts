@@ -5,10 +5,10 @@ import { z } from "zod";
 import { readNow } from "../promise-caller.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
 import type { HttpApplication } from "./application.ts";
-import { counterName, describeCounter, integerText } from "./counter-commands.ts";
+import { counterName, describeCounter } from "./counter-commands.ts";
+import { integerText, itemsOf, textOf } from "../outcome-values.ts";
 import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
-import { itemsOf, textOf } from "./run-command.ts";
 import { type CounterReply, counterReply, databaseQuery, keyParameters } from "./schemas.ts";
 
 interface AmountsReply {

@@ -5,7 +5,7 @@
  * Preconditions are checked where the change is applied.
  */
 import type { CounterDoor } from "@quipu/cluster";
-import { int64Format, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import {
   type Condition,
   fieldName,
@@ -16,7 +16,7 @@ import {
   type TransactionCommand,
 } from "@quipu/counters";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
-import { errorOf } from "../outcome-error.ts";
+import { errorOf, unexpected } from "../outcome-error.ts";
 import { planOperation } from "../resp/operation-words.ts";
 import type { Plan } from "../resp/plan.ts";
 import { Refusal } from "../resp/refusal.ts";
@@ -25,6 +25,7 @@ import { fencesOf } from "./fence.ts";
 import { type Precondition, preconditionOf } from "./preconditions.ts";
 import { type Answer, submit } from "../promise-caller.ts";
 import type { ChangedReply, ChangeHeaders, CounterReply, ExpiryBody } from "./schemas.ts";
+import { integerText } from "../outcome-values.ts";
 
 export interface CounterName {
   readonly database: number;
@@ -173,10 +174,6 @@ function done(outcome: OutcomeValue): OutcomeValue {
   return outcome;
 }
 
-export function unexpected(outcome: OutcomeValue): Error {
-  return new Error(`unexpected outcome: ${outcome.type}`);
-}
-
 /**
  * `description`: the outcome of `describe`, which is nil or [value, position text, min | nil, max | nil, expiry ms or
  * -1].
@@ -218,10 +215,6 @@ export function describeChange(name: CounterName, value: string, { description, 
   }
   const counter = describeCounter(name, description, answer);
   return counter.value === value ? counter : { ...counter, value, version: null };
-}
-
-export function integerText(outcome: OutcomeValue | undefined): string | null {
-  return outcome?.type === "integer" ? int64Format(outcome.value) : null;
 }
 
 export function versionText(outcome: OutcomeValue | undefined): string {

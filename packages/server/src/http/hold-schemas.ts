@@ -2,6 +2,7 @@
 import { defaultLimits } from "@quipu/counters";
 import { z } from "zod";
 import { int64Text } from "./schemas.ts";
+import type { ListedHold } from "../listed-hold.ts";
 
 export interface AmountBody {
   readonly key: string;
@@ -125,12 +126,6 @@ export const holdsQuery: z.ZodType<HoldsQuery> = z.strictObject({
   olderMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open for this time"),
   limit: z.coerce.number().int().min(1).max(listedMax).default(100),
 });
-
-export interface ListedHold extends HoldReply {
-  readonly owner: string | null;
-  readonly openedAtMs: string;
-  readonly endsAtMs: string;
-}
 
 export const holdsReply: z.ZodType<{ readonly holds: readonly ListedHold[] }> = z
   .object({

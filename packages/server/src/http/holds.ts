@@ -1,8 +1,8 @@
 /** /v1/holds: takes amounts of counters for a while. Each request is one command of the Redis protocol. */
 import type { CounterDoor } from "@quipu/cluster";
-import type { OutcomeValue } from "@quipu/counters";
 import type { HttpApplication } from "./application.ts";
-import { counterName, integerText } from "./counter-commands.ts";
+import { counterName } from "./counter-commands.ts";
+import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
 import {
   type AmountBody,
   extendBody,
@@ -12,15 +12,15 @@ import {
   holdReply,
   holdsQuery,
   holdsReply,
-  type ListedHold,
   releasedReply,
   settleBody,
   settledReply,
 } from "./hold-schemas.ts";
+import { listedHold } from "../listed-hold.ts";
 import { problems } from "./problem.ts";
 import { readNow } from "../promise-caller.ts";
 import { doorOf } from "./request-user.ts";
-import { itemsOf, numberOf, runCommand, textOf } from "./run-command.ts";
+import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader } from "./schemas.ts";
 
 const tags: readonly string[] = ["holds"];
@@ -154,20 +154,4 @@ function registerList(application: HttpApplication, replica: CounterDoor): void 
 
 function amountWords(database: number, amounts: readonly AmountBody[]): readonly (string | Uint8Array)[] {
   return amounts.flatMap(({ key, delta }) => ["ADD", counterName(database, key).key, delta]);
-}
-
-/** [id, owner | nil, opened at, ends at, key, amount, key, amount, …]. */
-export function listedHold(hold: OutcomeValue): ListedHold {
-  const [id, owner, openedAtMs, endsAtMs, ...rest] = itemsOf(hold);
-  const amounts: AmountBody[] = [];
-  for (let at = 0; at + 1 < rest.length; at += 2) {
-    amounts.push({ key: textOf(rest[at]) ?? "", delta: integerText(rest[at + 1]) ?? "0" });
-  }
-  return {
-    id: textOf(id) ?? "",
-    owner: textOf(owner),
-    openedAtMs: integerText(openedAtMs) ?? "0",
-    endsAtMs: integerText(endsAtMs) ?? "0",
-    amounts,
-  };
 }

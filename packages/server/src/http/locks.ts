@@ -8,7 +8,8 @@ import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
 import { readNow } from "../promise-caller.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
-import { integerText, planCommand } from "./counter-commands.ts";
+import { planCommand } from "./counter-commands.ts";
+import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
 import { encodeText } from "./encoding.ts";
 import {
   type ListedLock,
@@ -25,7 +26,7 @@ import {
 } from "./lock-schemas.ts";
 import { problems } from "./problem.ts";
 import { doorOf, userOf } from "./request-user.ts";
-import { itemsOf, numberOf, runCommand, textOf } from "./run-command.ts";
+import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader, onceHeader } from "./schemas.ts";
 
 const tags: readonly string[] = ["locks"];

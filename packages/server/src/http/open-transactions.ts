@@ -1,23 +1,9 @@
 /** /v1/transactions: shows operators the transactions over several shards that are in progress. */
-import type { ListedTransaction } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
 import type { HttpApplication } from "./application.ts";
 import { problems } from "./problem.ts";
-
-/** What the node's coordinator offers to operators. */
-export interface OpenTransactions {
-  list(countMax: number): readonly ListedTransaction[];
-  resolve(id: string): Promise<void>;
-}
-
-export interface TransactionList {
-  readonly transactions: readonly ListedTransaction[];
-}
-
-export interface ResolveAnswer {
-  readonly text: string;
-}
+import type { OpenTransactions, ResolveAnswer } from "../cell/transaction-requests.ts";
 
 /** People cannot read more. The oldest come first. */
 const listedMax = 1_000;

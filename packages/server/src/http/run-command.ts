@@ -1,12 +1,11 @@
 /** Requests that are one command of the Redis protocol, such as those on holds and locks. */
 import type { CounterDoor } from "@quipu/cluster";
-import { int64Format } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/counters";
 import type { FastifyRequest } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf } from "../outcome-error.ts";
 import { submit } from "../promise-caller.ts";
-import { planCommand, unexpected } from "./counter-commands.ts";
+import { planCommand } from "./counter-commands.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
 import { doorOf } from "./request-user.ts";
 
@@ -25,19 +24,4 @@ export async function runCommand(
   const { outcome } = await submit(doorOf(request, replica), command);
   if (outcome.type === "error") throw errorOf(outcome);
   return onlyOutcome(outcome, fences);
-}
-
-export function itemsOf(outcome: OutcomeValue): readonly OutcomeValue[] {
-  if (outcome.type === "error") throw errorOf(outcome);
-  if (outcome.type !== "array") throw unexpected(outcome);
-  return outcome.items;
-}
-
-export function textOf(outcome: OutcomeValue | undefined): string | null {
-  return outcome?.type === "bytes" ? new TextDecoder().decode(outcome.value) : null;
-}
-
-export function numberOf(outcome: OutcomeValue): number {
-  if (outcome.type !== "integer") throw unexpected(outcome);
-  return Number(int64Format(outcome.value));
 }

@@ -5,11 +5,11 @@
 import type { CounterDoor } from "@quipu/cluster";
 import { z } from "zod";
 import type { HttpApplication } from "./application.ts";
-import { counterName, integerText, makeChange, planCommand } from "./counter-commands.ts";
+import { counterName, makeChange, planCommand } from "./counter-commands.ts";
+import { integerText, itemsOf } from "../outcome-values.ts";
 import { markReplay } from "./counters.ts";
 import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
-import { itemsOf } from "./run-command.ts";
 import { changeHeaders, databaseQuery, int64Text, keyParameters } from "./schemas.ts";
 
 interface ThrottleBody {

@@ -13,13 +13,13 @@ import {
 } from "@quipu/counters";
 import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
-import { errorOf } from "../outcome-error.ts";
+import { errorOf, unexpected } from "../outcome-error.ts";
 import type { Plan } from "../resp/plan.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/planned-reply.ts";
 import { namedDoor } from "../users/named-door.ts";
 import type { User } from "../users/rights.ts";
 import type { HttpApplication } from "./application.ts";
-import { counterName, planAdd, planCommand, planDelete, planSet, unexpected } from "./counter-commands.ts";
+import { counterName, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
 import { parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
 import { problems } from "./problem.ts";

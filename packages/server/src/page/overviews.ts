@@ -5,8 +5,8 @@
 import { type Clock, invariant, QuipuError } from "@quipu/core";
 import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
-import { integerText } from "../http/counter-commands.ts";
-import type { OpenTransactions } from "../http/open-transactions.ts";
+import { integerText } from "../outcome-values.ts";
+import type { OpenTransactions } from "../cell/transaction-requests.ts";
 import { isArchiveBehind } from "../node-health.ts";
 import type { NodeStatus } from "../node-status.ts";
 import type { User } from "../users/rights.ts";

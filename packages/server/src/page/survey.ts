@@ -3,8 +3,8 @@ import { type BusyKey, type CounterDoor, machinesOf, summariesOf, type WatchedSh
 import { type Clock, int64Format } from "@quipu/core";
 import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/counters";
 import { keySlot } from "@quipu/routing";
-import { integerText } from "../http/counter-commands.ts";
-import { listedHold } from "../http/holds.ts";
+import { integerText } from "../outcome-values.ts";
+import { listedHold } from "../listed-hold.ts";
 import type { User } from "../users/rights.ts";
 import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounter } from "@quipu/page";
 import { SearchRound } from "./search-round.ts";

@@ -10,7 +10,7 @@ import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import type { AppendBook } from "./append-book.ts";
 import type { ChainBook } from "./chain-book.ts";
 import type { EngineFaults } from "./engine-faults.ts";
-import { isSameBytes } from "./entry-registry.ts";
+import { isSameBytes } from "../text.ts";
 
 export interface CellLogOptions {
   readonly inner: VirtualLog;

@@ -5,6 +5,7 @@
 import type { Configuration, Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
 import type { CommittedLog } from "./book.ts";
+import { isSameBytes } from "../text.ts";
 
 interface Registered {
   readonly term: number;
@@ -120,11 +121,4 @@ export function isSameContent(left: Entry, right: Entry): boolean {
     return right.kind === "configuration" && JSON.stringify(left.configuration) === JSON.stringify(right.configuration);
   }
   return left.kind === right.kind;
-}
-
-export function isSameBytes(left: Uint8Array, right: Uint8Array): boolean {
-  if (left === right) return true;
-  if (left.length !== right.length) return false;
-  for (let i = 0; i < left.length; i++) if (left[i] !== right[i]) return false;
-  return true;
 }

@@ -1,0 +1,16 @@
+/** The requests of operators about transactions over several shards, and their answers. */
+import type { ListedTransaction } from "@quipu/cluster";
+
+/** What the node's coordinator offers to operators. */
+export interface OpenTransactions {
+  list(countMax: number): readonly ListedTransaction[];
+  resolve(id: string): Promise<void>;
+}
+
+export interface TransactionList {
+  readonly transactions: readonly ListedTransaction[];
+}
+
+export interface ResolveAnswer {
+  readonly text: string;
+}
