@@ -6,7 +6,7 @@ import { ChildServer } from "quipudb/testing";
 import { residentMegabytes } from "./process-usage.ts";
 
 const pipelined = 10_000;
-/** Opcode, database, count, delta, length of the key, key of 16 bytes (packages/counters/src/opcodes.ts). */
+/** Opcode, database, count, delta, length of the key, key of 16 bytes (packages/state/src/record/opcodes.ts). */
 const bytesPerLoggedAdd = 1 + 1 + 4 + 5 + 1 + 16;
 /** 100 MB of log. The keys differ within a batch, so that no adds are combined. */
 const suffixAdds = Math.ceil(100e6 / bytesPerLoggedAdd);

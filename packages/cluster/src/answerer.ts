@@ -3,7 +3,7 @@
  * places between them, and the callers' own replies. The hot loop of the whole server.
  */
 import { invariant, type Lsn, QuipuError } from "@quipu/core";
-import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/counters";
+import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/state";
 import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
 import type { Caller, ReadRequest } from "./caller.ts";
 import type { RememberedRecords } from "./guest/remembered-records.ts";

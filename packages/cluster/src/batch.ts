@@ -4,7 +4,7 @@
  * Kept as parallel arrays, not objects: a batch holds thousands of items and is filled and drained in one turn each.
  */
 import type { QuipuError } from "@quipu/core";
-import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from "@quipu/counters";
+import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from "@quipu/state";
 import type { Caller, OnceAddRequest, ReadRequest } from "./caller.ts";
 import { tooLarge } from "./log-errors.ts";
 

@@ -6,7 +6,7 @@
  * reply queue of its own, provided that it keeps the rules of {@link ReadRequest}.
  */
 import { type Int64, invariant, type Lsn, type QuipuError } from "@quipu/core";
-import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/counters";
+import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
 import type { SlotSet } from "@quipu/routing";
 import type { SearchResult, ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";

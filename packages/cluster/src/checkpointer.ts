@@ -17,7 +17,7 @@ import {
   type Lsn,
   QuipuError,
 } from "@quipu/core";
-import type { CounterMachine, FrozenChanges } from "@quipu/counters";
+import type { CounterMachine, FrozenChanges } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import { isForOperator, isTemporary } from "./log-errors.ts";
 import type { CheckpointerMutation } from "./mutation.ts";

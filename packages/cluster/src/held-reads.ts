@@ -3,7 +3,7 @@
  * read must not miss the part on this one. A read waits only for the transactions that were prepared when it came, and delays nobody else.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CounterMachine, ReadOperation } from "@quipu/counters";
+import type { CounterMachine, ReadOperation } from "@quipu/state";
 import type { Caller } from "./caller.ts";
 
 /** As long as a write waits. If a coordinator dies, its transactions end earlier. */

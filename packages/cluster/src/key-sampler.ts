@@ -3,7 +3,7 @@
  * keys of one record in so many milliseconds.
  */
 import type { Clock } from "@quipu/core";
-import { eachKeyIn, type KeyName } from "@quipu/counters";
+import { eachKeyIn, type KeyName } from "@quipu/state";
 
 const sampleIntervalMs = 50;
 /** Of a record; the first ones say as much as the others. */

@@ -1,6 +1,6 @@
 /** Which feature level all members of a cell are known to understand (decision 0012). */
 import { invariant } from "@quipu/core";
-import { type Command, type CounterMachine, featureLevelOf } from "@quipu/counters";
+import { type Command, type CounterMachine, featureLevelOf } from "@quipu/state";
 
 export class KnownLevel {
   readonly #machine: CounterMachine;

@@ -1,6 +1,6 @@
 /** How log and state can fail to belong together, as errors for people; which errors pass by themselves, and which do not. */
 import { type ErrorCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
-import { type ApplyFailure, recordFeatureLevel } from "@quipu/counters";
+import { type ApplyFailure, recordFeatureLevel } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 
 /** The log is cut only below a checkpoint, so it always ends above one. */

@@ -7,7 +7,7 @@
  * prepared transactions (`held-reads.ts`).
  */
 import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
-import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/counters";
+import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
 import type { Caller, ReadRequest } from "./caller.ts";
 import type { AppliedCommands } from "./guest/results.ts";
 import { type HeldReads, reservedError } from "./held-reads.ts";

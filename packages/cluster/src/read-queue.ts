@@ -3,7 +3,7 @@
  * `session` ones for a position.
  */
 import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
-import type { CounterMachine, ReadOperation } from "@quipu/counters";
+import type { CounterMachine, ReadOperation } from "@quipu/state";
 import type { Caller, ReadRequest } from "./caller.ts";
 import { stepsPerTurn } from "./limits.ts";
 import type { TakenBack } from "./taken-back.ts";

@@ -1,6 +1,6 @@
 /** What a replica stands on, and whom it tells. */
 import type { Clock, Lsn } from "@quipu/core";
-import type { ApplyFailure, CounterMachine } from "@quipu/counters";
+import type { ApplyFailure, CounterMachine } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import type { GroupCommit } from "./group-commit.ts";
 import type { HostLimits } from "./guest/limits.ts";

@@ -6,7 +6,7 @@
  * closes it; a delivery applies and answers. No await stands between a check and its use.
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
-import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/counters";
+import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
 import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import { Answerer } from "./answerer.ts";
 import type { Batch } from "./batch.ts";

@@ -1,6 +1,6 @@
 /** What a run of equal adds answered, for the callers whose adds were folded into it. */
 import { type Int64, int64FromBigInt, invariant } from "@quipu/core";
-import type { OutcomeValue, RunOutcome } from "@quipu/counters";
+import type { OutcomeValue, RunOutcome } from "@quipu/state";
 
 export interface RunResult {
   readonly first: Int64;

@@ -1,6 +1,6 @@
 /** The checkpointer of one life of a shard's replica. */
 import type { Lsn } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { LogReplication } from "@quipu/log";
 import { Checkpointer } from "./checkpointer.ts";
 import type { ShardOptions } from "./shard-options.ts";

@@ -3,7 +3,7 @@
  * refusing, in order, until its successor serves.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import {
   type Caller,
   type CounterDoor,

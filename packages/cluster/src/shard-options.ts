@@ -1,7 +1,7 @@
 /** What one shard on one node stands on. */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, KeyValueStore, QuipuError, Random } from "@quipu/core";
-import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/counters";
+import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import type { DivergenceReport } from "./agreement/agreement.ts";
 import type { CheckpointSettings } from "./checkpointer.ts";

@@ -15,7 +15,7 @@ import {
   type Usage,
   UsageSearch,
   WindowSearch,
-} from "@quipu/counters";
+} from "@quipu/state";
 
 export type ShardSearch =
   /** Counts the counters of a database that would break the new rules. */

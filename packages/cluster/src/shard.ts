@@ -11,7 +11,7 @@
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, type Lsn, lsn, QuipuError } from "@quipu/core";
-import { type ApplyFailure, CounterMachine } from "@quipu/counters";
+import { type ApplyFailure, CounterMachine } from "@quipu/state";
 import type { LogReplication } from "@quipu/log";
 import { Agreement } from "./agreement/agreement.ts";
 import type { ReplicaDoor } from "./caller.ts";

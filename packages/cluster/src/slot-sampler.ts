@@ -3,7 +3,7 @@
  * cost nothing more, and a record one look at the clock.
  */
 import type { Clock } from "@quipu/core";
-import { eachKeyIn, readRecordId } from "@quipu/counters";
+import { eachKeyIn, readRecordId } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 
 const sampleIntervalMs = 20;

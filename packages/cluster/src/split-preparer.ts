@@ -1,6 +1,6 @@
 /** Copies the entries that an announced split will move while the replica serves (decision 0041), so that the split is a short pause. */
 import type { Clock } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { ShardSplit } from "@quipu/routing";
 import { entriesPerTurn } from "./taken-back.ts";
 

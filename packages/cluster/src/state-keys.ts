@@ -1,6 +1,6 @@
 /** Where the state lies in its store, and what stands beside it. */
 import type { Lsn } from "@quipu/core";
-import type { ChangeSink } from "@quipu/counters";
+import type { ChangeSink } from "@quipu/state";
 
 export const firstKey: Uint8Array = new Uint8Array(0);
 /** Above every key of the state: all begin with an ASCII letter. */

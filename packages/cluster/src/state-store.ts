@@ -5,7 +5,7 @@
  * checkpoint has the hash of the whole state beside it, and a state that hashes to something else is not used.
  */
 import { type Clock, type KeyValueStore, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { settleReplacement } from "./snapshot/replacement.ts";
 import { chunkRange } from "./snapshot/stored-chunks.ts";
 import {

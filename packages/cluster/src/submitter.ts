@@ -7,7 +7,7 @@
  */
 import type { ReplicaOptions, WriterIdentity } from "./replica-options.ts";
 import { type Clock, invariant, InvariantViolation, QuipuError } from "@quipu/core";
-import { type CounterMachine, type RecordId, withoutCommands } from "@quipu/counters";
+import { type CounterMachine, type RecordId, withoutCommands } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
 import type { Batch } from "./batch.ts";

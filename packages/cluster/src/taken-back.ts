@@ -3,7 +3,7 @@
  * them back in their order, and the router sends them again by the new map.
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
-import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/counters";
+import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";
 import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
 import type { Caller, DoorRequest } from "./caller.ts";
 import { SentBack } from "./sent-back.ts";

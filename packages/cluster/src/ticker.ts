@@ -3,7 +3,7 @@
  * could not take of a storm is due still, so that the next tick follows it at once.
  */
 import type { Clock } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 
 /** Nodes that share a log take turns: the first one's tick is nearly always there before the next would write. */
 const turnMs = 40;

@@ -6,7 +6,7 @@
  * {@link VoidedCommands.mark}. Backups, archives and replica cells get the marked records, and need no register.
  */
 import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
-import { type LinePlace, withVoided } from "@quipu/counters";
+import { type LinePlace, withVoided } from "@quipu/state";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
 export const voidedKey = "voided";

@@ -3,7 +3,7 @@
  * have begun pass, and so do changes of what the cell knows of itself.
  */
 import type { QuipuError } from "@quipu/core";
-import { type Command, isRead, isStep, systemDatabase } from "@quipu/counters";
+import { type Command, isRead, isStep, systemDatabase } from "@quipu/state";
 import type { DoorRequest } from "./caller.ts";
 
 /** A part of the node that works on requests which have passed the gate. */

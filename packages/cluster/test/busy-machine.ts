@@ -1,6 +1,6 @@
 /** A machine whose state contains everything that a snapshot must include, and the records that created it. */
 import { type Lsn, lsn } from "@quipu/core";
-import { type Command, CounterMachine, RecordBuilder } from "@quipu/counters";
+import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 
 export const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 

@@ -1,6 +1,6 @@
 /** Another cell follows, answers reads, and takes over from what it has stored. */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
-import type { Operation, ReadOperation } from "@quipu/counters";
+import type { Operation, ReadOperation } from "@quipu/state";
 import { SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import {

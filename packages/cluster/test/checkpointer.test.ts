@@ -7,7 +7,7 @@ import {
   type Lsn,
   QuipuError,
 } from "@quipu/core";
-import { CounterMachine, RecordBuilder } from "@quipu/counters";
+import { CounterMachine, RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Checkpointer, loadMachine } from "../src/mod.ts";
 import { ManualClock } from "./manual-clock.ts";

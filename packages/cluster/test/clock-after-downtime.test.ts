@@ -2,7 +2,7 @@
  * A server that was off for a weekend: its clock is days ahead of the log, and is trusted after a minute. New keys must not
  * expire early because of that.
  */
-import { type Command, CounterMachine, type ExpiryChange } from "@quipu/counters";
+import { type Command, CounterMachine, type ExpiryChange } from "@quipu/state";
 import { beforeEach, expect, test } from "vitest";
 import { Replica } from "../src/mod.ts";
 import { ManualClock } from "./manual-clock.ts";

@@ -1,5 +1,5 @@
 /** Only errors of commands that can change something have an unknown outcome. */
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Replica } from "../src/mod.ts";
 import { text } from "./busy-machine.ts";

@@ -1,6 +1,6 @@
 /** What waits for one reader of events: never more than a limit, and nothing twice. */
 import { lsn } from "@quipu/core";
-import type { SplitCommand } from "@quipu/counters";
+import type { SplitCommand } from "@quipu/state";
 import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { EventReader } from "../src/events/event-reader.ts";

@@ -1,6 +1,6 @@
 /** Nodes in front of a model service, in real turns of the event loop: time goes on only by timers, one after another. */
 import { type Clock, type Int64, type QuipuError, SeededRandom } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import { ModelCluster, SimulatedKeyValueStore } from "@quipu/simulator";
 import { type Caller, CellNode, type CellNodeSettings } from "../src/mod.ts";

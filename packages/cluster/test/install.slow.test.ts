@@ -1,6 +1,6 @@
 /** Installing a snapshot: if the power fails at any moment, the store contains the old or the new state, never a mixture. */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { isFullEffort, stride } from "@quipu/processes/testing";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
 import { expect, test } from "vitest";

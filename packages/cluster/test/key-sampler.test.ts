@@ -1,5 +1,5 @@
 /** Which counters are the busiest, from samples of records. */
-import { RecordBuilder } from "@quipu/counters";
+import { RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { KeySampler } from "../src/key-sampler.ts";
 

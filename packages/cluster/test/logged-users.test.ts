@@ -1,6 +1,6 @@
 /** The name of a caller's user reaches the log on every way: through the router, transactions, splits and guests. */
 import { lsn, SeededRandom } from "@quipu/core";
-import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/counters";
+import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/state";
 import { SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { Coordinator, type CounterDoor, Router } from "../src/mod.ts";

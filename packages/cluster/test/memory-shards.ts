@@ -1,5 +1,5 @@
 /** Several shards in memory: one replica each, on a log that the test can delay, all on one clock that the test controls. */
-import { CounterMachine, type MachineOptions } from "@quipu/counters";
+import { CounterMachine, type MachineOptions } from "@quipu/state";
 import { ShardMap, type SlotSet } from "@quipu/routing";
 import { Replica, type ReplicaLimits, type ShardSet } from "../src/mod.ts";
 import type { SplitApplied, TakenBack } from "../src/taken-back.ts";

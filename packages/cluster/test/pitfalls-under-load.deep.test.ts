@@ -3,7 +3,7 @@
  * clocks, expired sessions, members that stay behind.
  */
 import { type Clock, SeededRandom } from "@quipu/core";
-import type { Command } from "@quipu/counters";
+import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import type { CellMutations } from "../src/mod.ts";
 import { text } from "./busy-machine.ts";

@@ -1,6 +1,6 @@
 /** What the tests of power failures share: a cell whose logs are trimmed at once, and a node whose power fails when the test says so. */
 import type { Clock, KeyValueBatch, KeyValueStore } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import type { ConsensusGroup } from "@quipu/log";
 import { expect } from "vitest";
 import { loadMachine } from "../src/mod.ts";

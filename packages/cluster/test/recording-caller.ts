@@ -1,6 +1,6 @@
 /** A caller that records its replies as short texts, in order. */
 import type { Int64, QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { Caller } from "../src/mod.ts";
 
 export class RecordingCaller implements Caller {

@@ -1,7 +1,7 @@
 /** A request that is repeated under its idempotency key after its shard was split gets the reply of the first time, and changes nothing. */
 import { SeededRandom } from "@quipu/core";
 import { createHash } from "node:crypto";
-import type { OnceCommand, Operation, TransactionCommand } from "@quipu/counters";
+import type { OnceCommand, Operation, TransactionCommand } from "@quipu/state";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { Coordinator, Router } from "../src/mod.ts";

@@ -1,6 +1,6 @@
 /** What a replica must tolerate on a log to which several nodes write: gaps, no quorum, clocks of other nodes. */
 import { QuipuError } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { LogClock, Replica, type ReplicaLimits } from "../src/mod.ts";
 import { CellLog, CommonLog } from "./cell-log.ts";

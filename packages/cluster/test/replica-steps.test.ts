@@ -1,5 +1,5 @@
 /** Many costly requests do not add up to one long pause, and none of them fails for that (decision 0063). */
-import { scriptOf } from "@quipu/counters/testing";
+import { scriptOf } from "@quipu/state/testing";
 import { expect, test } from "vitest";
 import { RecordingCaller } from "./recording-caller.ts";
 import { type World, world } from "./replica-world.ts";

@@ -1,5 +1,5 @@
 /** Many keys expire at the same time: records remove them in steps, without any client writes. */
-import { type Command, CounterMachine } from "@quipu/counters";
+import { type Command, CounterMachine } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Replica } from "../src/mod.ts";
 import { ManualClock } from "./manual-clock.ts";

@@ -1,5 +1,5 @@
 /** A single replica on a log whose appends the test controls. */
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import type { GroupCommit } from "../src/group-commit.ts";
 import { Replica, type ReplicaLimits } from "../src/mod.ts";
 import { ManualClock } from "./manual-clock.ts";

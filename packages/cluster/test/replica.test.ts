@@ -1,5 +1,5 @@
 import { InvariantViolation, lsn } from "@quipu/core";
-import { type Command, CounterMachine, featureLevelMax, RecordBuilder } from "@quipu/counters";
+import { type Command, CounterMachine, featureLevelMax, RecordBuilder } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { Replica, type ReplicaOptions } from "../src/mod.ts";
 import { ManualClock } from "./manual-clock.ts";

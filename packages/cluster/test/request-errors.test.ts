@@ -1,6 +1,6 @@
 /** An exception before the log, or after it, ends only the request that caused it. */
 import { SeededRandom } from "@quipu/core";
-import type { Command, ReadOperation } from "@quipu/counters";
+import type { Command, ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
 import { CellDoor, type CounterDoor, type DoorRequest } from "../src/mod.ts";
 import { RecordingCaller } from "./recording-caller.ts";

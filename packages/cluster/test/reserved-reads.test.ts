@@ -1,6 +1,6 @@
 /** A linearizable read waits for the transactions that were prepared before it, so it never misses a part of one that another read has seen. */
 import { lsn } from "@quipu/core";
-import { type Command, fieldName, type Operation, type ReadOperation } from "@quipu/counters";
+import { type Command, fieldName, type Operation, type ReadOperation } from "@quipu/state";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { createHash } from "node:crypto";
 import { describe, expect, test } from "vitest";

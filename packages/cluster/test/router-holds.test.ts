@@ -1,5 +1,5 @@
 /** Which commands of a caller wait for its Q.RELEASE. The test plays the coordinator, and decides when a release is done. */
-import { type Command, type Operation } from "@quipu/counters";
+import { type Command, type Operation } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import type { OneShardDoor } from "../src/caller.ts";

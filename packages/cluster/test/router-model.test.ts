@@ -5,7 +5,7 @@
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { keySlot, SlotSet } from "@quipu/routing";
-import type { Command, Operation, ReadOperation } from "@quipu/counters";
+import type { Command, Operation, ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Coordinator, type CounterDoor, Router } from "../src/mod.ts";
 import { memoryShards, type MemoryShards } from "./memory-shards.ts";

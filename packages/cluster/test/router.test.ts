@@ -1,5 +1,5 @@
 import { lsn } from "@quipu/core";
-import { type Command, type OutcomeValue, type ReadOperation, scanCursorEnd } from "@quipu/counters";
+import { type Command, type OutcomeValue, type ReadOperation, scanCursorEnd } from "@quipu/state";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import { Router } from "../src/mod.ts";

@@ -13,7 +13,7 @@ import {
   readCommand,
   RecordBuilder,
   writeCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import type { Caller } from "../src/mod.ts";
 import type { TransactionRunner } from "../src/transactions/runner.ts";

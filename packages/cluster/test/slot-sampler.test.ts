@@ -1,5 +1,5 @@
 /** Which slot of a shard is the busiest, from samples of its records. */
-import { RecordBuilder } from "@quipu/counters";
+import { RecordBuilder } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { SlotSampler } from "../src/slot-sampler.ts";

@@ -1,6 +1,6 @@
 /** Snapshots for members that disconnected, and from a store that was reopened. */
 import { type KeyValueStore, QuipuError, SeededRandom } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
 import { expect, test } from "vitest";
 import { Checkpointer, defaultSnapshotSettings, SnapshotSource } from "../src/mod.ts";

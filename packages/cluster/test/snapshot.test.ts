@@ -1,6 +1,6 @@
 /** The bytes of state snapshots: their content, and that equal states give equal bytes. */
 import { lsn, SeededRandom } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { effort } from "@quipu/processes/testing";
 import { SimulatedKeyValueStore } from "@quipu/simulator";
 import fc from "fast-check";

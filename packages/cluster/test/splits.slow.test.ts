@@ -1,6 +1,6 @@
 /** Shards of a cell are split while clients write. */
 import { lsn, SeededRandom } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import { describe, expect, test } from "vitest";

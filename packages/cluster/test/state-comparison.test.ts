@@ -1,7 +1,7 @@
 /** Finds out which replica differs, and informs the others. */
 import { type Configuration, memberOf } from "@quipu/consensus";
 import type { Lsn } from "@quipu/core";
-import { CounterMachine, RecordBuilder } from "@quipu/counters";
+import { CounterMachine, RecordBuilder } from "@quipu/state";
 import type { StateHashes } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";
 import { StateComparison } from "../src/agreement/comparison.ts";

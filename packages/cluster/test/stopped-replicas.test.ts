@@ -1,6 +1,6 @@
 /** An exception in apply stops one replica. It copies the state of another one, or goes on when the command is voided. */
 import { SeededRandom } from "@quipu/core";
-import { type ApplyFailure, type Command, CounterMachine, operationsOf } from "@quipu/counters";
+import { type ApplyFailure, type Command, CounterMachine, operationsOf } from "@quipu/state";
 import type { MetadataStore } from "@quipu/log";
 import { describe, expect, test } from "vitest";
 import { recordsOf } from "../src/backup/content.ts";

@@ -1,5 +1,5 @@
 /** The TTL of a key decreases without writes, because a client that renews a lease when it runs low must see that. */
-import type { ReadOperation } from "@quipu/counters";
+import type { ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
 import { text } from "./busy-machine.ts";
 import { get, world } from "./replica-world.ts";

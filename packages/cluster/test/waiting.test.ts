@@ -1,13 +1,7 @@
 /**
  * Callers whose commands wait for a transaction over several shards: they are answered later, in order, and never forgotten.
  */
-import {
-  type Command,
-  decodeStepAnswer,
-  type Operation,
-  type OutcomeValue,
-  type TransactionStep,
-} from "@quipu/counters";
+import { type Command, decodeStepAnswer, type Operation, type OutcomeValue, type TransactionStep } from "@quipu/state";
 import { expect, test } from "vitest";
 import { memoryShards, type MemoryShards } from "./memory-shards.ts";
 import { finishStep, prepareStep } from "./prepared-steps.ts";

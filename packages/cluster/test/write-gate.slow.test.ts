@@ -1,6 +1,6 @@
 /** After another cell has taken over, clients change nothing here, on whatever way. */
 import { QuipuError, SeededRandom } from "@quipu/core";
-import { type Command, type Operation, systemDatabase } from "@quipu/counters";
+import { type Command, type Operation, systemDatabase } from "@quipu/state";
 import { expect, test } from "vitest";
 import { CellDoor, WriteGate } from "../src/mod.ts";
 import { RecordingCaller } from "./recording-caller.ts";

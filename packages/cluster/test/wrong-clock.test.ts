@@ -1,5 +1,5 @@
 /** The clock of one node is wrong by hours: keys of the cell must not expire by it. */
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { Replica } from "../src/mod.ts";
 import { text } from "./busy-machine.ts";

@@ -1,9 +1,16 @@
 /** The basis of all other packages. Pure: no Node types, no clock, no global randomness. */
 export type { Brand } from "./brand.ts";
+export { Budget, OutOfSteps, tableWalkSteps } from "./budget.ts";
 export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from "./bytes.ts";
-export { InvariantViolation, invariant, unreachable } from "./invariant.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
-export { type Random, SeededRandom } from "./random.ts";
+export {
+  errorCatalogue,
+  type ErrorCode,
+  type ErrorDescription,
+  InternalError,
+  type Outcome,
+  QuipuError,
+} from "./errors.ts";
 export {
   assertInt64,
   type Int64,
@@ -18,7 +25,11 @@ export {
   int64Saturate,
   isInt64,
 } from "./int64.ts";
+export { invariant, InvariantViolation, unreachable } from "./invariant.ts";
 export { type Lsn, lsn } from "./lsn.ts";
+export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
+export { NumberMap } from "./number-map.ts";
+export { NumberQueue } from "./number-queue.ts";
 export {
   type Clock,
   type Disk,
@@ -29,15 +40,5 @@ export {
   type KeyValueView,
   type Network,
 } from "./ports.ts";
-export {
-  errorCatalogue,
-  type ErrorCode,
-  type ErrorDescription,
-  InternalError,
-  type Outcome,
-  QuipuError,
-} from "./errors.ts";
+export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
-export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
-export { NumberMap } from "./number-map.ts";
-export { NumberQueue } from "./number-queue.ts";

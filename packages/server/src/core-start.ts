@@ -3,7 +3,7 @@
  */
 import { type CounterDoor, type ReplicaLimits, ShardDoor, type WriteGate, type WriteTimes } from "@quipu/cluster";
 import { lsn, QuipuError } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import type { TornTail } from "@quipu/log";
 import { formatCount } from "./cli/terminal/table.ts";
 import type { Closers } from "./closers.ts";

@@ -1,6 +1,6 @@
 /** The idempotency keys of HTTP requests: their format, and the creation time that they may contain. */
 import { QuipuError } from "@quipu/core";
-import type { OnceCommand } from "@quipu/counters";
+import type { OnceCommand } from "@quipu/state";
 import { idempotencyRetentionMsDefault as idempotencyRetentionMs } from "./resp/limits.ts";
 import { timeOfUuid7 } from "./resp/uuid7.ts";
 

@@ -1,5 +1,5 @@
 /** An open hold as the HTTP interface and the web page list it. */
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { integerText, itemsOf, textOf } from "./outcome-values.ts";
 
 /** Integers are decimal strings. */

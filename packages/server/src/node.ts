@@ -1,7 +1,7 @@
 /** A node: a core and its ports for clients. Opens the lower layers first, and closes them last. */
 import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/cluster";
 import { DiskError, QuipuError } from "@quipu/core";
-import { defaultLimits } from "@quipu/counters";
+import { defaultLimits } from "@quipu/state";
 import { Archive } from "./backup/archive-logs.ts";
 import { openCellCore } from "./cell/cell-core.ts";
 import { possibleClients, shareClients, type SharedClients } from "./clients/shared-clients.ts";

@@ -1,6 +1,6 @@
 /** The error of an outcome, for callers that throw it. */
 import { errorCatalogue, QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { detailText } from "./resp/error-detail.ts";
 
 export function errorOf({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): QuipuError {

@@ -1,6 +1,6 @@
 /** Reads the parts of an outcome, for JSON documents. */
 import { int64Format } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { errorOf, unexpected } from "./outcome-error.ts";
 
 export function integerText(outcome: OutcomeValue | undefined): string | null {

@@ -12,7 +12,7 @@ import {
   summariesOf,
 } from "@quipu/cluster";
 import type { Lsn } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 
 export class PassingDoor implements CounterDoor {
   readonly #door: CounterDoor;

@@ -1,6 +1,6 @@
 /** The part of a node's status that describes one shard. */
 import type { Checkpointer, Replica } from "@quipu/cluster";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import type { ChainLink, ShardStatus } from "./node-status.ts";
 

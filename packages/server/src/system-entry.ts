@@ -11,7 +11,7 @@ import {
   type OutcomeValue,
   type Position,
   systemDatabase,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { z } from "zod";
 import { readNow, submit } from "./promise-caller.ts";
 

@@ -8,7 +8,7 @@ import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { type Alert, Prometheus, prometheusMissing } from "@quipu/processes";
 import { loadMachine } from "@quipu/cluster";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { ChaosCell, ChildServer, type LocalNode, NodeClock, RawConnection } from "quipudb/testing";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";

@@ -1,6 +1,6 @@
 /** The checks of the generated test see deliberate bugs, its failures are shrunk, and its list of differences is true. */
 import { readFileSync } from "node:fs";
-import type { CounterMutation } from "@quipu/counters";
+import type { CounterMutation } from "@quipu/state";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { differencesPage, differencesPageUrl } from "./fuzz/differences-page.ts";
 import type { Check } from "./fuzz/failure.ts";

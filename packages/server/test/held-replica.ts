@@ -3,7 +3,7 @@
  */
 import { Replica, type ReplicaLimits } from "@quipu/cluster";
 import { type Clock, lsn } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { memoryEngine, type VirtualLog } from "@quipu/log";
 import { NodeClock } from "../src/ports/node-clock.ts";
 

@@ -2,7 +2,7 @@
 import path from "node:path";
 import type { BackupDescription, FoundHistory } from "@quipu/cluster";
 import { ByteWriter, lsn } from "@quipu/core";
-import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/counters";
+import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/state";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";

@@ -1,6 +1,6 @@
 /** POST /v1/transactions with several shards: an idempotency key is valid for the whole cell. */
 import { QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Users } from "../src/users/users.ts";
 import type { HttpApplication } from "../src/http/application.ts";

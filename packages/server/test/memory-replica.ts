@@ -1,7 +1,7 @@
 /** A replica on the memory engine, with the real state machine and without a disk. */
 import { Replica } from "@quipu/cluster";
 import { type Clock, lsn } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { memoryEngine, type VirtualLog } from "@quipu/log";
 import { NodeClock } from "../src/ports/node-clock.ts";
 

@@ -1,6 +1,6 @@
 /** What the page costs the node, and that it shows nothing old. */
 import { WriteTimes } from "@quipu/cluster";
-import type { CounterMachine, Operation } from "@quipu/counters";
+import type { CounterMachine, Operation } from "@quipu/state";
 import { cellEngines, type Overview } from "@quipu/page";
 import { expect, test, vi } from "vitest";
 import { engineNames } from "../src/engines/engine-names.ts";

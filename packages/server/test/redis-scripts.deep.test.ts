@@ -1,7 +1,7 @@
 /** Scripts get the same replies from Quipu and from a real Redis, byte for byte. */
 import { readFileSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";
-import { luaSnippets, printable, showing } from "@quipu/counters/testing";
+import { luaSnippets, printable, showing } from "@quipu/state/testing";
 import { describe, expect, test } from "vitest";
 import { RandomScripts } from "./random-scripts.ts";
 import { hasRedis, startRedis } from "./real-redis.ts";
@@ -41,7 +41,7 @@ describe.skipIf(!hasRedis())("scripts (skipped where redis-server 7.0 is not ins
   });
 
   test("the table of lua-in-redis.txt matches a real Redis", async () => {
-    const table = new URL("../../counters/test/support/lua-in-redis.txt", import.meta.url);
+    const table = new URL("../../state/test/support/lua-in-redis.txt", import.meta.url);
     const snippets = luaSnippets(readFileSync(table, "latin1"));
     const replies = await repliesTo(
       await startRedis(),

@@ -1,7 +1,7 @@
 /** `Q.RULE` over the Redis protocol, on one shard and on several. */
 import type { CounterDoor } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
-import { systemDatabase } from "@quipu/counters";
+import { systemDatabase } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { submit } from "../src/promise-caller.ts";
 import { silentLog } from "../src/log.ts";

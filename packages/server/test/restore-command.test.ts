@@ -1,7 +1,7 @@
 /** `quipu restore` to an earlier moment: what came after it, and what the operator is told. */
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { type Command, type CounterMachine, systemDatabase } from "@quipu/counters";
+import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";

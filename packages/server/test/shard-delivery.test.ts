@@ -1,6 +1,6 @@
 /** Which warning is sent next: in the order of each counter, and none is forgotten. */
 import { lsn } from "@quipu/core";
-import type { Position, Warning } from "@quipu/counters";
+import type { Position, Warning } from "@quipu/state";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { ShardDelivery, takeNext, type WarnedMachine } from "../src/webhook/shard-delivery.ts";

@@ -10,7 +10,7 @@ import {
   type ShardSearch,
 } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
-import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/counters";
+import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import { ShardMap } from "@quipu/routing";
 import { expect, test } from "vitest";

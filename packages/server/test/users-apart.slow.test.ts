@@ -1,5 +1,5 @@
 /** Users are kept apart: none reaches the idempotency keys and sessions of another, or takes what the others need (decision 0077). */
-import { defaultLimits } from "@quipu/counters";
+import { defaultLimits } from "@quipu/state";
 import { connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
 import type { UserUsage } from "../src/http/users.ts";

@@ -4,7 +4,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 import { setImmediate } from "node:timers/promises";
 import { lsn } from "@quipu/core";
-import { type Operation, systemDatabase, type Warning } from "@quipu/counters";
+import { type Operation, systemDatabase, type Warning } from "@quipu/state";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { Closers } from "../src/closers.ts";

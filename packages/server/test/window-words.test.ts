@@ -1,5 +1,5 @@
 /** Windows in words, and the time zones of Node.js as data. */
-import { type Window, WindowTimes } from "@quipu/counters";
+import { type Window, WindowTimes } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { formatDuration, parseDuration } from "../src/rules/durations.ts";
 import { parseWindow, renewedWindow, windowText } from "../src/rules/window-words.ts";

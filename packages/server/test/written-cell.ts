@@ -1,7 +1,7 @@
 /** A cell of one shard without a server: a test writes its records, at the log times that it names, and stores its backups and its archive. */
 import { ChunkBuilder, stateName } from "@quipu/cluster";
 import { lsn } from "@quipu/core";
-import { type Command, CounterMachine, RecordBuilder } from "@quipu/counters";
+import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";

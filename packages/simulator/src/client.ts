@@ -4,7 +4,7 @@
  */
 import type { ReplicaDoor, Caller } from "@quipu/cluster";
 import { type Int64, InternalError, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
-import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/counters";
+import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
 import { check } from "./failure.ts";
 import type { History } from "./history.ts";
 import type { Ledger } from "./ledger.ts";

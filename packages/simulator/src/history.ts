@@ -3,7 +3,7 @@
  * compared with it.
  */
 import { ByteReader, lsn as toLsn } from "@quipu/core";
-import { type Command, commandWasRun, firstFieldDatabase, type Position, readCommand } from "@quipu/counters";
+import { type Command, commandWasRun, firstFieldDatabase, type Position, readCommand } from "@quipu/state";
 import type { Effects } from "./effects.ts";
 import { check } from "./failure.ts";
 import { type NaiveHeader, NaiveModel, type Place } from "./naive-model.ts";

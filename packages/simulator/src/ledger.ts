@@ -2,7 +2,7 @@
  * The ledger: what clients know by themselves, without looking into the log. Per command how often it was sent,
  * acknowledged and surely refused; per tally counter how many increments that makes at least and at most.
  */
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { check } from "./failure.ts";
 import type { History } from "./history.ts";
 import { counterNamed } from "./text.ts";

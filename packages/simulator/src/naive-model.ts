@@ -2,8 +2,8 @@
  * The naive model of the state machine, and what every counter was after each step of the log, so that a read can be checked
  * at any place. Its replies are what clients must get.
  */
-import type { Command } from "@quipu/counters";
-import { Model, replyText, type Value, valueReply } from "@quipu/counters/testing";
+import type { Command } from "@quipu/state";
+import { Model, replyText, type Value, valueReply } from "@quipu/state/testing";
 
 export interface NaiveHeader {
   readonly node: number;

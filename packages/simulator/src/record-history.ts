@@ -3,14 +3,7 @@
  * same record for every reader, and the state after it is the same on every node.
  */
 import { invariant, lsn as toLsn } from "@quipu/core";
-import {
-  commandsOf,
-  CounterMachine,
-  eachKey,
-  type MachineOptions,
-  operationsOf,
-  systemDatabase,
-} from "@quipu/counters";
+import { commandsOf, CounterMachine, eachKey, type MachineOptions, operationsOf, systemDatabase } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { isSameBytes } from "./text.ts";
 import { check } from "./failure.ts";

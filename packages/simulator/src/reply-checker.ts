@@ -2,8 +2,8 @@
  * What one client may be told: every reply against the history, in the client's own order, reads at a place that
  * is not before anything acknowledged when they began (promises P2, P4, P5).
  */
-import type { ReadOperation } from "@quipu/counters";
-import { counterName } from "@quipu/counters/testing";
+import type { ReadOperation } from "@quipu/state";
+import { counterName } from "@quipu/state/testing";
 import { check } from "./failure.ts";
 import type { History } from "./history.ts";
 import { boundedMaximum } from "./workload.ts";

@@ -1,7 +1,7 @@
 /** A client's repeatable requests: idempotency keys and session numbers, open ones and ones long answered. */
 import type { Random } from "@quipu/core";
-import type { Command, Operation } from "@quipu/counters";
-import { isRefusal } from "@quipu/counters/testing";
+import type { Command, Operation } from "@quipu/state";
+import { isRefusal } from "@quipu/state/testing";
 import { check } from "./failure.ts";
 import type { Intent, Ledger } from "./ledger.ts";
 import { bytesOf, commandText } from "./text.ts";

@@ -3,7 +3,7 @@
  * set and read them.
  */
 import type { Random } from "@quipu/core";
-import type { Command, Operation, Rule, WriteOperation } from "@quipu/counters";
+import type { Command, Operation, Rule, WriteOperation } from "@quipu/state";
 import { bytesOf } from "./text.ts";
 
 const quotaKeys = ["q0", "q1", "q2"] as const;

@@ -1,7 +1,7 @@
 /** Commands and replies as text: what the simulator compares and prints. */
-import { bytesOf } from "@quipu/counters/testing";
+import { bytesOf } from "@quipu/state/testing";
 
-export { bytesOf, commandText, replyText as outcomeText, textOf } from "@quipu/counters/testing";
+export { bytesOf, commandText, replyText as outcomeText, textOf } from "@quipu/state/testing";
 
 /** The counter that the model calls `database/key`. */
 export function counterNamed(name: string): { readonly database: number; readonly key: Uint8Array } {

@@ -14,7 +14,7 @@ import {
   type ReadOperation,
   type Watch,
   type WriteOperation,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { RuleWorkload } from "./rule-workload.ts";
 import { bytesOf, textOf } from "./text.ts";
 

@@ -2,7 +2,7 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { lsn } from "@quipu/core";
-import { CounterMachine, type Operation, RecordBuilder } from "@quipu/counters";
+import { CounterMachine, type Operation, RecordBuilder } from "@quipu/state";
 import { spread } from "../pairs.ts";
 import { print, thousands } from "../report.ts";
 

@@ -3,8 +3,8 @@
  * other clients waiting for more than about 100 ms. Times are processor time in the state machine.
  */
 import { lsn } from "@quipu/core";
-import { type Command, CounterMachine, type Operation, RecordBuilder } from "@quipu/counters";
-import { bytesOf, libraryFunctionNames, scriptOf } from "@quipu/counters/testing";
+import { type Command, CounterMachine, type Operation, RecordBuilder } from "@quipu/state";
+import { bytesOf, libraryFunctionNames, scriptOf } from "@quipu/state/testing";
 import { type BenchOptions, print } from "../report.ts";
 import { benchmarkPauses } from "./pauses.ts";
 

@@ -1,6 +1,6 @@
 /** What the replicas of a shard agree on besides the log: that their states are equal, and a feature level. */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import type { WriterIdentity } from "../replica-options.ts";
 import { type ComparisonOptions, type DivergenceReport, StateComparison } from "./comparison.ts";

@@ -8,7 +8,7 @@
  */
 import type { Configuration, MemberId } from "@quipu/consensus";
 import type { Clock, Lsn } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { PeerMessage, StateHash, StateHashes } from "@quipu/protocol";
 import { type Moment, occasionOf } from "./agreed-positions.ts";
 import { type Difference, HashBook, type Verdict } from "./hash-book.ts";

@@ -1,6 +1,6 @@
 /** The feature levels that the members of a cell support, as far as this node knows (decision 0012). */
 import { type Configuration, type MemberId, membersOf } from "@quipu/consensus";
-import { firstFeatureLevel } from "@quipu/counters";
+import { firstFeatureLevel } from "@quipu/state";
 
 /** Twice the maximum size of a configuration, because members change. */
 const membersRemembered = 64;

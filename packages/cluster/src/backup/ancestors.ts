@@ -1,5 +1,5 @@
 /** The cells from which a cell was restored, as an entry of the system database. Backups name them, so that related cells can be told from others. */
-import { type Command, type CounterMachine, systemDatabase } from "@quipu/counters";
+import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
 
 const name = { database: systemDatabase, key: new TextEncoder().encode("ancestors") };
 /** The first one and the latest ones are kept. Backups of those between are long gone. */

@@ -5,7 +5,7 @@
  * keeps its log until it has read in the archive that the records are there, and stores what stays missing. Pieces may overlap.
  */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
-import { readRecordId } from "@quipu/counters";
+import { readRecordId } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import type { NodeShards } from "../cell/node-shards.ts";
 import { isLogBeginning } from "../cell/log-beginning.ts";

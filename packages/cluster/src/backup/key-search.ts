@@ -1,6 +1,6 @@
 /** Finds the changes of one key in backups and archived logs (decision 0047). */
 import { type Int64, lsn } from "@quipu/core";
-import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/counters";
+import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { fromStoredMap } from "../cell/stored-map.ts";
 import { type Chunks, logName, logPieces, stateName, type StoredBackup } from "./backup.ts";

@@ -1,6 +1,6 @@
 /** Divides restored shards into more, as a running cell splits them (decision 0041). */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import { divideState } from "../taken-back.ts";
 import { RestoreWriter } from "./restore-writer.ts";

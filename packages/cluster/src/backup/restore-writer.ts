@@ -1,6 +1,6 @@
 /** Changes that a restore makes: records like all others, so the state machine has no second way of changing something. */
 import { lsn } from "@quipu/core";
-import { type Command, type CounterMachine, RecordBuilder } from "@quipu/counters";
+import { type Command, type CounterMachine, RecordBuilder } from "@quipu/state";
 
 /** Commands in one record. */
 const commandsMax = 1_000;

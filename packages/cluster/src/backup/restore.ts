@@ -4,7 +4,7 @@
  */
 import { type MemberId, memberOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { CounterMachine, KeyName } from "@quipu/counters";
+import type { CounterMachine, KeyName } from "@quipu/state";
 import { fileMetadataStore } from "@quipu/log";
 import { drawCell } from "../cell/founding/protocol.ts";
 import { IdentityRegister, newGeneration, type RecoveredShards } from "../cell/identity.ts";

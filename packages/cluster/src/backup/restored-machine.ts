@@ -8,7 +8,7 @@ import {
   OnlyUpSearch,
   readBehindCut,
   readRecordId,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
 import { fromStoredMap } from "../cell/stored-map.ts";
 import { recordNotUnderstood } from "../log-errors.ts";

@@ -4,7 +4,7 @@
  */
 import { membersOf } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
-import type { CommitProtocol } from "@quipu/counters";
+import type { CommitProtocol } from "@quipu/state";
 import type { CounterDoor } from "../caller.ts";
 import { Router } from "../router/router.ts";
 import { Coordinator } from "../transactions/coordinator.ts";

@@ -1,7 +1,7 @@
 /** Options of a node: its home, its ports, its settings and its callbacks. */
 import type { MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
-import type { ApplyFailure, CounterMutation, MachineOptions } from "@quipu/counters";
+import type { ApplyFailure, CounterMutation, MachineOptions } from "@quipu/state";
 import type {
   ConsensusGroup,
   GroupMutation,

@@ -9,7 +9,7 @@
  */
 import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ReplicaDoor } from "../caller.ts";
 import { openServiceHome } from "../front/service-home.ts";

@@ -3,7 +3,7 @@
  * Requests that wait for as long as a log may take are refused.
  */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
-import { type Command, isRead, type Operation } from "@quipu/counters";
+import { type Command, isRead, type Operation } from "@quipu/state";
 import type { Caller, DoorRequest, OneShardDoor, ShardSummary } from "../caller.ts";
 import { noFigures } from "../guest/remote-summary.ts";
 import { defaultReplicaLimits } from "../limits.ts";

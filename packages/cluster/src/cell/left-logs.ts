@@ -4,7 +4,7 @@
  */
 import { type LogIndex, type MemberId, memberOf, membersOf } from "@quipu/consensus";
 import { type Clock, type Disk, type KeyValueStore, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { CounterMachine, readRecordId } from "@quipu/counters";
+import { CounterMachine, readRecordId } from "@quipu/state";
 import {
   type Chain,
   decodeChain,

@@ -4,7 +4,7 @@
  * The old shard writes no checkpoint above the split before the new one is in the store. So after a crash its replica splits the shard again,
  * and makes the same state.
  */
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { ShardSplit } from "@quipu/routing";
 
 export interface NewbornStatesOptions {

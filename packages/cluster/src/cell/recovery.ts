@@ -15,7 +15,7 @@
  */
 import { type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError, type Random } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { fileMetadataStore, setAside } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { copyState, loadMachine } from "../state-store.ts";

@@ -10,7 +10,7 @@
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import type { OutcomeValue, SplitCommand } from "@quipu/counters";
+import type { OutcomeValue, SplitCommand } from "@quipu/state";
 import type { MetadataStore, VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Recurring } from "../recurring.ts";

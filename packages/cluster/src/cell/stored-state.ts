@@ -3,7 +3,7 @@
  */
 import { logIndex, type MemberId } from "@quipu/consensus";
 import { type Clock, type KeyValueStore, lsn, type Lsn } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { encodeLogWords, foundingStart, type VirtualLog } from "@quipu/log";
 import { encodeLogStart } from "@quipu/protocol";
 import { Checkpointer } from "../checkpointer.ts";

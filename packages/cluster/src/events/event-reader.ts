@@ -3,7 +3,7 @@
  * many keys, the reader gets a gap instead.
  */
 import type { Lsn, QuipuError } from "@quipu/core";
-import type { SplitCommand } from "@quipu/counters";
+import type { SplitCommand } from "@quipu/state";
 import type { ShardPositions } from "../caller.ts";
 import type { EventMutation } from "../mutation.ts";
 import {

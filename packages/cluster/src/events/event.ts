@@ -1,6 +1,6 @@
 /** Types of queries and of the events that readers get: changes of keys, and gaps. */
 import type { Lsn } from "@quipu/core";
-import { type ChangedBy, type WatchedChange, warnedName, type WarnedName, type Warning } from "@quipu/counters";
+import { type ChangedBy, type WatchedChange, warnedName, type WarnedName, type Warning } from "@quipu/state";
 import type { ShardPositions } from "../caller.ts";
 
 export interface EventQuery {

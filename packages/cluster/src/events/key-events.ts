@@ -7,7 +7,7 @@
  * Replicas come and go: this looks for the present ones from time to time. What a reader has missed meanwhile is found as if it had been away.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/counters";
+import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import type { BusyKey } from "../key-sampler.ts";
 import type { EventMutation } from "../mutation.ts";

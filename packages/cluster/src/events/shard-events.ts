@@ -7,7 +7,7 @@ import {
   type KeyWatcher,
   lastOperations,
   type WatchedRecord,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { type ChangeEvent, warningEvent, type WarningEvent } from "./event.ts";
 import type { EventReader } from "./event-reader.ts";
 import type { Interest } from "./interest.ts";

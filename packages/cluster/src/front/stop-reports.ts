@@ -3,7 +3,7 @@
  * stopped says so in a register of the service, and looks there for the operator's decision.
  */
 import type { Clock, Random } from "@quipu/core";
-import { type ApplyFailure, linePlaceText } from "@quipu/counters";
+import { type ApplyFailure, linePlaceText } from "@quipu/state";
 import type { MetadataStore, Register, Subscription } from "@quipu/log";
 import { isBeyondRetry } from "../log-errors.ts";
 import { Recurring } from "../recurring.ts";

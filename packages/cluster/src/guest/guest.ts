@@ -9,7 +9,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, DecodeError, invariant, type Lsn, lsn, QuipuError, type Random } from "@quipu/core";
-import { featureLevelOf, readRecordId } from "@quipu/counters";
+import { featureLevelOf, readRecordId } from "@quipu/state";
 import type { Appended } from "@quipu/log";
 import { Answerer } from "../answerer.ts";
 import type { Batch } from "../batch.ts";

@@ -1,6 +1,6 @@
 /** What the host of a shard has said of it last. */
 import type { Clock } from "@quipu/core";
-import { firstFeatureLevel } from "@quipu/counters";
+import { firstFeatureLevel } from "@quipu/state";
 import { firstEpoch } from "@quipu/routing";
 import type { HostWord } from "./requests.ts";
 

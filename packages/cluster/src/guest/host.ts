@@ -6,7 +6,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/counters";
+import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import { type HostRequest, hostBytesMax } from "@quipu/protocol";
 import type { Caller, DoorRequest, ReplicaDoor } from "../caller.ts";

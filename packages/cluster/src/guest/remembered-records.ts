@@ -10,7 +10,7 @@ import {
   type LinePlace,
   type RecordId,
   type Resumed,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { guestRecordsMax, type HostLimits } from "./limits.ts";
 import { writeResult, writeResumed, writeRun, writeWaits } from "./results.ts";
 

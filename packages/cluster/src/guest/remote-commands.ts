@@ -9,7 +9,7 @@ import {
   type OutcomeValue,
   type Resumed,
   type RunOutcome,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { type AppliedCommands, Result, returnedCommand } from "./results.ts";
 
 export class RemoteCommands implements AppliedCommands {

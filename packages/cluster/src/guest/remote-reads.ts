@@ -6,7 +6,7 @@
  * only the later reads of its own caller.
  */
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
-import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/counters";
+import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
 import type { Caller } from "../caller.ts";
 import type { TakenBack } from "../taken-back.ts";
 import type { HostLink } from "./host-link.ts";

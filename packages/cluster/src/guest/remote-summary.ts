@@ -1,6 +1,6 @@
 /** Figures of a shard without a replica on this node: those of its host, asked for again when they are used and old. */
 import { type Clock, type Lsn, lsn } from "@quipu/core";
-import type { DatabaseStatistics, MachineStatistics } from "@quipu/counters";
+import type { DatabaseStatistics, MachineStatistics } from "@quipu/state";
 import type { ShardSummary } from "../caller.ts";
 import type { HostLink } from "./host-link.ts";
 import type { HostState } from "./host-state.ts";

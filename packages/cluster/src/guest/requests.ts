@@ -12,7 +12,7 @@ import {
   isRead,
   writeOperation,
   writeOutcome,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { SearchResult, ShardSearch } from "../shard-search.ts";
 import { readSearch, readSearchResult, writeSearch, writeSearchResult } from "./search-codec.ts";
 

@@ -13,7 +13,7 @@ import {
   type Resumed,
   RunOutcome,
   writeOutcome,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { refusal } from "../run-result.ts";
 
 /** What comes from the state machine, or from its host: commands one after another, and then those that have waited. */

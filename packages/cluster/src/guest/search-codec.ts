@@ -12,7 +12,7 @@ import {
   type Usage,
   writeCommand,
   writeOutcome,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { SearchResult, ShardSearch } from "../shard-search.ts";
 
 const examplesMax = 100;

@@ -4,7 +4,7 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
-import type { LinePlace } from "@quipu/counters";
+import type { LinePlace } from "@quipu/state";
 import type { HostLink } from "./host-link.ts";
 
 interface WaitingCommand {

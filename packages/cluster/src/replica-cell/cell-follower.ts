@@ -4,7 +4,7 @@
  * Clients read through {@link CellFollower.clientsDoor}. Its shards are those of the other cell, and are split when that one splits them.
  */
 import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
-import { isRead } from "@quipu/counters";
+import { isRead } from "@quipu/state";
 import type { ShardMap } from "@quipu/routing";
 import type { ArchiveReach, ArchiveSink } from "../backup/archiver.ts";
 import type { Chunks, FollowedCell, StoredBackup } from "../backup/backup.ts";

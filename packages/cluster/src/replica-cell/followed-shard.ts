@@ -1,6 +1,6 @@
 /** One shard of the cell that a replica cell follows, and its door, which answers reads only. */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { Answerer } from "../answerer.ts";
 import { recordsOf } from "../backup/content.ts";
 import { understoodHeader } from "../backup/restored-machine.ts";

@@ -10,7 +10,7 @@ import {
   operationsOf,
   type OutcomeValue,
   type SessionCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
 import { SentBack } from "../sent-back.ts";

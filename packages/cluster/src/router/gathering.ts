@@ -1,6 +1,6 @@
 /** One reply from the answers of several shards. */
 import { type Int64, InternalError, invariant, type Lsn, QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
 import { SentBack } from "../sent-back.ts";

@@ -6,7 +6,7 @@
  *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
  */
 import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
-import type { OnceCommand, OutcomeValue } from "@quipu/counters";
+import type { OnceCommand, OutcomeValue } from "@quipu/state";
 import type { SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest, OneShardDoor } from "../caller.ts";
 import type { TakenBack } from "../taken-back.ts";

@@ -6,7 +6,7 @@
  * lines, and the write waits behind it. A read that no write on its slot follows needs no barrier.
  */
 import { QuipuError } from "@quipu/core";
-import { clientDatabaseOf, eachKey, type Operation, type OutcomeValue, type ReadOperation } from "@quipu/counters";
+import { clientDatabaseOf, eachKey, type Operation, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import type { Caller, OneShardDoor } from "../caller.ts";
 import { slotMany } from "./crossings.ts";
 

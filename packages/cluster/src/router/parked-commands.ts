@@ -1,6 +1,6 @@
 /** Commands that wait for others of the same caller. They are copied, because the caller uses its buffer again. */
 import { ByteReader, ByteWriter } from "@quipu/core";
-import { type Command, type CommitProtocol, readCommand, writeCommand } from "@quipu/counters";
+import { type Command, type CommitProtocol, readCommand, writeCommand } from "@quipu/state";
 import type { Lane } from "./lane.ts";
 
 /**

@@ -9,7 +9,7 @@ import {
   type SplitCommand,
   systemDatabase,
   type TransactionStep,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotMany } from "./crossings.ts";
 

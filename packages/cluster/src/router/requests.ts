@@ -1,6 +1,6 @@
 /** What the requests of a door ask for. */
 import type { Lsn } from "@quipu/core";
-import type { Command, OnceCommand, Operation, TransactionCommand } from "@quipu/counters";
+import type { Command, OnceCommand, Operation, TransactionCommand } from "@quipu/state";
 import type { DoorRequest } from "../caller.ts";
 import type { Request } from "./reach.ts";
 

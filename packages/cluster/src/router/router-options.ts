@@ -1,6 +1,6 @@
 /** What a router stands on. */
 import type { Clock } from "@quipu/core";
-import type { Operation, ReadOperation } from "@quipu/counters";
+import type { Operation, ReadOperation } from "@quipu/state";
 import type { Caller } from "../caller.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import type { ShardSet } from "./shard-set.ts";

@@ -21,7 +21,7 @@ import {
   type OutcomeValue,
   type ReadOperation,
   type SessionCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot, type ShardMap, SlotSet } from "@quipu/routing";
 import {
   type AddRequest,

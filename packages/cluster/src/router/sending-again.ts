@@ -3,7 +3,7 @@
  * before anything newer of the same client. So clients notice nothing.
  */
 import type { Lsn } from "@quipu/core";
-import { type DatabaseOperation, operationsOf, type SessionCommand } from "@quipu/counters";
+import { type DatabaseOperation, operationsOf, type SessionCommand } from "@quipu/state";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import type { Caller, DoorRequest } from "../caller.ts";
 import { SentBack } from "../sent-back.ts";

@@ -5,7 +5,7 @@
  *   sends the batch again, shards that had it repeat their replies, and the others apply it.
  * - MGET, EXISTS, TOUCH and Q.AVAILABLE in the read modes `session` and `stale`, which do not promise one moment for all keys.
  */
-import { eachKey, type Operation, type OutcomeValue, type ReadOperation, type SessionCommand } from "@quipu/counters";
+import { eachKey, type Operation, type OutcomeValue, type ReadOperation, type SessionCommand } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { isOnOneKey, shardOfKey } from "./reach.ts";
 

@@ -12,7 +12,7 @@ import {
   type Operation,
   type OutcomeValue,
   type TransactionCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { itemsOf } from "../transactions/outcome-parts.ts";
 import { joinAnswers } from "./gathering.ts";
 import { isWhole } from "./reach.ts";

@@ -9,7 +9,7 @@ import {
   type OutcomeValue,
   scanCursor,
   slotOfCursor,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot, type ShardMap, slotCount, type SlotRange } from "@quipu/routing";
 
 export interface Spread<Request = Operation> {

@@ -8,7 +8,7 @@
  * be on no disk of this node, although the log reports them as stored; with enough such nodes, they would be lost.
  */
 import { type Clock, invariant, type KeyValueStore, QuipuError } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { LogReplication } from "@quipu/log";
 import type { ShardMutation } from "../mutation.ts";
 import type { Room } from "../room.ts";

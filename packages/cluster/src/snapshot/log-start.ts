@@ -5,7 +5,7 @@
  *
  * Layout: u32 little-endian, the member whose log wrote it; u8, 1 if the state is a checkpoint of this member; then the data.
  */
-import type { ChangeSink } from "@quipu/counters";
+import type { ChangeSink } from "@quipu/state";
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 
 /** Sorted after every key of the state. */

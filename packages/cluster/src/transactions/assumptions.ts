@@ -10,7 +10,7 @@
  * All shards vote before anything is decided. If an assumption was wrong, the coordinator begins a new attempt with what
  * it has learned. The first wrong one is right then, unless another client has changed its keys.
  */
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { No } from "./attempt.ts";
 import { hasSameShares, type Probed } from "./command-shares.ts";
 import type { Assumption, FlatTransaction } from "./flat-transaction.ts";

@@ -13,7 +13,7 @@ import type {
   StepAnswer,
   TransactionId,
   TransactionOnce,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { Branch } from "./branches.ts";
 import { isSentBack, keysPerTurn, type StepResult, type Steps } from "./steps.ts";
 import type { Tidying } from "./tidying.ts";

@@ -1,6 +1,6 @@
 /** Divides a flat transaction into branches: one for each shard that has keys of it. */
 import { QuipuError } from "@quipu/core";
-import { type BranchWork, type Condition, isRead, type Operation, type Watch } from "@quipu/counters";
+import { type BranchWork, type Condition, isRead, type Operation, type Watch } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotsOf } from "./command-shares.ts";
 import type { FlatTransaction } from "./flat-transaction.ts";

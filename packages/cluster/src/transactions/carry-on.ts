@@ -4,7 +4,7 @@
  * together with the coordinator.
  */
 import type { Clock, Random } from "@quipu/core";
-import type { CommitProtocol, OutcomeValue, PlacedOutcome, TransactionId } from "@quipu/counters";
+import type { CommitProtocol, OutcomeValue, PlacedOutcome, TransactionId } from "@quipu/state";
 import { storedReply } from "./reply-plan.ts";
 import { isTooLong, type Steps } from "./steps.ts";
 import { terminate, type Verdict } from "./termination.ts";

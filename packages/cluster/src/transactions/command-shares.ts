@@ -6,7 +6,7 @@
  * that fit the outcomes which the probes are assumed to have (`assumptions.ts`).
  */
 import type { Int64 } from "@quipu/core";
-import { eachKey, type Operation, type OutcomeValue } from "@quipu/counters";
+import { eachKey, type Operation, type OutcomeValue } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import {
   askHold,

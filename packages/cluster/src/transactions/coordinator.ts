@@ -27,7 +27,7 @@ import {
   type OutcomeValue,
   type TransactionCommand,
   type TransactionOnce,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import type { ShardSet } from "../router/shard-set.ts";
 import type { WriterIdentity } from "../replica-options.ts";

@@ -11,7 +11,7 @@ import {
   type OutcomeValue,
   type TransactionCommand,
   type Watch,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { type Probed, probesOf, sharesOf } from "./command-shares.ts";
 import { isHoldCommand } from "./hold-shares.ts";

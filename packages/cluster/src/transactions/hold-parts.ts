@@ -4,7 +4,7 @@
  * replica of the shard does this, its leader first; the answers are harmless if several do.
  */
 import type { Clock, Random } from "@quipu/core";
-import type { KeyName, Operation, TransactionCommand } from "@quipu/counters";
+import type { KeyName, Operation, TransactionCommand } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { Recurring } from "../recurring.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";

@@ -15,7 +15,7 @@ import {
   type OutcomeValue,
   type ReadOperation,
   sharesOfHold,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { slotCount } from "@quipu/routing";
 import type { Shares } from "./reply-plan.ts";
 import { itemsOf, numberOf } from "./outcome-parts.ts";

@@ -3,7 +3,7 @@
  * it under its idempotency key has to get that reply, and not an error that says that nothing was done.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import type { StepAnswer, TransactionId, TransactionOnce } from "@quipu/counters";
+import type { StepAnswer, TransactionId, TransactionOnce } from "@quipu/state";
 import type { Steps } from "./steps.ts";
 
 const lastingCodes: ReadonlySet<ErrorCode> = new Set(["INVALID_ARGUMENT", "CROSS_SLOT", "VALUE_TOO_LARGE"]);

@@ -1,5 +1,5 @@
 /** Lists transactions over several shards that are in progress, as far as the replicas of this node know them. */
-import type { CommitProtocol, TransactionId, TransactionInProgress } from "@quipu/counters";
+import type { CommitProtocol, TransactionId, TransactionInProgress } from "@quipu/state";
 import type { Steps } from "./steps.ts";
 
 export interface ListedTransaction {

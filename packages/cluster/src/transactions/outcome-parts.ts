@@ -1,5 +1,5 @@
 /** Reads outcomes that the state machine made of arrays and integers. What is missing counts as empty, or as 0. */
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 
 export function itemsOf(outcome: OutcomeValue | undefined): readonly OutcomeValue[] {
   return outcome?.type === "array" ? outcome.items : [];

@@ -4,7 +4,7 @@
  * transaction.
  */
 import type { Clock, Random } from "@quipu/core";
-import type { TransactionInProgress } from "@quipu/counters";
+import type { TransactionInProgress } from "@quipu/state";
 import { Recurring } from "../recurring.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";
 import { transactionText } from "./listing.ts";

@@ -6,7 +6,7 @@
  * time, and so the same reply.
  */
 import { unreachable } from "@quipu/core";
-import type { Operation, OutcomeValue } from "@quipu/counters";
+import type { Operation, OutcomeValue } from "@quipu/state";
 import { itemsOf, numberOf } from "./outcome-parts.ts";
 
 /** How the outcomes of a command's operations become its reply. */

@@ -11,7 +11,7 @@ import {
   type TransactionCommand,
   type TransactionId,
   type TransactionOnce,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { Attempt, type AttemptResult, type No } from "./attempt.ts";
 import { carryOn, type CarryOnOptions } from "./carry-on.ts";

@@ -1,6 +1,6 @@
 /** What the router needs of the coordinator: it runs commands whose keys are on several shards. */
 import type { QuipuError } from "@quipu/core";
-import type { OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/counters";
+import type { OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
 
 export interface TransactionRunner {
   /**

@@ -7,7 +7,7 @@ import {
   type StepAnswer,
   type TransactionCommand,
   type TransactionStep,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { ShardMap } from "@quipu/routing";
 import { type Caller, type OneShardDoor, summaryOf } from "../caller.ts";
 import type { ShardSet } from "../router/shard-set.ts";

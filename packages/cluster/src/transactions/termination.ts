@@ -5,7 +5,7 @@
  * as in Paxos.
  */
 import type { Random } from "@quipu/core";
-import type { TransactionId } from "@quipu/counters";
+import type { TransactionId } from "@quipu/state";
 import type { StepResult, Steps } from "./steps.ts";
 
 export interface Proposal {

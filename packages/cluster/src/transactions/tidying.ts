@@ -4,7 +4,7 @@
  * transactions. If a step is lost, recovery finds the transaction after its deadline (`recovery.ts`).
  */
 import type { Clock } from "@quipu/core";
-import type { OutcomeValue, TransactionId } from "@quipu/counters";
+import type { OutcomeValue, TransactionId } from "@quipu/state";
 import type { CoordinatorLimits } from "./limits.ts";
 import { isTooLong, type Steps } from "./steps.ts";
 

@@ -1,6 +1,6 @@
 /** Backups of a cell while clients write, and restores into new ones. */
 import { type Clock, DiskError, SeededRandom } from "@quipu/core";
-import type { Command, Operation } from "@quipu/counters";
+import type { Command, Operation } from "@quipu/state";
 import { sample } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import { CellDoor, type CellNode } from "../../src/mod.ts";

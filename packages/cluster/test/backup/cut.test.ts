@@ -1,6 +1,6 @@
 /** The cut of a backup is one moment in log time, on every shard, also within a record. */
 import { lsn, type Lsn } from "@quipu/core";
-import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/counters";
+import { type Command, CounterMachine, type Operation, RecordBuilder, type TransactionId } from "@quipu/state";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
 import {

@@ -4,7 +4,7 @@
  */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
-import { CounterMachine } from "@quipu/counters";
+import { CounterMachine } from "@quipu/state";
 import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/protocol";
 import type { OneShardDoor } from "../../src/caller.ts";
 import { Guest } from "../../src/guest/guest.ts";

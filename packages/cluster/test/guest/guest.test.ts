@@ -1,7 +1,7 @@
 /** A node without a replica of a shard serves its keys through one that has a replica. */
 import { afterEach, expect, test } from "vitest";
 import { ByteReader, lsn } from "@quipu/core";
-import { type Command, type OutcomeValue, ownedId, resourceBits } from "@quipu/counters";
+import { type Command, type OutcomeValue, ownedId, resourceBits } from "@quipu/state";
 import { slotCount, SlotSet } from "@quipu/routing";
 import type { Guest } from "../../src/guest/guest.ts";
 import { decodeAnswer } from "../../src/guest/requests.ts";

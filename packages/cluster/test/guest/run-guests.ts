@@ -3,7 +3,7 @@
  * counts once, that replies keep their order, that reads are linearizable, and that all is well again at the end.
  */
 import { type Int64, type QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { Caller } from "../../src/caller.ts";
 import type { Guest } from "../../src/guest/guest.ts";
 import { get, text } from "../replica-world.ts";

@@ -4,7 +4,7 @@
  * completely and once.
  */
 import { QuipuError, SeededRandom } from "@quipu/core";
-import type { CommitProtocol, OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/counters";
+import type { CommitProtocol, OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
 import { Coordinator, type ShardSet } from "../../src/mod.ts";
 import type { ManualClock } from "../manual-clock.ts";
 import { FaultyShards } from "./faulty-shards.ts";

@@ -1,14 +1,7 @@
 /** One coordinator without faults: a command over several shards has the same reply and effect as on one shard. */
 import { SeededRandom } from "@quipu/core";
-import type {
-  Command,
-  CommitProtocol,
-  OnceCommand,
-  Operation,
-  OutcomeValue,
-  TransactionCommand,
-} from "@quipu/counters";
-import { commandText } from "@quipu/counters/testing";
+import type { Command, CommitProtocol, OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
+import { commandText } from "@quipu/state/testing";
 import { effort } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import { describe as suite, expect, test } from "vitest";

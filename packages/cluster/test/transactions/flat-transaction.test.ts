@@ -1,5 +1,5 @@
 /** Flat transactions and their branches. coordinator.test.ts compares their replies with those of one shard. */
-import type { Operation, TransactionCommand } from "@quipu/counters";
+import type { Operation, TransactionCommand } from "@quipu/state";
 import { keySlot, ShardMap } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { branchesOf } from "../../src/transactions/branches.ts";

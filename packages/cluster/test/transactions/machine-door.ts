@@ -14,7 +14,7 @@ import {
   type Resumed,
   type RunOutcome,
   type SplitCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { Caller, DoorRequest, ReplicaDoor } from "../../src/mod.ts";
 import { SentBack } from "../../src/sent-back.ts";
 

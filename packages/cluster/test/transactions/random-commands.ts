@@ -1,7 +1,7 @@
 /** Random commands of clients, from a seed. They use few keys, so that they conflict, and these keys are on several shards. */
 import { createHash } from "node:crypto";
 import type { Random } from "@quipu/core";
-import { type Condition, fieldName, type Operation, type TransactionCommand } from "@quipu/counters";
+import { type Condition, fieldName, type Operation, type TransactionCommand } from "@quipu/state";
 
 const encoder = new TextEncoder();
 

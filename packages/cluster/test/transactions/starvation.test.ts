@@ -1,6 +1,6 @@
 /** Many transactions that wait for a shard without a quorum must not delay the completion of others. */
 import { SeededRandom } from "@quipu/core";
-import type { TransactionId } from "@quipu/counters";
+import type { TransactionId } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Coordinator } from "../../src/mod.ts";
 import { RecordingCaller } from "../recording-caller.ts";

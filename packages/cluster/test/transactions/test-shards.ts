@@ -1,5 +1,5 @@
 /** Shards for tests of coordinators: real state machines whose content the test can read. */
-import type { TransactionInProgress } from "@quipu/counters";
+import type { TransactionInProgress } from "@quipu/state";
 import { keySlot, ShardMap, type SlotSet } from "@quipu/routing";
 import type { ShardSet } from "../../src/mod.ts";
 import { ManualClock } from "../manual-clock.ts";

@@ -9,7 +9,7 @@ import {
   recordsOf,
   type StoredBackup,
 } from "@quipu/cluster";
-import { readRecordId } from "@quipu/counters";
+import { readRecordId } from "@quipu/state";
 
 export interface StoredPiece extends ArchivedPiece {
   readonly name: string;

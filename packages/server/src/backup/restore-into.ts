@@ -1,6 +1,6 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/cluster";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { rosterName } from "../cell/roster.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory.ts";
 import { CryptoRandom } from "../ports/crypto-random.ts";

@@ -6,7 +6,7 @@
  * number, and where it is. A number is never given out twice.
  */
 import type { ReplicaDoor } from "@quipu/cluster";
-import type { CounterMachine, KeyName } from "@quipu/counters";
+import type { CounterMachine, KeyName } from "@quipu/state";
 import { nodeNumberMax } from "@quipu/consensus";
 import { z } from "zod";
 import type { PeerAddress } from "../peers/peer-transport.ts";

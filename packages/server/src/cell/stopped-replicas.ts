@@ -2,7 +2,7 @@
 import { type CellNode, storeVoided } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
-import { linePlaceText } from "@quipu/counters";
+import { linePlaceText } from "@quipu/state";
 import type { MetadataStore } from "@quipu/log";
 import type { StoppedReplica } from "../node-status.ts";
 import type { CellAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "./cell-requests.ts";

@@ -19,7 +19,7 @@ import {
   requireSameCell,
 } from "@quipu/cluster";
 import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
-import { featureLevelMax } from "@quipu/counters";
+import { featureLevelMax } from "@quipu/state";
 import type { Log } from "../log.ts";
 import type { PeerAddress } from "../peers/peer-status.ts";
 import { CryptoRandom } from "../ports/crypto-random.ts";

@@ -6,7 +6,7 @@
  * other order would be refused.
  */
 import type { Int64 } from "@quipu/core";
-import type { Operation } from "@quipu/counters";
+import type { Operation } from "@quipu/state";
 import type { CommandArguments } from "../resp/command-arguments.ts";
 import { isWord, nameAt } from "../resp/command-arguments.ts";
 import { hasArity, keyIndexes } from "../resp/command.ts";

@@ -2,7 +2,7 @@
  * The settings of a server: one table for flags, environment and file, so that the three always agree. A setting `resp-port`
  * is the flag `--resp-port`, the variable `QUIPU_RESP_PORT` and the YAML key `resp-port`.
  */
-import type { CommitProtocol } from "@quipu/counters";
+import type { CommitProtocol } from "@quipu/state";
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
 import type { CellSettings } from "../cell/cell-settings.ts";

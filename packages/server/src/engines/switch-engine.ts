@@ -4,7 +4,7 @@
  */
 import type { CounterDoor } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { systemDatabase } from "@quipu/counters";
+import { systemDatabase } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 import { submit } from "../promise-caller.ts";
 import type { CellAnswer } from "../cell/cell-requests.ts";

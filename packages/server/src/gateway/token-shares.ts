@@ -4,7 +4,7 @@
  */
 import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
-import { isWithinShare } from "@quipu/counters";
+import { isWithinShare } from "@quipu/state";
 
 /** A client that has sent so many different tokens without logging in is guessing. */
 const tokensPerConnectionMax = 16;

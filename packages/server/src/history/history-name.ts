@@ -1,6 +1,6 @@
 /** The name under which the archive has a counter, or a field of a hash. */
 import { QuipuError } from "@quipu/core";
-import { defaultLimits, fieldName, fieldNameBytes, type KeyName } from "@quipu/counters";
+import { defaultLimits, fieldName, fieldNameBytes, type KeyName } from "@quipu/state";
 
 export interface AskedName extends KeyName {
   /** Undefined: the key is a counter or string. */

@@ -4,7 +4,7 @@
  */
 import { type ChildProcess, execFile } from "node:child_process";
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
-import { isWithinShare, OwnerUsage } from "@quipu/counters";
+import { isWithinShare, OwnerUsage } from "@quipu/state";
 import type { ArchiveSettings } from "../config/settings.ts";
 import { quipuCommand } from "../quipu-command.ts";
 import type { HistoryDocument } from "./history-document.ts";

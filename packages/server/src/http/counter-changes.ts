@@ -4,7 +4,7 @@
  */
 import type { CounterDoor } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf } from "../outcome-error.ts";

@@ -14,7 +14,7 @@ import {
   operationsOf,
   type OutcomeValue,
   type TransactionCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf, unexpected } from "../outcome-error.ts";
 import { planOperation } from "../resp/operation-words.ts";

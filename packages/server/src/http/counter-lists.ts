@@ -1,7 +1,7 @@
 /** Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones. */
 import type { CounterDoor } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { prefixPattern } from "@quipu/protocol";
 import { scanCountMax } from "../resp/limits.ts";
 import { errorOf, unexpected } from "../outcome-error.ts";

@@ -1,7 +1,7 @@
 /** /v1/counters: read, add, set, delete. */
 import type { CounterDoor } from "@quipu/cluster";
 import { int64Format } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import { registerCounterAmounts } from "./counter-amounts.ts";

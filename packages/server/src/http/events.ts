@@ -2,7 +2,7 @@
 import type { Readable } from "node:stream";
 import { type EventReader, type KeyEvents, parsePositions, type ReadEvent } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { WatchedValue } from "@quipu/counters";
+import type { WatchedValue } from "@quipu/state";
 import { z } from "zod";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";

@@ -3,7 +3,7 @@
  * Redis protocol.
  */
 import { type Int64, QuipuError } from "@quipu/core";
-import type { Condition, Operation, OutcomeValue, TransactionCommand } from "@quipu/counters";
+import type { Condition, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
 import { encodeText, parseInteger } from "./encoding.ts";
 
 export interface FenceHeaders {

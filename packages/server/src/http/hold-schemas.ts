@@ -1,5 +1,5 @@
 /** The schemas of /v1/holds. */
-import { defaultLimits } from "@quipu/counters";
+import { defaultLimits } from "@quipu/state";
 import { z } from "zod";
 import { int64Text } from "./schemas.ts";
 import type { ListedHold } from "../listed-hold.ts";

@@ -1,7 +1,7 @@
 /** /v1/locks: one client at a time. Each request is one command of the Redis protocol. */
 import type { CounterDoor } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";

@@ -6,7 +6,7 @@
  * never names bytes, only the version of a number, so each such copy still names exactly one version, and we take it as that version.
  */
 import { lsn, QuipuError } from "@quipu/core";
-import type { Position } from "@quipu/counters";
+import type { Position } from "@quipu/state";
 
 /** The precondition of a request. Both undefined: there is none. */
 export interface Precondition {

@@ -1,7 +1,7 @@
 /** /v1/rules: what holds for all counters with a prefix. Everyone reads the rules of their keys; admins change them. */
 import type { CounterDoor } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import { decodeRules } from "@quipu/counters";
+import { decodeRules } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import { z } from "zod";
 import { applyRules, type RuleDifference } from "../rules/apply-rules.ts";

@@ -1,6 +1,6 @@
 /** Requests that are one command of the Redis protocol, such as those on holds and locks. */
 import type { CounterDoor } from "@quipu/cluster";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf } from "../outcome-error.ts";

@@ -6,7 +6,7 @@
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
 import type { Caller, CounterDoor, DoorRequest, RecordTimes, WriteStage } from "@quipu/cluster";
 import type { Int64, QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { PassingDoor } from "../passing-door.ts";
 import { version } from "../version.ts";

@@ -10,7 +10,7 @@ import {
   type OutcomeValue,
   type TransactionCommand,
   ownedId,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf, unexpected } from "../outcome-error.ts";

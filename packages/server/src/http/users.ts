@@ -1,6 +1,6 @@
 /** /v1/users: who may do what, and how much each user has. For admins. */
 import type { KeyEvents } from "@quipu/cluster";
-import { defaultLimits, stateResources } from "@quipu/counters";
+import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
 import type { RulesPort } from "../rules/finish-rules.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";

@@ -6,7 +6,7 @@
  */
 import type { CounterDoor } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/counters";
+import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
 import { errorOf } from "../outcome-error.ts";
 import { submit } from "../promise-caller.ts";
 

@@ -1,5 +1,5 @@
 /** The curve of a counter that the node has not followed for a day: from its history in the archive. */
-import type { KeyName } from "@quipu/counters";
+import type { KeyName } from "@quipu/state";
 import { changesMax } from "../history/history-limits.ts";
 import type { HistoryDocument } from "../history/history-document.ts";
 import type { HistoryReader } from "../history/history-reader.ts";

@@ -4,7 +4,7 @@
  */
 import type { WatchedShards } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import type { KeyName } from "@quipu/counters";
+import type { KeyName } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import type { HistoryReader } from "../history/history-reader.ts";
 import { archivedCurve, dayMs, type KnownCurve } from "./archived-curve.ts";

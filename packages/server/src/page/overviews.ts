@@ -3,7 +3,7 @@
  * changed; one that reads slowly gets only the last state.
  */
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/counters";
+import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
 import { integerText } from "../outcome-values.ts";
 import type { OpenTransactions } from "../cell/transaction-requests.ts";

@@ -1,6 +1,6 @@
 /** A search over the counters or holds of a node, in slices. When it is complete, it begins again, so that its result stays new. */
 import type { Clock } from "@quipu/core";
-import type { CounterMachine, LeastLeftSearch, OldestHoldsSearch } from "@quipu/counters";
+import type { CounterMachine, LeastLeftSearch, OldestHoldsSearch } from "@quipu/state";
 
 export class SearchRound<Search extends LeastLeftSearch | OldestHoldsSearch> {
   readonly #clock: Pick<Clock, "monotonicMs">;

@@ -4,7 +4,7 @@
  */
 import type { AddressInfo, Server, Socket } from "node:net";
 import { type Clock, invariant, type Network, QuipuError, type Random } from "@quipu/core";
-import { featureLevelMax, firstFeatureLevel } from "@quipu/counters";
+import { featureLevelMax, firstFeatureLevel } from "@quipu/state";
 import { startTicks } from "@quipu/log";
 import {
   decodeControl,

@@ -1,6 +1,6 @@
 /** The ports of a node in production. Tests replace them to inject faults. */
 import type { Clock } from "@quipu/core";
-import type { MachineOptions } from "@quipu/counters";
+import type { MachineOptions } from "@quipu/state";
 import { NodeClock } from "./node-clock.ts";
 import { NodeDisk, type WatchedDisk } from "./node-disk.ts";
 

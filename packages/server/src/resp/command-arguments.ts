@@ -1,6 +1,6 @@
 /** Reads the arguments of a command: numbers, keywords, keys and expiries. Errors have the texts of Redis. */
 import { type Int64, int64Parse } from "@quipu/core";
-import type { ExpiryChange } from "@quipu/counters";
+import type { ExpiryChange } from "@quipu/state";
 import type { RespRequestParser } from "@quipu/protocol";
 import { copyOf } from "./byte-slices.ts";
 import { expiryMsMax, keyBytesMax, namesMax, patternBytesMax, valueBytesMax } from "./limits.ts";

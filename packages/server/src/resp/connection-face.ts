@@ -3,7 +3,7 @@ import type { CommandArguments } from "./command-arguments.ts";
 import type { CommandOf } from "./command.ts";
 import type { Clock, Lsn, Random } from "@quipu/core";
 import type { CounterDoor, KeyEvents, ShardPositions } from "@quipu/cluster";
-import type { Command } from "@quipu/counters";
+import type { Command } from "@quipu/state";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
 import type { ClientMemory } from "../clients/client-memory.ts";
 import type { ClientSlots } from "../clients/client-slots.ts";

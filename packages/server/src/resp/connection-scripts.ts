@@ -5,7 +5,7 @@
  * the text, as if it were an EVAL. If the shards have no room, it always does.
  */
 import { type Caller, type CounterDoor, machinesOf } from "@quipu/cluster";
-import { scriptName } from "@quipu/counters";
+import { scriptName } from "@quipu/state";
 import { connectionScriptBytesMax, connectionScriptsMax } from "./limits.ts";
 
 interface SentScript {

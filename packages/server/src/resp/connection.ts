@@ -6,7 +6,7 @@
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import type { Caller, CounterDoor } from "@quipu/cluster";
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
-import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/counters";
+import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { MemoryHolder } from "../clients/client-memory.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";

@@ -1,6 +1,6 @@
 /** Texts for what an error knows besides its code: how much a counter has left, how a hold ended, who has lost a lock. */
 import type { ErrorCode } from "@quipu/core";
-import { type OutcomeValue, resourceBits, stateResources } from "@quipu/counters";
+import { type OutcomeValue, resourceBits, stateResources } from "@quipu/state";
 import { wordOf } from "../users/limits.ts";
 
 type ErrorDetail = NonNullable<Extract<OutcomeValue, { readonly type: "error" }>["detail"]>;

@@ -4,7 +4,7 @@
  */
 import type { AddRequest, Caller, CounterDoor, OnceAddRequest } from "@quipu/cluster";
 import { type Int64, int64Parse } from "@quipu/core";
-import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/counters";
+import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
 import type { RespRequestParser } from "@quipu/protocol";
 import { copyOf, viewOf } from "./byte-slices.ts";
 import { expiryCleared } from "./command-arguments.ts";

@@ -6,7 +6,7 @@
 import { cpuUsage, memoryUsage, pid, resourceUsage } from "node:process";
 import { release, totalmem, type } from "node:os";
 import { machinesOf, summariesOf } from "@quipu/cluster";
-import type { DatabaseStatistics } from "@quipu/counters";
+import type { DatabaseStatistics } from "@quipu/state";
 import type { DoorServices } from "./connection-face.ts";
 import { compatibleRedisVersion } from "./redis-version.ts";
 

@@ -3,7 +3,7 @@
  *
  *   Q.ONCE payment-17 Q.FENCE job:7 12 DECRBY credit 5
  */
-import { type Condition, isOnDatabase, type Operation, type TransactionCommand } from "@quipu/counters";
+import { type Condition, isOnDatabase, type Operation, type TransactionCommand } from "@quipu/state";
 import { type CommandArguments, isWord, nameAt } from "./command-arguments.ts";
 import { hasArity, hasFlag, keyIndexes } from "./command.ts";
 import { lockNameAt, tokenAt } from "./commands/locks.ts";

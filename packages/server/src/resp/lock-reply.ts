@@ -1,5 +1,5 @@
 /** Q.LOCK … WAIT on a connection. Later commands of the connection wait, as behind BLPOP in Redis. */
-import type { OnceCommand, Operation } from "@quipu/counters";
+import type { OnceCommand, Operation } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../locks/take-lock.ts";
 import { guardedDoor } from "../users/guarded-door.ts";

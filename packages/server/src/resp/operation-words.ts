@@ -7,7 +7,7 @@
  * takes as many words as the command needs at least. With options, `*n` in front says how many words there are.
  */
 import { type Int64, int64Parse, invariant, SeededRandom } from "@quipu/core";
-import type { Operation } from "@quipu/counters";
+import type { Operation } from "@quipu/state";
 import { type CommandArguments, nameAt } from "./command-arguments.ts";
 import { hasArity, hasFlag, keyIndexes } from "./command.ts";
 import { counterCommands } from "./commands/counters.ts";

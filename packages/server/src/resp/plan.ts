@@ -1,6 +1,6 @@
 /** Plans: the operation for a command, and how to reply. */
 import type { QuipuError, Random } from "@quipu/core";
-import type { Operation, OutcomeValue } from "@quipu/counters";
+import type { Operation, OutcomeValue } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import type { CommandArguments } from "./command-arguments.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";

@@ -2,7 +2,7 @@
  * Replies for which a format number is not enough: commands that write their own (STRLEN, OBJECT), and several replies
  * in one.
  */
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import type { Plan, ReplyContext } from "./plan.ts";
 import { failureText } from "./refusal.ts";

@@ -1,7 +1,7 @@
 /** Decides from which state a connection may read, according to its read mode. */
 import type { CounterDoor, ShardPositions } from "@quipu/cluster";
 import { type Lsn, lsn } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { ClientState } from "./connection-face.ts";
 
 /** The first shard of a cell, which may be the only one. */

@@ -3,7 +3,7 @@
  * errors.
  */
 import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { detailText } from "./error-detail.ts";
 
 /** Thrown if the arguments of a command are invalid. `text` is the reply, with its first word. */

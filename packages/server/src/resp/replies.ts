@@ -4,7 +4,7 @@
  */
 import type { ClientStream } from "../clients/client-stream.ts";
 import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
 import type { ClientMemory } from "../clients/client-memory.ts";
 import type { DoorServices } from "./connection-face.ts";

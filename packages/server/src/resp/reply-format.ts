@@ -3,7 +3,7 @@
  * created for a command.
  */
 import { unreachable } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { encodedError, refusalText } from "./refusal.ts";
 

@@ -7,7 +7,7 @@
  * arguments, so a call with much larger ones than the script has had counts as long.
  */
 import type { Clock } from "@quipu/core";
-import { type Command, type CounterMachine, type Operation, operationsOf, scriptName } from "@quipu/counters";
+import { type Command, type CounterMachine, type Operation, operationsOf, scriptName } from "@quipu/state";
 
 /** Expected steps of the requests in progress: some ten milliseconds. A request with more goes alone. */
 const stepsMax = 300_000;

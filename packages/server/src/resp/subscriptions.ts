@@ -3,7 +3,7 @@
  * the words of Redis. Quipu has no other channels.
  */
 import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/cluster";
-import { globMatches } from "@quipu/counters";
+import { globMatches } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { RespConnection } from "./connection-face.ts";
 import { Fifo } from "./fifo.ts";

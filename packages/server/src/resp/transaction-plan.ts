@@ -4,7 +4,7 @@
  * their turns in between.
  */
 import { redisErrorText } from "@quipu/core";
-import type { Operation } from "@quipu/counters";
+import type { Operation } from "@quipu/state";
 import { RespWriter } from "@quipu/protocol";
 import type { CommandEntry, RespConnection } from "./connection-face.ts";
 import { carriedScriptBytesMax, loadedScriptBytesMax } from "./limits.ts";

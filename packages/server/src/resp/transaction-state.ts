@@ -1,5 +1,5 @@
 /** The state of MULTI and WATCH on one connection. */
-import type { Operation, Watch } from "@quipu/counters";
+import type { Operation, Watch } from "@quipu/state";
 import type { CommandArguments } from "./command-arguments.ts";
 import type { PlannedReply } from "./planned-reply.ts";
 

@@ -3,7 +3,7 @@
  *
  *   [PROTOCOL 2PC | 3PC]  [IF key EXISTS | ABSENT | EQUALS n | ATLEAST n | ATMOST n | LOCKED token] …  operation …
  */
-import type { CommitProtocol, Condition, TransactionCommand } from "@quipu/counters";
+import type { CommitProtocol, Condition, TransactionCommand } from "@quipu/state";
 import { type CommandArguments, int64At, isWord, keyAt } from "./command-arguments.ts";
 import { transactionOperationsMax } from "./limits.ts";
 import { keysOfOperations, type NamedWords, OperationList, splitOperations } from "./operation-words.ts";

@@ -2,7 +2,7 @@
 import { decodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import type { Rule } from "@quipu/counters";
+import type { Rule } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import { Refusal } from "../resp/refusal.ts";
 import { changeRules } from "./change-rules.ts";

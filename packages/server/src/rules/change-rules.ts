@@ -12,15 +12,7 @@ import {
   summariesOf,
 } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import {
-  firstBreaches,
-  decodeRules,
-  type Rule,
-  type RuleList,
-  RuleSet,
-  rulesMax,
-  systemDatabase,
-} from "@quipu/counters";
+import { firstBreaches, decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
 import { readNow, submit } from "../promise-caller.ts";
 import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.ts";
 

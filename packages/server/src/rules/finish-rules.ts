@@ -9,7 +9,7 @@ import {
   summariesOf,
 } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type CounterMachine, type Operation, type RuleList } from "@quipu/counters";
+import { type CounterMachine, type Operation, type RuleList } from "@quipu/state";
 import { readNow, submit } from "../promise-caller.ts";
 
 /** What changes of rules need of their node. */

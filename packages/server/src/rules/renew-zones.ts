@@ -1,6 +1,6 @@
 /** Renews the offsets of time zones in rules, years before they end. */
 import { machinesOf, presentMsOf } from "@quipu/cluster";
-import type { Rule } from "@quipu/counters";
+import type { Rule } from "@quipu/state";
 import { changeRules } from "./change-rules.ts";
 import type { RulesPort } from "./finish-rules.ts";
 import { renewedWindow } from "./window-words.ts";

@@ -1,5 +1,5 @@
 /** Rules as JSON and YAML documents have them. Their values are the words of `Q.RULE SET`, so both ways check them alike. */
-import type { Rule, RuleProperties } from "@quipu/counters";
+import type { Rule, RuleProperties } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import { z } from "zod";
 import { readRuleWords, wordsOfRule } from "./rule-words.ts";

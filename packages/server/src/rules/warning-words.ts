@@ -1,6 +1,6 @@
 /** `WARN BELOW 10`, `WARN ABOVE 90%`, `WARN NONE`: the words for where a rule warns. */
 import { int64Format } from "@quipu/core";
-import { isWarningLevel, type RuleProperties, type WarningLevel } from "@quipu/counters";
+import { isWarningLevel, type RuleProperties, type WarningLevel } from "@quipu/state";
 import { type CommandArguments, int64At, keywordAt, requireOptionValue, textAt } from "../resp/command-arguments.ts";
 import { Refusal } from "../resp/refusal.ts";
 

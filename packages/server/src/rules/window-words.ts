@@ -1,5 +1,5 @@
 /** Windows in words: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`. */
-import type { Window } from "@quipu/counters";
+import type { Window } from "@quipu/state";
 import { isBeyondMonth } from "../calendar.ts";
 import { formatDuration, parseDuration } from "./durations.ts";
 import { isZone, zoneOffsets } from "./zone-offsets.ts";

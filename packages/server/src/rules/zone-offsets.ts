@@ -1,5 +1,5 @@
 /** Time zones, from the tables of Node.js. Rules store the result, so that all replicas count with the same offsets. */
-import type { ZoneOffset } from "@quipu/counters";
+import type { ZoneOffset } from "@quipu/state";
 
 const dayMs = 86_400_000;
 /** Some zones change their offset for a month only. */

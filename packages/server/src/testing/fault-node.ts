@@ -2,7 +2,7 @@
  * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process. For
  * tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
  */
-import { type Command, eachKey, operationsOf } from "@quipu/counters";
+import { type Command, eachKey, operationsOf } from "@quipu/state";
 import { z } from "zod";
 import { describeError, exitCodeOf } from "../cli/exit.ts";
 import { runStart } from "../cli/run-start.ts";

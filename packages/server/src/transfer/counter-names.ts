@@ -1,5 +1,5 @@
 /** Tells which keys and fields the user has named as counters, with `--counters`. Only these are added up. */
-import { globMatches } from "@quipu/counters";
+import { globMatches } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { EntryName } from "./entry.ts";
 

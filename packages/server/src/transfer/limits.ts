@@ -1,5 +1,5 @@
 /** Limits of import, export and recount. */
-import { defaultLimits } from "@quipu/counters";
+import { defaultLimits } from "@quipu/state";
 
 /** What a Quipu server stores. */
 export const keyBytesMax: number = defaultLimits.keyBytesMax;

@@ -12,7 +12,7 @@ import {
   isRead,
   type Operation,
   operationsOf,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { ownedDoor } from "./owned-door.ts";
 import type { User } from "./rights.ts";
 import { RuledDoor, withOperations } from "./ruled-door.ts";

@@ -1,5 +1,5 @@
 /** The resources for which an admin can give a user a limit (decision 0077). */
-import { type StateResource, stateResources } from "@quipu/counters";
+import { type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 
 /** These count on each node by itself, the others in the whole cell. */

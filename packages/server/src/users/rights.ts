@@ -1,5 +1,5 @@
 /** What a user may do: read and write the keys with certain prefixes, and administer. */
-import { resourceBits, senderOf, type StateResource } from "@quipu/counters";
+import { resourceBits, senderOf, type StateResource } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { UserLimits } from "./limits.ts";
 

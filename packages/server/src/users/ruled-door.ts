@@ -3,7 +3,7 @@
  * the rule of a counter allows, inside transactions, batches and idempotent requests, too. The state machine checks it, because rules change.
  */
 import type { Caller, DoorRequest } from "@quipu/cluster";
-import { type Command, isStep, type OnceCommand, type Operation, operationsOf } from "@quipu/counters";
+import { type Command, isStep, type OnceCommand, type Operation, operationsOf } from "@quipu/state";
 import { PassingDoor } from "../passing-door.ts";
 
 export class RuledDoor extends PassingDoor {

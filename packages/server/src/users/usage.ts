@@ -8,7 +8,7 @@ import {
   resourceBits,
   type StateResource,
   type Usage,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import { readNow } from "../promise-caller.ts";

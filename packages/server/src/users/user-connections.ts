@@ -1,5 +1,5 @@
 /** Counts the connections of each user to this node, over all ports, so that no user takes all places (decision 0077). */
-import { isWithinShare, OwnerUsage } from "@quipu/counters";
+import { isWithinShare, OwnerUsage } from "@quipu/state";
 import type { User } from "./rights.ts";
 
 export interface CountedConnection {

@@ -7,7 +7,7 @@
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type CounterDoor, machinesOf, presentMsOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type CounterMachine, type StateResource, stateResources } from "@quipu/counters";
+import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../system-entry.ts";
 import { type UserLimits, userLimitsSchema } from "./limits.ts";

@@ -4,7 +4,7 @@
  */
 import type { CounterDoor } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/counters";
+import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/state";
 import { submit } from "../promise-caller.ts";
 
 /** If the server that sends fails, another one goes on after this time. */

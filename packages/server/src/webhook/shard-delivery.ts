@@ -1,5 +1,5 @@
 /** Which warnings of a shard are to be sent next, and up to where all are delivered (decision 0053). */
-import type { CounterMachine, Warning } from "@quipu/counters";
+import type { CounterMachine, Warning } from "@quipu/state";
 
 /** Longer than a weekend. After that, nobody needs the warning any more. */
 const ageMsMax: number = 3 * 86_400_000;

@@ -1,6 +1,6 @@
 /** A warning as the webhook gets it, signed as Standard Webhooks 1.0.0 says (https://www.standardwebhooks.com). */
 import { createHash, createHmac } from "node:crypto";
-import { warnedName, type Warning } from "@quipu/counters";
+import { warnedName, type Warning } from "@quipu/state";
 
 export interface WebhookMessage {
   /** The same in each attempt, whichever node makes it. */

@@ -6,8 +6,8 @@
  * noted yet, with the same ids.
  */
 import type { Clock } from "@quipu/core";
-import type { Operation, Warning } from "@quipu/counters";
-import { warnedName } from "@quipu/counters";
+import type { Operation, Warning } from "@quipu/state";
+import { warnedName } from "@quipu/state";
 import type { Log } from "../log.ts";
 import { headersOf, messageOf } from "./warning-message.ts";
 import { type LedShard, ShardDelivery, type Taken, takeNext, type WarnedMachine } from "./shard-delivery.ts";

@@ -1,5 +1,5 @@
 /** Pairs the replies of two servers with the commands inside a request, and compares keys. */
-import type { StoredKey } from "@quipu/counters/testing";
+import type { StoredKey } from "@quipu/state/testing";
 import { areEqual, isAggregate, isError, type Reply } from "./reply.ts";
 import { abridged, headOf, partsOf, type Request } from "./request.ts";
 

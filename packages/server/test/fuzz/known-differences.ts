@@ -2,7 +2,7 @@
  * All known differences from Redis, and between one shard and several. The generated test accepts only these, and docs/differences.md is
  * made from them (`npm run fuzz -- --write-page`). A row matches as little as possible, so that it hides no other fault.
  */
-import { defaultLimits, fieldNameBytes } from "@quipu/counters";
+import { defaultLimits, fieldNameBytes } from "@quipu/state";
 import type { Difference } from "./comparison.ts";
 import { areEqual, isAggregate, isError, type Reply, shown } from "./reply.ts";
 import {

@@ -11,8 +11,8 @@ import {
   watchedShards,
 } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
-import type { CounterMachine, CounterMutation } from "@quipu/counters";
-import { storedEntries, type StoredEntry } from "@quipu/counters/testing";
+import type { CounterMachine, CounterMutation } from "@quipu/state";
+import { storedEntries, type StoredEntry } from "@quipu/state/testing";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { type Log, silentLog } from "../../src/log.ts";

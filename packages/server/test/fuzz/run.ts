@@ -1,7 +1,7 @@
 /** Runs a scenario on a node with one shard, on a node with several, and on Redis, and checks every step. */
 import { QuipuError } from "@quipu/core";
-import { CounterMachine, type CounterMutation } from "@quipu/counters";
-import type { StoredEntry, StoredKey } from "@quipu/counters/testing";
+import { CounterMachine, type CounterMutation } from "@quipu/state";
+import type { StoredEntry, StoredKey } from "@quipu/state/testing";
 import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
 import type { Coverage } from "./coverage.ts";
 import { Failure } from "./failure.ts";

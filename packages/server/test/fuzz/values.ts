@@ -1,6 +1,6 @@
 /** Values for the arguments of commands, by the names that they have in the command table: mostly usual ones, sometimes odd ones. */
 import type { Random } from "@quipu/core";
-import { defaultLimits } from "@quipu/counters";
+import { defaultLimits } from "@quipu/state";
 import type { CommandArgument } from "../../src/resp/command-syntax.ts";
 import { sha1Of, tokenOf, type Words } from "./request.ts";
 

@@ -12,7 +12,7 @@ import {
   type StoredBackup,
 } from "@quipu/cluster";
 import { DiskError, QuipuError, type Random } from "@quipu/core";
-import type { TransactionInProgress } from "@quipu/counters";
+import type { TransactionInProgress } from "@quipu/state";
 import type { CellHost } from "./host.ts";
 import { MemoryBackup } from "./memory-archive.ts";
 

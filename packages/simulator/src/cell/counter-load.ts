@@ -2,7 +2,7 @@
  * Clients that count, on a cell of one shard. Each is connected to one node; when that dies, or answers nothing for longer than the client's
  * patience, it goes to another and asks again for whatever has a name (idempotency key, session number).
  */
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { SimulatedClient } from "../client.ts";
 import { check } from "../failure.ts";
 import type { History } from "../history.ts";

@@ -1,6 +1,6 @@
 /** What clients do to a cell, and what they know of it afterwards: the part of a run that differs from workload to workload. */
 import type { Random } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { Effects } from "../effects.ts";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import type { Trace } from "../trace.ts";

@@ -2,7 +2,7 @@
  * Clients that mix the workloads of ../workloads: for each turn, a client draws one of those that the run has. Backups,
  * a standby cell and readers of events run beside them.
  */
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { check } from "../failure.ts";
 import type { ProcessLife } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";

@@ -18,7 +18,7 @@ import type {
   SplitMutation,
   UserMutation,
   TransactionMutation,
-} from "@quipu/counters";
+} from "@quipu/state";
 import type { ExternalMutation, GroupMutation, LogMutation, VirtualLogMutation } from "@quipu/log";
 import type { CheckName } from "../failure.ts";
 import { loneMutations } from "./lone-mutations.ts";

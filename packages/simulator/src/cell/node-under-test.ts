@@ -2,7 +2,7 @@
 import type { FollowedCell, CounterDoor, KeyEvents, ReplicaDoor } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { LogletEngine, VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
 import type { ArchiveAccess } from "./archive-place.ts";

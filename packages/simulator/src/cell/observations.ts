@@ -3,7 +3,7 @@
  * ../linearizability. What has a name (idempotency key, session number) is one operation, however often it was asked.
  */
 import { invariant } from "@quipu/core";
-import type { Command, ReadOperation } from "@quipu/counters";
+import type { Command, ReadOperation } from "@quipu/state";
 import type { ClientObserver, ObservedRequest } from "../client.ts";
 import { SimulationFailure } from "../failure.ts";
 import type { History } from "../history.ts";

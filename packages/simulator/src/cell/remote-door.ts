@@ -4,7 +4,7 @@
  */
 import type { Caller, DoorRequest, OnceAddRequest, ReplicaDoor } from "@quipu/cluster";
 import type { Lsn, Random } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 
 export interface RemoteDoorOptions {

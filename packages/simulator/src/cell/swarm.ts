@@ -3,7 +3,7 @@
  * with every fault on never gets far enough to meet the rare ones.
  */
 import type { Random } from "@quipu/core";
-import { type CommitProtocol, defaultLimits } from "@quipu/counters";
+import { type CommitProtocol, defaultLimits } from "@quipu/state";
 import type { FaultRates } from "../faults.ts";
 import type { WorkloadShape } from "../workload.ts";
 import type { EngineFaultRates } from "./engine-faults.ts";

@@ -18,7 +18,7 @@ import {
   type ReplicaDoor,
   watchedShards,
 } from "@quipu/cluster";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";

@@ -12,7 +12,7 @@ import {
   ownedId,
   type ReadOperation,
   senderOf,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import { describe } from "../cell/error-text.ts";

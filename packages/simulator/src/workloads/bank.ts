@@ -2,7 +2,7 @@
  * Money between accounts on all shards, none of which may go below zero; audits of all of them in one transaction; deposits by plain adds
  * beside them. Every transfer goes under an idempotency key until it is known, so that a ledger says what each account must hold.
  */
-import type { Command, OutcomeValue } from "@quipu/counters";
+import type { Command, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import { check } from "../failure.ts";
 import type { Effects } from "../effects.ts";

@@ -1,6 +1,6 @@
 /** Draws commands and scripts on one hash, each with what it must do and answer according to a plain `Map`. */
 import type { Random } from "@quipu/core";
-import { fieldName, type KeyName, type Operation } from "@quipu/counters";
+import { fieldName, type KeyName, type Operation } from "@quipu/state";
 import { bytesOf } from "../text.ts";
 import { named, scriptCall } from "./workload.ts";
 

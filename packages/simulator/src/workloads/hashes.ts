@@ -6,7 +6,7 @@
  * replies. Refused transactions are not replayed, so the next replies show whatever they have left behind.
  */
 import { QuipuError } from "@quipu/core";
-import type { OutcomeValue, TransactionCommand } from "@quipu/counters";
+import type { OutcomeValue, TransactionCommand } from "@quipu/state";
 import { keySlot, slotCount } from "@quipu/routing";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";

@@ -7,7 +7,7 @@
  * it at once, or a lower token gets it after a higher one, a register shows it. Before it writes, a holder reads both
  * with plain reads: if the write is accepted, it must replace what was read, or an update of the holder before is lost.
  */
-import type { Condition, OutcomeValue } from "@quipu/counters";
+import type { Condition, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { bytesOf } from "../text.ts";

@@ -4,7 +4,7 @@
  * line behind transactions. So do plain reads, one register after another: a read that begins after anybody has seen a
  * part of a transaction must see all of it.
  */
-import type { Operation, OutcomeValue } from "@quipu/counters";
+import type { Operation, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";

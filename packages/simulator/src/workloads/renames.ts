@@ -3,7 +3,7 @@
  * has exactly one name, and it loses no addition.
  */
 import { QuipuError } from "@quipu/core";
-import type { Operation, OutcomeValue } from "@quipu/counters";
+import type { Operation, OutcomeValue } from "@quipu/state";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import { Tally } from "./tallies.ts";

@@ -2,7 +2,7 @@
  * A sale: buyers hold seats on all shards, and pay, pay late, give up or are never heard of again. A ledger of what was
  * settled says how many seats each row must have left.
  */
-import type { Operation, OutcomeValue } from "@quipu/counters";
+import type { Operation, OutcomeValue } from "@quipu/state";
 import { QuipuError, type Random } from "@quipu/core";
 import { check } from "../failure.ts";
 import type { Effects } from "../effects.ts";

@@ -6,7 +6,7 @@
  * number of its calls, and each limiter has let through exactly as many requests as it has tokens.
  */
 import { QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { CellHost } from "../cell/host.ts";
 import { check } from "../failure.ts";
 import { outcomeText, textOf } from "../text.ts";

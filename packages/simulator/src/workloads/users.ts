@@ -12,7 +12,7 @@ import {
   resourceBits,
   type SessionCommand,
   UsageSearch,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { wallOriginMs } from "../clock.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";

@@ -1,7 +1,7 @@
 /** The interface of the workloads that one run mixes, and helpers that they share. */
 import type { Random } from "@quipu/core";
-import type { CounterMachine, Operation, OutcomeValue, ReadOperation, TransactionCommand } from "@quipu/counters";
-import { sha1 } from "@quipu/counters/testing";
+import type { CounterMachine, Operation, OutcomeValue, ReadOperation, TransactionCommand } from "@quipu/state";
+import { sha1 } from "@quipu/state/testing";
 import type { Effects } from "../effects.ts";
 import { bytesOf } from "../text.ts";
 import type { Asker } from "./asker.ts";

@@ -4,7 +4,7 @@
  */
 import { type CounterDoor, defaultAutoscaleSettings, Recurring, type Wish, wish } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import type { Log } from "../../log.ts";
 import type { NodeReport } from "../node-report.ts";
 import { type AutoscaleOrder, changePlanning, planningOf } from "./planning-entry.ts";

@@ -2,7 +2,7 @@
 import { slotsPerDay, type Wish } from "@quipu/cluster";
 import type { CounterDoor } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
-import type { CounterMachine } from "@quipu/counters";
+import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../../system-entry.ts";
 import { cellNodesMax, namePattern } from "../cell-settings.ts";

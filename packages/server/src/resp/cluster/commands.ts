@@ -1,7 +1,7 @@
 /** `CLUSTER …`, READONLY, READWRITE, ASKING (https://redis.io/docs/latest/commands/?group=cluster). */
 import type { QuipuError } from "@quipu/core";
 import { machinesOf } from "@quipu/cluster";
-import { type OutcomeValue, scanCursor } from "@quipu/counters";
+import { type OutcomeValue, scanCursor } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { type CommandArguments, integerAt, textAt } from "../command-arguments.ts";

@@ -13,7 +13,7 @@ import {
   type Operation,
   type OutcomeValue,
   type SessionCommand,
-} from "@quipu/counters";
+} from "@quipu/state";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { refusalOfOperation } from "../../users/guarded-door.ts";

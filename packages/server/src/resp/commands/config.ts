@@ -1,7 +1,7 @@
 /** `CONFIG GET|SET|RESETSTAT` for the settings in settings.ts. */
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
-import { globMatches } from "@quipu/counters";
+import { globMatches } from "@quipu/state";
 import { type CommandArguments, namesFrom, shortPattern, textAt } from "../command-arguments.ts";
 import type { CommandFlag } from "../command.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";

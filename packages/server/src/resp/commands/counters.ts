@@ -1,6 +1,6 @@
 /** Commands on counters: `INCR` and similar ones, `INCREX` as in Redis 8.8, `CL.THROTTLE` as in redis-cell, and Quipu's own `Q.BOUND` and `Q.CAS`. */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
-import { type ExpiryChange, isThrottleRate, type WriteOperation } from "@quipu/counters";
+import { type ExpiryChange, isThrottleRate, type WriteOperation } from "@quipu/state";
 import {
   type CommandArguments,
   expiryAt,

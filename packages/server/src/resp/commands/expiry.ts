@@ -1,5 +1,5 @@
 /** Commands on the expiry of keys: EXPIRE, TTL, PERSIST and similar ones. */
-import type { ExpireConditions } from "@quipu/counters";
+import type { ExpireConditions } from "@quipu/state";
 import { anyExpiryAt, type CommandArguments, type ExpiryUnit, keyAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
 import { type OperationRow, operationRows } from "../operation-command.ts";

@@ -3,7 +3,7 @@
  * those of counters and strings, under the name of the field.
  */
 import type { Int64 } from "@quipu/core";
-import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operation } from "@quipu/counters";
+import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operation } from "@quipu/state";
 import { type CommandArguments, expiryCleared, int64At, keyAt, valueAt } from "../command-arguments.ts";
 import { keywordAt, requireOptionValue } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";

@@ -4,7 +4,7 @@
  *   Q.HOLD cart:17:a 600000 ADD stock:7 -2      Q.SETTLE cart:17:a      Q.RELEASE cart:17:a
  */
 import type { Int64 } from "@quipu/core";
-import { defaultLimits, type OutcomeValue } from "@quipu/counters";
+import { defaultLimits, type OutcomeValue } from "@quipu/state";
 import { type CommandArguments, int64At, integerAt, keyAt, keysFrom, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
 import { operationRows } from "../operation-command.ts";

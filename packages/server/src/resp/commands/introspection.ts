@@ -1,5 +1,5 @@
 /** `COMMAND …`: describes the command table to clients (https://redis.io/docs/latest/commands/command/). */
-import { globMatches } from "@quipu/counters";
+import { globMatches } from "@quipu/state";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
 import { type CommandArguments, isWord, keywordAt, namesFrom, shortPattern, textAt } from "../command-arguments.ts";
 import { hasArity, keyIndexes } from "../command.ts";

@@ -1,5 +1,5 @@
 /** Commands on keys with any value: existence, deletion, listing. */
-import { scanCursorEnd } from "@quipu/counters";
+import { scanCursorEnd } from "@quipu/state";
 import {
   type CommandArguments,
   int64At,

@@ -3,7 +3,7 @@
  *
  *   Q.LOCK job:7 30000 WAIT 5000      the fencing token, or null       Q.RENEW job:7 12 30000      Q.UNLOCK job:7 12
  */
-import { defaultLimits } from "@quipu/counters";
+import { defaultLimits } from "@quipu/state";
 import { type CommandArguments, integerAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
 import { operationRows } from "../operation-command.ts";

@@ -1,5 +1,5 @@
 /** Commands about the value of a key: STRLEN, OBJECT, MEMORY USAGE. Tools use them to find large keys. */
-import type { OutcomeValue } from "@quipu/counters";
+import type { OutcomeValue } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, int64At, isWord, keyAt } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
@@ -67,7 +67,7 @@ function encodingOf({ kind, fields, bytes, longest }: Measured): string {
 const notKept = (what: string) => measuring((reply) => reply.error(what));
 
 /**
- * Memory of an entry in the table of counters, with its share of the index (packages/counters/src/counter-store.ts).
+ * Memory of an entry in the table of counters, with its share of the index (packages/state/src/tables/counters/counter-store.ts).
  */
 const entryBytes = 69;
 /** Longer keys are stored outside the entry. */

@@ -2,7 +2,7 @@
  * `Q.ONCE <key> [AT ms] <command…>`: applies the command once, however often it is sent. `Q.ONCE <key> EXEC` does the
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
-import { ownedId } from "@quipu/counters";
+import { ownedId } from "@quipu/state";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import { type CommandArguments, integerAt, isWord, keyAt, nameAt } from "../command-arguments.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../connection-face.ts";

@@ -1,6 +1,6 @@
 /** EVAL, EVALSHA, SCRIPT: Lua scripts (https://redis.io/docs/latest/develop/programmability/eval-intro/). */
 import { createHash } from "node:crypto";
-import { type OutcomeValue, scriptBytesMax } from "@quipu/counters";
+import { type OutcomeValue, scriptBytesMax } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";

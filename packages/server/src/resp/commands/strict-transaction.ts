@@ -2,7 +2,7 @@
  * `Q.TRANSACTION [PROTOCOL 2PC|3PC] [IF key …] … operation …`: all or nothing, in one request. With MULTI, a condition
  * needs WATCH and retries, and an operation that fails does not stop the others.
  */
-import type { SessionCommand, TransactionCommand } from "@quipu/counters";
+import type { SessionCommand, TransactionCommand } from "@quipu/state";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import { formatByContext } from "../reply-format.ts";
 import { keysOfTransaction, readTransaction } from "../transaction-words.ts";

@@ -1,5 +1,5 @@
 /** Commands on strings: `GET`, `SET` and similar ones (https://redis.io/docs/latest/commands/?group=string). */
-import type { ExpiryChange, WriteOperation } from "@quipu/counters";
+import type { ExpiryChange, WriteOperation } from "@quipu/state";
 import {
   type CommandArguments,
   expiryAt,

@@ -1,7 +1,7 @@
 /** MULTI, EXEC, DISCARD, WATCH, UNWATCH: one transaction is one record (https://redis.io/docs/latest/develop/using-commands/transactions/). */
 import { divideMulti } from "@quipu/cluster";
 import { lsn, type QuipuError } from "@quipu/core";
-import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/counters";
+import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { type CommandArguments, keysFrom } from "../command-arguments.ts";
 import type { CommandFlag } from "../command.ts";

@@ -1,0 +1,159 @@
+/**
+ * Applies runs of equal additions: the hot path. It works on the bytes of the record, without an object for each
+ * command.
+ */
+import { type ByteReader, DecodeError, type ErrorCode, type Int64 } from "@quipu/core";
+import { databaseCount } from "../common/codec-fields.ts";
+import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { firstFieldDatabase, isFieldDatabase } from "../common/field-name.ts";
+import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { RunOutcome } from "../common/outcome.ts";
+import type { EffectiveRule } from "../tables/rules/rule-set.ts";
+import type { State } from "../tables/state.ts";
+import { isOutside } from "./bounds.ts";
+import { detailOfRefusal } from "./hold-refusal.ts";
+import { mayHaveField } from "./may-have-field.ts";
+import { createCounter } from "./windows.ts";
+
+/** Applies the run whose opcode was just read. Takes `count` indexes from state.index + 1. Throws DecodeError. */
+export function applyEncodedRun(state: State, reader: ByteReader, run: RunOutcome, hash?: number): void {
+  const database = reader.u8();
+  if (database >= databaseCount && !isFieldDatabase(database)) throw new DecodeError(`no database ${database}`);
+  const count = reader.u32();
+  if (count === 0) throw new DecodeError("an empty run");
+  const delta = reader.int64();
+  const length = reader.skipBytes();
+  applyRun(state, database, reader.source, reader.position - length, reader.position, delta, count, run, hash);
+}
+
+/** Applies `count` additions of `delta` to the key `bytes[start, end)`. `hash`: that of the key, if known. */
+export function applyRun(
+  state: State,
+  database: number,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+  delta: Int64,
+  count: number,
+  run: RunOutcome,
+  hash?: number,
+): void {
+  const { counters } = state;
+  const before = state.index;
+  state.index += count;
+  run.delta = delta;
+  run.count = count;
+  run.admitted = 0;
+  run.first = 0;
+  run.detail = undefined;
+  if (end - start > state.limits.keyBytesMax) return refuse(run, "KEY_TOO_LARGE");
+  const found = counters.lookup(database, bytes, start, end, hash);
+  const isPresent = found >= 0 && counters.isPresent(found);
+  if (isPresent && !counters.isInteger(found))
+    return refuse(run, counters.fields.isHash(found) ? "WRONG_TYPE" : "NOT_AN_INTEGER");
+  if (!isPresent && database >= firstFieldDatabase && !mayCreate(state, database, bytes, start, end)) {
+    return refuse(run, "WRONG_TYPE");
+  }
+  const value = isPresent ? (counters.value(found) as Int64) : 0;
+  const isLimited = counters.rules.has(database) || (found >= 0 && counters.isLimitedItself(found));
+  const admitted = isLimited
+    ? admittedWithin(state, ruleAt(state, found, database, bytes, start, end), found, value, delta, count)
+    : admittedOf(value, delta, count, null, null);
+  if (admitted < count) {
+    run.rejection = isLimited
+      ? refusalWithin(state, ruleAt(state, found, database, bytes, start, end), found, delta, admitted)
+      : "OVERFLOW";
+  }
+  if (admitted === 0) return explain(state, run, found);
+  if (!isPresent && state.refusalOfStoring(-1, database, end - start, 0) !== null) {
+    if (state.exhausted !== 0) run.detail = { type: "userLimit", resources: state.exhausted };
+    return refuse(run, "OVERLOADED");
+  }
+  const id = isPresent ? found : createCounter(state, database, bytes, start, end, found);
+  run.admitted = admitted;
+  run.first = afterSteps(value, delta, 1);
+  const last = admitted === 1 ? run.first : afterSteps(value, delta, admitted);
+  // The version is the position of the last addition.
+  counters.writeAlone(id, last, state.lsn, before + admitted);
+  if (database >= firstFieldDatabase) counters.fields.written(id, state.lsn, before + admitted);
+  if (admitted < count) explain(state, run, id);
+}
+
+/** Whether the field can be created. The table inserts only the key that it has looked for last, so this looks for it again. */
+function mayCreate(state: State, database: number, bytes: Uint8Array, start: number, end: number): boolean {
+  if (!mayHaveField(state, database, bytes, start, end)) return false;
+  state.counters.lookup(database, bytes, start, end);
+  return true;
+}
+
+/** `id`: that of the key, live or not, or -1. */
+function ruleAt(
+  { counters }: State,
+  id: number,
+  database: number,
+  bytes: Uint8Array,
+  start: number,
+  end: number,
+): EffectiveRule {
+  return id >= 0 ? counters.ruleOf(id) : counters.rules.find(database, bytes, start, end);
+}
+
+/** How many of `count` additions the rule, the key's own bounds and reservations allow. */
+function admittedWithin(
+  { counters, mutation }: State,
+  rule: EffectiveRule,
+  id: number,
+  value: Int64,
+  delta: Int64,
+  count: number,
+): number {
+  if (rule.onlyUp && delta < 0) return 0;
+  let { minimum, maximum } = rule;
+  if (id >= 0 && counters.isLimitedItself(id)) {
+    const ignoresReserved = mutation === "escrow-ignores-reservations";
+    minimum = ignoresReserved ? counters.bound(id, minimumEnd) : counters.limit(id, minimumEnd);
+    maximum = ignoresReserved ? counters.bound(id, maximumEnd) : counters.limit(id, maximumEnd);
+  }
+  // The first addition creates the counter, which must not be outside.
+  if ((id < 0 || !counters.isPresent(id)) && isOutside(delta, minimum, maximum)) return 0;
+  const admitted = admittedOf(value, delta, count, minimum, maximum);
+  return mutation === "fold-past-bound" && admitted > 0 ? count : admitted;
+}
+
+/** Says why, if holds have a part in the refusal. */
+function explain({ counters }: State, run: RunOutcome, id: number): void {
+  if (id < 0 || run.rejection !== "OUT_OF_BOUNDS" || counters.held.holds(id) === 0) return;
+  run.detail = detailOfRefusal(counters, id, counters.key(id), run.delta);
+}
+
+/** Why the other additions are refused. */
+function refusalWithin({ counters }: State, rule: EffectiveRule, id: number, delta: Int64, admitted = 0): ErrorCode {
+  if (rule.onlyUp && delta < 0) return "ONLY_UP";
+  if (id < 0 || !counters.isPresent(id)) {
+    if (admitted > 0) return refusalOf(delta, rule.minimum, rule.maximum);
+    // The first addition creates the counter, and may be too small as well as too large.
+    return rule.minimum === null && rule.maximum === null ? "OVERFLOW" : "OUT_OF_BOUNDS";
+  }
+  return refusalOf(delta, counters.bound(id, minimumEnd), counters.bound(id, maximumEnd));
+}
+
+/** Why a single addition would be refused now; null if it would not. `id`: that of the key, live or not, or -1. */
+export function refusalOfAdd(
+  state: State,
+  id: number,
+  { database, key, delta }: KeyName & { readonly delta: Int64 },
+): ErrorCode | null {
+  const { counters } = state;
+  if (key.length > state.limits.keyBytesMax) return "KEY_TOO_LARGE";
+  const isPresent = id >= 0 && counters.isPresent(id);
+  if (isPresent && !counters.isInteger(id)) return counters.fields.isHash(id) ? "WRONG_TYPE" : "NOT_AN_INTEGER";
+  const value = isPresent ? (counters.value(id) as Int64) : 0;
+  const rule = ruleAt(state, id, database, key, 0, key.length);
+  if (admittedWithin(state, rule, id, value, delta, 1) === 0) return refusalWithin(state, rule, id, delta);
+  return isPresent ? null : state.refusalOfStoring(-1, database, key.length, 0);
+}
+
+function refuse(run: RunOutcome, code: ErrorCode): void {
+  run.rejection = code;
+}

@@ -1,0 +1,52 @@
+/** Refusals that say what is missing. */
+import type { ErrorCode, Int64 } from "@quipu/core";
+import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { ErrorDetail, OutcomeValue } from "../common/outcome.ts";
+import { failure } from "../common/outcomes.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import { amountHeld } from "../tables/counters/held-counters.ts";
+import type { Amount } from "../tables/holds/hold.ts";
+import type { State } from "../tables/state.ts";
+
+/** Why `delta` cannot be added to counter `id`, live or not, or -1. */
+export function refusalOfAmount(state: State, id: number, { key, delta }: Amount, code: ErrorCode): OutcomeValue {
+  return failure(code, code === "OUT_OF_BOUNDS" ? detailOfRefusal(state.counters, id, key, delta) : undefined);
+}
+
+/** What counter `id` has, of which `delta` is too much. `id`: -1 if the key was never used. */
+export function detailOfRefusal(counters: CounterStore, id: number, key: Uint8Array, delta: Int64): ErrorDetail {
+  const isPresent = id >= 0 && counters.isPresent(id);
+  const end = delta > 0 ? maximumEnd : minimumEnd;
+  return {
+    type: "counter",
+    key: key.slice(),
+    value: isPresent ? (counters.value(id) as Int64) : 0,
+    held: id >= 0 ? amountHeld(counters.held, id, end) : 0,
+    untilMs: id >= 0 ? counters.held.untilMs(id) : 0,
+    end,
+  };
+}
+
+/** The error for a command that would give the counter the value `next`. It says what is held, if holds have a part in it. */
+export function refusalOfValue(
+  counters: CounterStore,
+  { database, key }: KeyName,
+  next: Int64 | Uint8Array,
+  code: ErrorCode,
+): OutcomeValue {
+  const id = code === "OUT_OF_BOUNDS" ? counters.lookup(database, key, 0, key.length) : -1;
+  if (id < 0 || typeof next === "object" || counters.held.holds(id) === 0) return failure(code);
+  const value = counters.isPresent(id) ? counters.value(id) : 0;
+  if (typeof value === "object") return failure(code);
+  return failure(code, detailOfRefusal(counters, id, key, next > value ? 1 : -1));
+}
+
+/**
+ * The error for a command that would delete or replace counter `id`, if it has open holds; or that would put an entry of another key
+ * there, if holds have taken from the name. `id`: -1 if the key was never used.
+ */
+export function refusalOfRemoval(counters: CounterStore, id: number): OutcomeValue | undefined {
+  const count = id < 0 ? 0 : counters.held.holds(id);
+  return count === 0 ? undefined : failure("HELD", { type: "openHolds", key: counters.key(id), count });
+}

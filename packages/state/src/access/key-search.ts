@@ -1,0 +1,142 @@
+/**
+ * Finds keys of a database for SCAN, KEYS and RANDOMKEY. The results do not depend on the order or layout of tables.
+ */
+import { globMatches } from "../common/glob.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { bytes, itemBytes } from "../common/outcomes.ts";
+import { sortBytes } from "../common/sort-bytes.ts";
+import { listKeysMax, positionEnd, type SlotLists } from "../storage/slot-lists.ts";
+import type { State } from "../tables/state.ts";
+import { isOverdue } from "./overdue.ts";
+
+/**
+ * Number of keys of one slot that a SCAN may return above its COUNT. A slot with fewer keys is returned as a whole,
+ * which saves requests.
+ */
+export const slotPageKeys: number = listKeysMax;
+
+/** Steps to look at a key or a field, and to sort it into a reply, besides those for its length and a pattern. */
+export const lookSteps = 3;
+export const listSteps = 6;
+
+/** One for each length of a short key. */
+const scratches: readonly Uint8Array[] = Array.from({ length: 128 }, (_, length) => new Uint8Array(length));
+
+/** The keys that one SCAN or KEYS has found. */
+export class Search {
+  /** Number of keys that were checked, whether they match or not. */
+  keys = 0;
+  /** Size of all keys that were checked. */
+  bytes = 0;
+  readonly #state: State;
+  readonly #pattern: Uint8Array | null;
+  readonly #of: "hash" | "string" | undefined;
+  #bytesLeft: number;
+  /** The keys that match, by slot. They are copied only if the search succeeds. */
+  readonly #matching: (readonly number[])[] = [];
+
+  /** `of`: only hashes, or only counters and strings. */
+  constructor(state: State, pattern: Uint8Array | null, bytesMax: number, of?: "hash" | "string") {
+    this.#of = of;
+    this.#state = state;
+    this.#pattern = pattern;
+    this.#bytesLeft = bytesMax;
+  }
+
+  /** Checks the keys of one slot. False: the reply would be too long. Throws OutOfSteps. */
+  take(ids: readonly number[]): boolean {
+    const { counters, budget } = this.#state;
+    const matching: number[] = [];
+    for (const id of ids) {
+      const length = counters.keyLength(id);
+      budget.spend(lookSteps + (length >> 6));
+      this.keys++;
+      this.bytes += itemBytes + length;
+      if (this.#state.hasOverdue && isOverdue(this.#state, id)) continue;
+      if (this.#pattern !== null && !globMatches(this.#pattern, this.#shown(id, length), budget)) continue;
+      if (this.#of !== undefined && counters.fields.isHash(id) !== (this.#of === "hash")) continue;
+      this.#bytesLeft -= itemBytes + length;
+      budget.spend(listSteps + (length >> 5));
+      matching.push(id);
+    }
+    // Only now: the steps that were spent must not depend on the order of `ids`.
+    if (this.#bytesLeft < 0) return false;
+    if (matching.length > 0) this.#matching.push(matching);
+    return true;
+  }
+
+  /** The keys that match, slot by slot. */
+  found(): readonly OutcomeValue[] {
+    const { counters } = this.#state;
+    const found: OutcomeValue[] = [];
+    const copy = (id: number): Uint8Array => counters.key(id);
+    for (const ids of this.#matching) for (const key of sortBytes(ids.map(copy))) found.push(bytes(key));
+    return found;
+  }
+
+  /** The key, valid until the next call. A new array for each key would take longer than the pattern. */
+  #shown(id: number, length: number): Uint8Array {
+    const { counters } = this.#state;
+    if (length >= scratches.length) return counters.key(id);
+    const scratch = scratches[length] as Uint8Array;
+    counters.copyKey(id, scratch);
+    return scratch;
+  }
+}
+
+/** How much of a slot a page may still take. */
+export interface Room {
+  readonly keys: number;
+  readonly bytes: number;
+  /**
+   * True if the page has no key yet. Then it takes at least one position, however long its keys are, so that the scan
+   * makes progress.
+   */
+  readonly isEmpty: boolean;
+}
+
+export interface Page {
+  readonly ids: readonly number[];
+  /** Where the next page begins. {@link positionEnd}: the slot has no more keys. */
+  readonly end: number;
+}
+
+/** Steps to find the end of a page in a large slot. */
+export const pageEndSteps = 15_000;
+
+/** The first keys from `start` on, in the order of positions, as many as there is room for. Throws OutOfSteps. */
+export function pageOf({ counters, budget }: State, lists: SlotLists, slot: number, start: number, room: Room): Page {
+  if (lists.sizeOf(slot) > slotPageKeys) budget.spend(pageEndSteps);
+  const ids: number[] = [];
+  let keyBytes = 0;
+  let end = start;
+  // The beginning of the last range of positions with keys, and of the one before it.
+  let last = { from: 0, bytes: 0 };
+  let settled = last;
+  while (end < positionEnd && ids.length <= room.keys && keyBytes <= room.bytes) {
+    const range = { from: ids.length, bytes: keyBytes };
+    end = lists.collect(slot, end, ids);
+    for (let index = range.from; index < ids.length; index++)
+      keyBytes += itemBytes + counters.keyLength(ids[index] as number);
+    if (ids.length > range.from) [settled, last] = [last, range];
+  }
+  if (ids.length <= room.keys && keyBytes <= room.bytes) return { ids, end };
+  // The page ends in or just before the last range. Earlier keys all belong to it and need no order.
+  const placed = ids.splice(settled.from).map((id) => ({ id, position: lists.positionOf(id) }));
+  placed.sort((left, right) => left.position - right.position);
+  const keysMax = room.keys - settled.from;
+  let taken = 0;
+  let bytesLeft = room.bytes - settled.bytes;
+  // Keys with the same position stay together, because a cursor cannot separate them.
+  while (taken < placed.length && taken < keysMax) {
+    let behind = taken;
+    for (; placed[behind]?.position === placed[taken]?.position; behind++) {
+      bytesLeft -= itemBytes + counters.keyLength((placed[behind] as { readonly id: number }).id);
+    }
+    if (bytesLeft < 0 && !(room.isEmpty && settled.from + taken === 0)) break;
+    taken = behind;
+  }
+  const lastTaken = placed[taken - 1];
+  for (const { id } of placed.slice(0, taken)) ids.push(id);
+  return { ids, end: lastTaken === undefined ? start : lastTaken.position + 1 };
+}

@@ -1,0 +1,66 @@
+/**
+ * Expired keys that are still in the tables, because more expired at once than one record ends (end-due.ts).
+ *
+ * For every command such a key does not exist. A command first removes the expired keys that it names, and reads ignore
+ * them. So the first INCR after midnight starts at 1, however many keys expire at midnight.
+ *
+ * A key that a transaction over shards claims stays until the transaction is complete, and commands that need it wait
+ * (stall.ts).
+ */
+import type { ByteReader } from "@quipu/core";
+import { clientDatabaseOf, clientKeyOf, firstFieldDatabase } from "../common/field-name.ts";
+import { readRun } from "../common/run-layout.ts";
+import { enterWindow, hasEnded } from "../tables/rules/window-entry.ts";
+import type { State } from "../tables/state.ts";
+
+/**
+ * True if the live key `id` has expired and no transaction claims it; or if it is a field, and that is so for its hash, or the hash was
+ * deleted. Only useful while {@link State.hasOverdue}.
+ */
+export function isOverdue(state: State, id: number): boolean {
+  const { fields } = state.counters;
+  const hash = fields.ownerOf(id);
+  if (hash >= 0) return fields.isLeft(id) || isOverdue(state, hash);
+  return hasEnded(state, id) && !state.isClaimed(id);
+}
+
+/** The id of a live key for reads, or -1. */
+export function findForRead(
+  state: State,
+  database: number,
+  bytes: Uint8Array,
+  start: number = 0,
+  end: number = bytes.length,
+): number {
+  const id = state.counters.find(database, bytes, start, end);
+  return state.hasOverdue && id >= 0 && isOverdue(state, id) ? -1 : id;
+}
+
+/** Removes the key if it has expired, and gives it its window if a rule has come since. Call this before an operation uses the key. */
+export function removeOverdueKey(
+  state: State,
+  database: number,
+  bytes: Uint8Array,
+  start: number = 0,
+  end: number = bytes.length,
+): void {
+  if (database >= firstFieldDatabase) {
+    removeOverdueKey(state, clientDatabaseOf(database), clientKeyOf(database, bytes, start, end));
+  }
+  const id = state.counters.find(database, bytes, start, end);
+  if (id < 0) return;
+  if (!isOverdue(state, id)) return enterWindow(state, id);
+  state.counters.remove(id, state.lsn, state.index + 1);
+  if (database < firstFieldDatabase) state.expiredKeys++;
+}
+
+/**
+ * The same for a run whose opcode was just read. It is separate from applying the run, because that is hot and this is
+ * rare.
+ */
+export function removeOverdueOfRun(state: State, reader: ByteReader): void {
+  const start = reader.position;
+  const run = readRun(reader);
+  removeOverdueKey(state, run.database, reader.source, run.start, run.end);
+  reader.reset(reader.source, start, reader.end);
+}

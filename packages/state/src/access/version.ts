@@ -1,0 +1,16 @@
+/** Versions of keys, whether they exist or not. */
+import type { Lsn } from "@quipu/core";
+import type { KeyName, Position } from "../common/keys.ts";
+import { removalPlace } from "../tables/counters/removals.ts";
+import type { State } from "../tables/state.ts";
+import { findForRead } from "./overdue.ts";
+
+/**
+ * The position of the last change of a live key. For other keys, that of the last removal at their place (see {@link
+ * Removals}).
+ */
+export function versionAt(state: State, name: KeyName): Position {
+  const id = findForRead(state, name.database, name.key);
+  if (id < 0) return state.counters.removals.get(removalPlace(name));
+  return { lsn: state.counters.versionLsn(id) as Lsn, index: state.counters.versionIndex(id) };
+}

@@ -1,0 +1,60 @@
+/** Describes an exception while a record is applied. It is always a bug, and leaves a state that must not be used. */
+import type { Lsn } from "@quipu/core";
+import { shownKey } from "../common/field-name.ts";
+import type { LinePlace } from "../common/resumed.ts";
+import { eachKey } from "../operations/operations.ts";
+import { type Command, operationsOf } from "../record/command.ts";
+import { isStep } from "../record/opcodes.ts";
+
+/** Kinds of operations that are named for a command that contains many. */
+const kindsShownMax = 5;
+const keyBytesShownMax = 100;
+
+/** What the machine was doing: a command, or in words its own work. */
+export type FailedWork = { readonly place: LinePlace; readonly command: Command } | string;
+
+export class ApplyFailure extends Error {
+  override readonly name = "ApplyFailure";
+  /** The record that was being applied. */
+  readonly position: Lsn;
+  /**
+   * The command, if it can be voided. One that has waited for a transaction is from an earlier record. Undefined for
+   * steps of transactions, splits and expiries: other shards, or later commands, rely on them.
+   */
+  readonly place: LinePlace | undefined;
+  /** For people, without keys: "command 12/3 (once: add)". */
+  readonly what: string;
+  /** The beginning of the command's first key, for admins only. */
+  readonly key: Uint8Array | undefined;
+
+  constructor(position: Lsn, work: FailedWork, cause: unknown) {
+    const what = typeof work === "string" ? work : `command ${linePlaceText(work.place)} (${kindOf(work.command)})`;
+    super(`${what} failed at position ${position}: ${cause instanceof Error ? cause.message : String(cause)}`, {
+      cause,
+    });
+    this.position = position;
+    this.what = what;
+    const isVoidable = typeof work !== "string" && !isStep(work.command) && work.command.type !== "split";
+    this.place = isVoidable ? work.place : undefined;
+    this.key = typeof work === "string" ? undefined : firstKeyOf(work.command);
+  }
+}
+
+/** "12/3": the position of the command's record, and its index there. */
+export function linePlaceText({ lsn, command }: LinePlace): string {
+  return `${lsn}/${command}`;
+}
+
+function kindOf(command: Command): string {
+  const kinds = [...new Set(operationsOf(command).map(({ type }) => type))].slice(0, kindsShownMax).join(", ");
+  const outer = isStep(command) ? `step "${command.type}" of a transaction` : command.type;
+  return kinds === "" || kinds === outer ? outer : `${outer}: ${kinds}`;
+}
+
+function firstKeyOf(command: Command): Uint8Array | undefined {
+  let first: Uint8Array | undefined;
+  for (const operation of operationsOf(command)) {
+    eachKey(operation, (database, key) => void (first ??= shownKey({ database, key })));
+  }
+  return first?.slice(0, keyBytesShownMax);
+}

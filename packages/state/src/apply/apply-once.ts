@@ -1,0 +1,287 @@
+/** Commands under an idempotency key (Q.ONCE, Idempotency-Key): a repetition gets the first outcome. */
+import { type ByteReader, DecodeError, type ErrorCode } from "@quipu/core";
+import { keySlot, slotCount } from "@quipu/routing";
+import { applyEncodedRun } from "../access/apply-run.ts";
+import { removeOverdueOfRun } from "../access/overdue.ts";
+import { ContentHash } from "../common/hash.ts";
+import type { KeyName } from "../common/keys.ts";
+import { readTerms, termDescribes, termForgetsRefusals, termsOf } from "../common/once-terms.ts";
+import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
+import { array, failure, integer, nil, one, zero } from "../common/outcomes.ts";
+import { ownerBytesOf, ownerOf } from "../common/owners.ts";
+import { overUserLimit, resourceBits } from "../common/resources.ts";
+import { opcodeRun, readRun } from "../common/run-layout.ts";
+import type { TransactionOnce } from "../common/transaction-id.ts";
+import { applyOperation, eachKey, evaluateRead, isRefusedOperation } from "../operations/operations.ts";
+import { readOnceCommand } from "../record/codec.ts";
+import { type OnceCommand, operationsOf } from "../record/command.ts";
+import type { State } from "../tables/state.ts";
+import { hasRoomForLateReply, usedUpForOnce } from "../users/shares.ts";
+import { applyTransaction } from "./apply-transaction.ts";
+import { fingerprintOf, hasIgnoredParts } from "./fingerprint.ts";
+
+/** Kind of the content hash of a request. */
+const fingerprintKind = 0x66; // f
+
+const unstoredCodes: readonly ErrorCode[] = ["OVERLOADED", "FENCED", "NO_SCRIPT"];
+
+const fingerprint = new ContentHash();
+const innerRun = new RunOutcome();
+
+/**
+ * The idempotency key's place in the record, its terms (once-terms.ts), and its id in the table. `givenMs`: the retention
+ * that it has without a rule. Reused.
+ */
+const head = { idStart: 0, idEnd: 0, retentionMs: 0, givenMs: 0, refusalMs: 0, bornAtMs: -1, terms: 0, found: -1 };
+
+/** Applies the once whose opcode was just read. For a single addition it creates only one object, the outcome. */
+export function applyEncodedOnce(state: State, reader: ByteReader): OutcomeValue {
+  const idLength = reader.skipBytes();
+  head.idEnd = reader.position;
+  head.idStart = head.idEnd - idLength;
+  const { retentionMs, bornAtMs, terms } = readTerms(reader);
+  setTerms(state, retentionMs, bornAtMs, terms);
+  const commandStart = reader.position;
+  return reader.source[commandStart] === opcodeRun && reader.remaining > 0 && (terms & termDescribes) === 0
+    ? onceAroundAdd(state, reader, commandStart)
+    : onceAroundCommand(state, reader, commandStart);
+}
+
+function setTerms(state: State, retentionMs: number, bornAtMs: number, terms: number): void {
+  head.retentionMs = retentionMs;
+  head.givenMs = retentionMs;
+  head.refusalMs = state.limits.idempotencyRefusalRetentionMs;
+  head.bornAtMs = bornAtMs;
+  head.terms = terms;
+}
+
+/** The rule of the first key in the lowest slot decides, where the reply is stored. Requests of SDK sessions end with them. */
+function followRule(state: State, database: number, bytes: Uint8Array, start: number, end: number): void {
+  const { rules } = state.counters;
+  if (!rules.hasRetention || (head.terms & termForgetsRefusals) === 0) return;
+  const { retentionMs, refusalRetentionMs } = rules.find(database, bytes, start, end);
+  if (retentionMs !== null) head.retentionMs = retentionMs;
+  if (refusalRetentionMs !== null) head.refusalMs = refusalRetentionMs;
+}
+
+function onceAroundAdd(state: State, reader: ByteReader, commandStart: number): OutcomeValue {
+  reader.u8();
+  const { database, count, start, end } = readRun(reader);
+  if (count !== 1) throw new DecodeError("a run under an idempotency key");
+  const slot = keySlot(reader.source, start, end);
+  followRule(state, database, reader.source, start, end);
+  takeFingerprint(reader.source, commandStart, end);
+  const answer = answerWithoutApplying(state, reader.source, slot);
+  if (answer !== null) {
+    state.index++;
+    return answer;
+  }
+  reader.reset(reader.source, commandStart + 1, reader.end);
+  if (state.hasOverdue) removeOverdueOfRun(state, reader);
+  applyEncodedRun(state, reader, innerRun);
+  const isDone = innerRun.admitted === 1;
+  const outcome = isDone ? integer(innerRun.first) : failure(innerRun.rejection, innerRun.detail);
+  storeOutcome(state, reader.source, slot, outcome, !isDone);
+  return outcome;
+}
+
+function onceAroundCommand(state: State, reader: ByteReader, commandStart: number): OutcomeValue {
+  const command = readOnceCommand(reader);
+  const scope = scopeOf(command);
+  const slot = scope === undefined ? 0 : keySlot(scope.key);
+  if (scope !== undefined) followRule(state, scope.database, scope.key, 0, scope.key.length);
+  if (hasIgnoredParts(command)) setFingerprint(fingerprintOf(command));
+  else takeFingerprint(reader.source, commandStart, reader.position);
+  const answer = answerWithoutApplying(state, reader.source, slot);
+  if (answer !== null) {
+    state.index += operationsOf(command).length;
+    return repeated(state, answer, firstKeyOf(command));
+  }
+  const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
+  const description = takesDescription(outcome) ? describe(state, firstKeyOf(command)) : undefined;
+  storeOutcome(state, reader.source, slot, outcome, isRefusal(command, outcome), description);
+  return description === undefined ? outcome : array([outcome, description, zero]);
+}
+
+/** The answer to a repetition, with a description if the request asks for one. */
+function repeated(state: State, answer: OutcomeValue, name: KeyName | undefined): OutcomeValue {
+  if (!takesDescription(answer)) return answer;
+  // If the first request has stored no description, as over the Redis protocol, this is how the counter is now.
+  return array([answer, state.idempotency.description(head.found) ?? describe(state, name), one]);
+}
+
+/** Refusals have no description. All other outcomes have an entry in the table, whose id is `head.found`. */
+function takesDescription(outcome: OutcomeValue): boolean {
+  return (head.terms & termDescribes) !== 0 && outcome.type !== "error" && outcome.type !== "nil";
+}
+
+/** Describes the first key of the command as it is now. */
+function describe(state: State, name: KeyName | undefined): OutcomeValue {
+  return name === undefined ? nil : evaluateRead(state, { type: "describe", ...name }, state.outcomeBytesLeft);
+}
+
+/** The first key in the lowest slot, which is the scope of the idempotency key. */
+export function scopeOf(command: OnceCommand["command"]): KeyName | undefined {
+  let scope: KeyName | undefined;
+  let lowest: number = slotCount;
+  for (const operation of operationsOf(command)) {
+    eachKey(operation, (database, key) => {
+      const slot = keySlot(key);
+      if (slot >= lowest) return;
+      lowest = slot;
+      scope = { database, key };
+    });
+  }
+  return scope;
+}
+
+/** The counter that a once command describes. */
+export function firstKeyOf(command: OnceCommand["command"]): KeyName | undefined {
+  let first: KeyName | undefined;
+  for (const operation of operationsOf(command)) {
+    eachKey(operation, (database, key) => {
+      // A field comes after its hash, which has no description.
+      if (database === operation.database) first ??= { database, key };
+    });
+  }
+  return first;
+}
+
+function takeFingerprint(bytes: Uint8Array, start: number, end: number): void {
+  fingerprint.start(fingerprintKind);
+  fingerprint.bytes(bytes, start, end);
+  fingerprint.finish();
+}
+
+function setFingerprint({ low, high }: TransactionOnce["fingerprint"]): void {
+  fingerprint.low = low | 0;
+  fingerprint.high = high | 0;
+}
+
+/** The stored outcome, or a refusal. Null: apply the command. */
+function answerWithoutApplying(state: State, bytes: Uint8Array, slot: number): OutcomeValue | null {
+  const { idempotency, limits, logTimeMs, clockMs } = state;
+  const { idStart, idEnd, retentionMs, bornAtMs } = head;
+  const length = idEnd - idStart;
+  const givenLength = length - ownerBytesOf(bytes, idStart, idEnd);
+  if (givenLength === 0 || givenLength > limits.idempotencyIdBytesMax) return failure("INVALID_ARGUMENT");
+  // The entry is kept from the later of the two, and its end must be an exact integer.
+  if (!Number.isSafeInteger(Math.max(clockMs, bornAtMs) + retentionMs)) return failure("INVALID_ARGUMENT");
+  const pending = state.pendingReplies.get(slot, bytes, idStart, idEnd);
+  if (pending !== undefined) {
+    // An incomplete transaction over several shards has this key. So this is another request, or the shards have
+    // changed since.
+    const { low, high } = pending.once.fingerprint;
+    return failure(low === fingerprint.low && high === fingerprint.high ? "OVERLOADED" : "IDEMPOTENCY_MISMATCH");
+  }
+  const found = idempotency.lookup(slot, bytes, idStart, idEnd);
+  head.found = found;
+  if (found >= 0 && idempotency.isPresent(found)) {
+    return idempotency.matches(found, fingerprint) ? idempotency.outcome(found) : failure("IDEMPOTENCY_MISMATCH");
+  }
+  if (bornAtMs >= 0) {
+    const isRuled = (head.terms & termForgetsRefusals) !== 0;
+    const madeAtMs = isRuled ? bornAtMs + lagOfClients(state) : bornAtMs;
+    const isForgotten = isRuled && state.counters.rules.mayBeForgotten(madeAtMs, logTimeMs, head.givenMs);
+    // `<=`: the entry of a request of exactly this age has just expired.
+    if (madeAtMs <= logTimeMs - retentionMs || isForgotten) return failure("IDEMPOTENCY_EXPIRED");
+    if (bornAtMs > clockMs + limits.idempotencyBornAheadMaxMs) return failure("INVALID_ARGUMENT");
+  }
+  const owner = ownerOf(bytes, idStart, idEnd);
+  const { idempotencyKeys, replyBytes } = resourceBits;
+  const lacking = (state.exhausted & (idempotencyKeys | replyBytes)) | usedUpForOnce(state, owner);
+  if (lacking !== 0 && owner !== undefined) return overUserLimit(lacking);
+  return lacking === 0 && state.shardHasRoom(0, length) ? null : failure("OVERLOADED");
+}
+
+/** Clocks that differ by less are right, and the time of a key counts as it is. */
+const lagMsMin = 60_000;
+
+/**
+ * How much later the time in a client's key is in log time, if that began with a clock that was ahead (decision 0075).
+ * The writer's clock alone may be wrong too. But every stored key was at least `keyLagMs` behind the log time at which it was
+ * stored, so with no more than that added, a key whose entry has expired is still too old.
+ */
+function lagOfClients({ clockLagMs, keyLagMs }: State): number {
+  const lagMs = Math.min(clockLagMs, keyLagMs);
+  return lagMs < lagMsMin ? 0 : lagMs;
+}
+
+function storeOutcome(
+  state: State,
+  bytes: Uint8Array,
+  slot: number,
+  outcome: OutcomeValue,
+  isRefused: boolean,
+  description?: OutcomeValue,
+): void {
+  if (state.mutation === "once-entry-not-stored") return;
+  // If one of these were stored, every retry would get it, also that of the next holder of the lock, or one that brings its script.
+  if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
+  const { idStart, idEnd, found, retentionMs, bornAtMs } = head;
+  // The times of sessions come from the log, not from clients.
+  if (bornAtMs >= 0 && (head.terms & termForgetsRefusals) !== 0) {
+    state.keyLagMs = Math.min(state.keyLagMs, Math.max(0, state.logTimeMs - bornAtMs));
+  }
+  const isForgotten =
+    (isRefused || state.mutation === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
+  const expiresAtMs = isForgotten
+    ? state.clockMs + Math.min(retentionMs, head.refusalMs)
+    : // If its time is ahead of log time, the entry stays until that time is older than the retention. Otherwise a late retry would be applied again.
+      Math.max(state.clockMs, bornAtMs) + retentionMs;
+  const { low, high } = fingerprint;
+  const id = state.idempotency.add(slot, bytes, idStart, idEnd, found, low, high, expiresAtMs);
+  state.idempotency.setOutcome(id, outcome, description);
+}
+
+/** The same for a transaction over shards. */
+export function answerOnce(state: State, slot: number, once: TransactionOnce): OutcomeValue | null {
+  takeHead(state, once);
+  const answer = answerWithoutApplying(state, once.id, slot);
+  return answer === null ? null : repeated(state, answer, once.first);
+}
+
+/** Stores the reply, unless there is one. `isRefused`: nothing was done, whatever the reply looks like. */
+export function storeOnce(
+  state: State,
+  slot: number,
+  once: TransactionOnce,
+  reply: OutcomeValue,
+  isRefused = false,
+): void {
+  takeHead(state, once);
+  head.found = state.idempotency.lookup(slot, once.id, 0, once.id.length);
+  if (head.found >= 0 && state.idempotency.isPresent(head.found)) return;
+  const isRefusing = isRefused || isRefusal(undefined, reply);
+  // The key is stored in any case, so that a repetition is not applied.
+  const isKept = isRefusing || hasRoomForLateReply(state, ownerOf(once.id));
+  storeOutcome(state, once.id, slot, isKept ? reply : failure("INDOUBT"), isRefusing);
+}
+
+function takeHead(state: State, once: TransactionOnce): void {
+  const {
+    id,
+    retentionMs,
+    bornAtMs,
+    first: { database, key },
+  } = once;
+  head.idStart = 0;
+  head.idEnd = id.length;
+  setTerms(state, retentionMs, bornAtMs ?? -1, termsOf(once));
+  followRule(state, database, key, 0, key.length);
+  setFingerprint(once.fingerprint);
+}
+
+/**
+ * True if a bound or a condition prevented the command, so that nothing was done. Such a request may soon be tried
+ * again. Everything else must be remembered, also what is in doubt. `command` undefined: a transaction over several
+ * shards, of which only the reply is known.
+ */
+function isRefusal(command: OnceCommand["command"] | undefined, outcome: OutcomeValue): boolean {
+  // INDOUBT: it was done, but its reply was too long to store.
+  if (outcome.type === "error") return outcome.code !== "INDOUBT";
+  if (command !== undefined && command.type !== "transaction") return isRefusedOperation(command, outcome);
+  // nil: a watched key has changed. Otherwise each operation has its own outcome.
+  if (outcome.type !== "array") return outcome.type === "nil";
+  return outcome.items.length > 0 && outcome.items.every(({ type }) => type === "error");
+}

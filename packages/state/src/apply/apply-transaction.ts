@@ -1,0 +1,120 @@
+/**
+ * Applies several operations at one position, after their watches and conditions. As in Redis' MULTI, an error does not
+ * undo the other operations, unless the transaction is all or nothing.
+ */
+import { type Int64, int64Compare, unreachable } from "@quipu/core";
+import { removeOverdueKey } from "../access/overdue.ts";
+import { fenced } from "../access/present-lock.ts";
+import { versionAt } from "../access/version.ts";
+import { samePosition } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, failure, nil } from "../common/outcomes.ts";
+import { applyOperation, canBeUndone, type Operation, removeOverdueOf } from "../operations/operations.ts";
+import type { TransactionCommand } from "../record/command.ts";
+import type { Condition, Watch } from "../record/step-commands.ts";
+import { scriptName } from "../tables/scripts/script-store.ts";
+import type { State } from "../tables/state.ts";
+
+export function applyTransaction(state: State, command: TransactionCommand): OutcomeValue {
+  const { operations } = command;
+  const before = state.index;
+  const outcome = attempt(state, command);
+  state.index = before + operations.length; // The next index does not depend on the outcome.
+  return outcome;
+}
+
+function attempt(state: State, command: TransactionCommand): OutcomeValue {
+  const { watches, conditions, operations } = command;
+  if (state.hasOverdue) removeOverdueOfAll(state, command);
+  if (!watches.every((watch) => isUnchanged(state, watch))) return nil;
+  const unmet = conditions.find((condition) => !isMet(state, condition));
+  if (unmet !== undefined) return refusalOfCondition(unmet);
+  if (lacksScript(state, operations)) return failure("NO_SCRIPT");
+  if (command.atomicity === "all" && !operations.every(canBeUndone)) return failure("INVALID_ARGUMENT");
+  const { outcomes, failedAt } = runOrUndo(state, operations, command.atomicity);
+  return failedAt < 0 ? array(outcomes) : (outcomes[failedAt] as OutcomeValue);
+}
+
+/** As {@link runOperations}; if that stops at an error, takes back what the operations before it have changed. */
+export function runOrUndo(
+  state: State,
+  operations: readonly Operation[],
+  atomicity: "all" | "each",
+): ReturnType<typeof runOperations> {
+  // An operation that fails has changed nothing.
+  if (atomicity === "each" || operations.length === 1) return runOperations(state, operations, atomicity);
+  state.journal.begin();
+  const result = runOperations(state, operations, atomicity);
+  if (result.failedAt < 0) state.journal.commit();
+  else state.journal.rollBack();
+  return result;
+}
+
+/** Applies operations in order. With "all" it stops at the first error, `failedAt`; otherwise that is -1. */
+export function runOperations(
+  state: State,
+  operations: readonly Operation[],
+  atomicity: "all" | "each",
+): { readonly outcomes: readonly OutcomeValue[]; readonly failedAt: number } {
+  const outcomes: OutcomeValue[] = [];
+  for (const operation of operations) {
+    const outcome = applyOperation(state, operation);
+    outcomes.push(outcome);
+    if (outcome.type === "error" && atomicity === "all") return { outcomes, failedAt: outcomes.length - 1 };
+  }
+  return { outcomes, failedAt: -1 };
+}
+
+/** Removes expired keys before watches and conditions are checked, so that they see the same as the operations. */
+export function removeOverdueOfAll(
+  state: State,
+  { watches, conditions, operations }: Pick<TransactionCommand, "watches" | "conditions" | "operations">,
+): void {
+  for (const { database, key } of [...watches, ...conditions]) removeOverdueKey(state, database, key);
+  for (const operation of operations) removeOverdueOf(state, operation);
+}
+
+export function isUnchanged(state: State, watch: Watch): boolean {
+  return samePosition(versionAt(state, watch), watch.version);
+}
+
+/** A counter that does not exist counts as 0. A byte string is not a number, so it meets no such condition. */
+export function isMet(state: State, condition: Condition): boolean {
+  if (condition.type === "locked") return state.locks.isHeldBy(condition, condition.value, state);
+  const id = state.counters.find(condition.database, condition.key);
+  if (condition.type === "exists") return condition.expected === id >= 0;
+  const value: Int64 | Uint8Array = id < 0 ? 0 : state.counters.value(id);
+  if (typeof value === "object") return false;
+  switch (condition.type) {
+    case "equals":
+      return value === condition.value;
+    case "atLeast":
+      return int64Compare(value, condition.value) >= 0;
+    case "atMost":
+      return int64Compare(value, condition.value) <= 0;
+    default:
+      return unreachable(condition);
+  }
+}
+
+/** The error if it is not met. */
+export function refusalOfCondition(condition: Condition): Extract<OutcomeValue, { readonly type: "error" }> {
+  if (condition.type === "locked") return fenced(condition, condition.value);
+  return { type: "error", code: "PRECONDITION_FAILED" };
+}
+
+/** True if one of the operations would get NO_SCRIPT, if they ran in this order. */
+export function lacksScript({ scripts }: State, operations: readonly Operation[]): boolean {
+  let loaded: Set<string> | undefined;
+  let isFlushed = false;
+  for (const operation of operations) {
+    if (operation.type === "loadScript") {
+      isFlushed ||= operation.script === null;
+      loaded = operation.script === null ? undefined : (loaded ?? new Set()).add(scriptName(operation.script.hash));
+    } else if ((operation.type === "runScript" || operation.type === "readScript") && operation.source === null) {
+      const { hash } = operation;
+      if (loaded?.has(scriptName(hash)) !== true && (isFlushed || scripts.get(hash) === undefined)) return true;
+    }
+  }
+  return false;
+}

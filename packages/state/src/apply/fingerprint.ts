@@ -1,0 +1,57 @@
+/**
+ * Computes the fingerprint of a request, by which an idempotency key tells a repeated request from a different one. It
+ * never changes.
+ */
+import { ByteWriter } from "@quipu/core";
+import { ContentHash } from "../common/hash.ts";
+import type { TransactionOnce } from "../common/transaction-id.ts";
+import type { Operation } from "../operations/operations.ts";
+import { writeCommand } from "../record/codec.ts";
+import { type OnceCommand, operationsOf } from "../record/command.ts";
+
+/** Kind of the content hash of a request. */
+const fingerprintKind = 0x66; // f
+
+const noLock = { type: "locked", database: 0, key: new Uint8Array(0), value: 0 } as const;
+
+/** True if the fingerprint is not that of the command's bytes. */
+export function hasIgnoredParts(command: OnceCommand["command"]): boolean {
+  return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
+}
+
+/** EVAL and EVALSHA of one script are the same request. */
+function asAsked(operation: Operation): Operation {
+  const isScript = operation.type === "runScript" || operation.type === "readScript";
+  return isScript && operation.source !== null ? { ...operation, source: null } : operation;
+}
+
+function commandAsAsked(command: OnceCommand["command"]): OnceCommand["command"] {
+  if (command.type !== "transaction") return asAsked(command);
+  return { ...command, operations: command.operations.map(asAsked) };
+}
+
+function isFenced(command: OnceCommand["command"]): boolean {
+  return command.type === "transaction" && command.conditions.some(({ type }) => type === "locked");
+}
+
+/**
+ * Without locks and their tokens: the next holder of a lock repeats a request of the last one, who may have failed before it had the reply. It has to
+ * be the same request under another token, and under another lock, too: the name of a lock can say where the requests are stored, and a restored
+ * database is elsewhere.
+ */
+function withoutLocks(command: OnceCommand["command"]): OnceCommand["command"] {
+  if (command.type !== "transaction" || !isFenced(command)) return command;
+  const conditions = command.conditions.map((each) => (each.type === "locked" ? noLock : each));
+  return { ...command, conditions };
+}
+
+/** Equals what the state machine computes for the command inside a `once`, unless it is a single addition. */
+export function fingerprintOf(command: OnceCommand["command"]): TransactionOnce["fingerprint"] {
+  const writer = new ByteWriter();
+  writeCommand(writer, commandAsAsked(withoutLocks(command)));
+  const hash = new ContentHash();
+  hash.start(fingerprintKind);
+  hash.bytes(writer.bytes());
+  hash.finish();
+  return { low: hash.low >>> 0, high: hash.high >>> 0 };
+}

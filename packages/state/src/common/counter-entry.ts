@@ -1,0 +1,87 @@
+/** Encodes the content of one counter, for snapshots and checkpoints. */
+import { type ByteReader, type ByteWriter, type Int64, int64Max, int64Min } from "@quipu/core";
+import { readPosition, writePosition } from "./codec-fields.ts";
+import { hashValue } from "./hash-value.ts";
+import type { Position } from "./keys.ts";
+
+/** One end of the bounds, and its field in a column of bounds. */
+export type BoundEnd = 0 | 1;
+export const minimumEnd = 0;
+export const maximumEnd = 1;
+
+/** Stored as a counter's own bound: no bound at this end, whatever the rule says. */
+export const unbounded: readonly [minimum: Int64, maximum: Int64] = [int64Min, int64Max];
+
+export function isUnbounded(bound: Int64 | null, end: BoundEnd): boolean {
+  return bound === unbounded[end];
+}
+
+export interface CounterContent {
+  /** `hashValue`: it is a hash, whose fields are counters of their own. */
+  readonly value: Int64 | Uint8Array;
+  readonly versionLsn: number;
+  readonly versionIndex: number;
+  /** -1: does not expire. */
+  readonly expiresAtMs: number;
+  /** The counter's own bounds. Null: the rule holds. */
+  readonly minimum: Int64 | null;
+  readonly maximum: Int64 | null;
+  /**
+   * The mark by which holds know the counter (held-counters.ts), or null if it was never held. Of a hash: when it began to exist, by which
+   * it knows its fields.
+   */
+  readonly heldMark: Position | null;
+  /** Marks of warnings (watch/crossing-watch.ts). 0: none. */
+  readonly warned: number;
+}
+
+const isBytes = 1;
+const hasExpiry = 2;
+const hasMinimum = 4;
+const hasMaximum = 8;
+const hasHeldMark = 16;
+const isHash = 32;
+/** The two bits above the others. */
+const warnedShift = 6;
+
+export function writeContent(writer: ByteWriter, content: CounterContent): void {
+  const { value, minimum, maximum, expiresAtMs, heldMark } = content;
+  const bytes = typeof value === "object" && value !== hashValue;
+  writer.u8(
+    (bytes ? isBytes : 0) |
+      (value === hashValue ? isHash : 0) |
+      (expiresAtMs >= 0 ? hasExpiry : 0) |
+      (minimum === null ? 0 : hasMinimum) |
+      (maximum === null ? 0 : hasMaximum) |
+      (heldMark === null ? 0 : hasHeldMark) |
+      (content.warned << warnedShift),
+  );
+  if (bytes) writer.bytesWithLength(value);
+  else if (typeof value !== "object") writer.int64(value);
+  writer.varint(content.versionLsn);
+  writer.varint(content.versionIndex);
+  if (expiresAtMs >= 0) writer.varint(expiresAtMs);
+  if (minimum !== null) writer.int64(minimum);
+  if (maximum !== null) writer.int64(maximum);
+  if (heldMark !== null) writePosition(writer, heldMark);
+}
+
+/** Byte strings are copied. Throws DecodeError. */
+export function readContent(reader: ByteReader): CounterContent {
+  const flags = reader.u8();
+  return {
+    value: readValue(reader, flags),
+    versionLsn: reader.varint(),
+    versionIndex: reader.varint(),
+    expiresAtMs: (flags & hasExpiry) === 0 ? -1 : reader.varint(),
+    minimum: (flags & hasMinimum) === 0 ? null : reader.int64(),
+    maximum: (flags & hasMaximum) === 0 ? null : reader.int64(),
+    heldMark: (flags & hasHeldMark) === 0 ? null : readPosition(reader),
+    warned: flags >>> warnedShift,
+  };
+}
+
+function readValue(reader: ByteReader, flags: number): Int64 | Uint8Array {
+  if ((flags & isHash) !== 0) return hashValue;
+  return (flags & isBytes) === 0 ? reader.int64() : reader.bytes().slice();
+}

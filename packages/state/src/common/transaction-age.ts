@@ -1,0 +1,45 @@
+/**
+ * The age of transactions: by the start of the first attempt, then by id, so that no two are equally old. With wait-die
+ * (Rosenkrantz, Stearns and Lewis, 1978), only an older transaction waits for a younger one. So there are no deadlocks.
+ */
+import type { ByteReader, ByteWriter } from "@quipu/core";
+import { readFlag, writeFlag } from "./codec-fields.ts";
+import { readTransactionId, type TransactionId, writeTransactionId } from "./transaction-id.ts";
+
+export interface Age {
+  readonly startedAtMs: number;
+  readonly transaction: TransactionId;
+}
+
+export function isOlder(left: Age, right: Age): boolean {
+  const order =
+    left.startedAtMs - right.startedAtMs ||
+    left.transaction.node - right.transaction.node ||
+    left.transaction.incarnation - right.transaction.incarnation ||
+    left.transaction.number - right.transaction.number;
+  return order < 0;
+}
+
+/** The older of two; null stands for none. */
+export function oldestOf(left: Age | null, right: Age | null): Age | null {
+  if (left === null || right === null) return left ?? right;
+  return isOlder(right, left) ? right : left;
+}
+
+/** The transaction id as a key for maps. */
+export function transactionText({ anchorSlot, node, incarnation, number }: TransactionId): string {
+  return `${anchorSlot}.${node}.${incarnation}.${number}`;
+}
+
+export function writeOptionalAge(writer: ByteWriter, age: Age | null): void {
+  writeFlag(writer, age !== null);
+  if (age === null) return;
+  writer.varint(age.startedAtMs);
+  writeTransactionId(writer, age.transaction);
+}
+
+export function readOptionalAge(reader: ByteReader): Age | null {
+  if (!readFlag(reader)) return null;
+  const startedAtMs = reader.varint();
+  return { startedAtMs, transaction: readTransactionId(reader) };
+}

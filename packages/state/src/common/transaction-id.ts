@@ -1,0 +1,95 @@
+/** Ids of transactions over shards, and other fields that their commands and their entries have in common. */
+import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
+import { readDatabase, readFlag, writeDatabase, writeFlag, writeItemCount } from "./codec-fields.ts";
+import type { KeyName } from "./keys.ts";
+import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
+
+/**
+ * Unique for ever: the node and incarnation that began the transaction, and a number. It also has the lowest slot among
+ * the keys, by which the anchor is found.
+ */
+export interface TransactionId {
+  readonly anchorSlot: number;
+  readonly node: number;
+  readonly incarnation: number;
+  readonly number: number;
+}
+
+/** `two`: prepare, decide. `three`: prepare, pre-commit at a majority of the participants (quorum-terminated). */
+export type CommitProtocol = "two" | "three";
+
+/** The idempotency key of the whole transaction, which the anchor stores. */
+export interface TransactionOnce {
+  readonly id: Uint8Array;
+  readonly retentionMs: number;
+  readonly bornAtMs: number | null;
+  /** As in a once command, like the next one. */
+  readonly forgetsRefusals?: true;
+  readonly describes?: true;
+  /** The first key in the anchor's slot, whose rule decides how long the reply is remembered. */
+  readonly first: KeyName;
+  /** Fingerprint of the whole request. */
+  readonly fingerprint: { readonly low: number; readonly high: number };
+}
+
+/** The shortest id of a transaction: a slot and three numbers. */
+export const transactionIdBytesMin = 5;
+
+export function readProtocol(reader: ByteReader): "two" | "three" {
+  const phases = reader.u8();
+  if (phases !== 2 && phases !== 3) throw new DecodeError(`a protocol of ${phases} phases`);
+  return phases === 2 ? "two" : "three";
+}
+
+export function writeTransactionId(writer: ByteWriter, id: TransactionId): void {
+  writer.u16(id.anchorSlot);
+  writer.varint(id.node);
+  writer.varint(id.incarnation);
+  writer.varint(id.number);
+}
+
+export function readTransactionId(reader: ByteReader): TransactionId {
+  const anchorSlot = readSlot(reader);
+  const node = reader.varint();
+  const incarnation = reader.varint();
+  return { anchorSlot, node, incarnation, number: reader.varint() };
+}
+
+function readSlot(reader: ByteReader): number {
+  const slot = reader.u16();
+  if (slot >= slotCount) throw new DecodeError(`no slot ${slot}`);
+  return slot;
+}
+
+export function writeSlots(writer: ByteWriter, slots: readonly number[]): void {
+  writeItemCount(writer, slots.length);
+  for (const slot of slots) writer.u16(slot);
+}
+
+export function readSlots(reader: ByteReader): readonly number[] {
+  const count = reader.itemCount(slotCount, 2);
+  const slots: number[] = [];
+  for (let index = 0; index < count; index++) slots.push(readSlot(reader));
+  return slots;
+}
+
+export function writeOnce(writer: ByteWriter, once: TransactionOnce | null): void {
+  writeFlag(writer, once !== null);
+  if (once === null) return;
+  writer.bytesWithLength(once.id);
+  writeTerms(writer, once.retentionMs, once.bornAtMs, termsOf(once));
+  writeDatabase(writer, once.first.database);
+  writer.bytesWithLength(once.first.key);
+  writer.u32(once.fingerprint.low);
+  writer.u32(once.fingerprint.high);
+}
+
+/** Id and key are views of what is read. */
+export function readOnce(reader: ByteReader): TransactionOnce | null {
+  if (!readFlag(reader)) return null;
+  const id = reader.bytes();
+  const terms = readTermFields(reader);
+  const first = { database: readDatabase(reader), key: reader.bytes() };
+  return { id, ...terms, first, fingerprint: { low: reader.u32() | 0, high: reader.u32() | 0 } };
+}

@@ -1,0 +1,391 @@
+/**
+ * Finds all changes of one key in a log, by replaying it (decision 0047). It leaves out the commands on keys in other slots, as long as
+ * nothing ties them to this one.
+ */
+import { ByteReader, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
+import { hashNameOf } from "../common/field-name.ts";
+import { hashValue } from "../common/hash-value.ts";
+import type { KeyName } from "../common/keys.ts";
+import { RecordHeader } from "../common/record-header.ts";
+import { opcodeRun, readRun } from "../common/run-layout.ts";
+import { idOf } from "../holds/known-hold.ts";
+import { commandWaits, type CounterMachine } from "../machine/machine.ts";
+import { readCommand } from "../record/codec.ts";
+import { type Command, operationsOf } from "../record/command.ts";
+import { isStep } from "../record/opcodes.ts";
+import { nameOfSender, readUsers } from "../record/record-users.ts";
+import { type ChangeCause, causeOf, type HoldName, type KeyChange, ofAddition, ofTime } from "./key-change.ts";
+import { passAdditions } from "./pass-additions.ts";
+import { relationTo } from "./relation.ts";
+
+/** Open holds that are looked at, to see whether one takes from counters in several slots. */
+const holdsLookedAtMax = 1_000;
+/** Entries moved at a time when a shard is split. */
+const divisionStep = 100_000;
+
+export interface KeyHistoryOptions {
+  readonly name: KeyName;
+  /** Replays everything: slower, and needs the memory of a replica, but is always possible. */
+  readonly isWhole: boolean;
+  readonly take: (change: KeyChange) => void;
+}
+
+export class KeyHistory {
+  readonly #options: KeyHistoryOptions;
+  readonly #slot: number;
+  #machine: CounterMachine;
+  readonly #reader = new ByteReader();
+  readonly #header = new RecordHeader();
+  /** By command of the present record. Read when the first one is needed. */
+  #users: readonly (string | null)[] | undefined;
+  #isTied = false;
+  #position = 0 as Lsn;
+  #value: Int64 | Uint8Array | null = null;
+  #held = 0n;
+  /** The last change, while more additions may join it. */
+  #open: KeyChange | undefined;
+  /** Commands that wait, and prepared transactions: what they will have done. */
+  readonly #later = new Map<string, ChangeCause>();
+  /** The places of those waiting commands that prepare a transaction. */
+  readonly #waitingPrepares = new Set<string>();
+  /** That have taken of the key, by their ids. */
+  readonly #holds = new Map<string, HoldName>();
+
+  /** `machine`: without entries. */
+  constructor(machine: CounterMachine, options: KeyHistoryOptions) {
+    this.#machine = machine;
+    this.#options = options;
+    this.#slot = keySlot(options.name.key);
+  }
+
+  get machine(): CounterMachine {
+    return this.#machine;
+  }
+
+  /** Keys in other slots have a part in what happened: begin again with `isWhole`. */
+  get isTied(): boolean {
+    return this.#isTied;
+  }
+
+  get value(): Int64 | Uint8Array | null {
+    return this.#value;
+  }
+
+  /** The changes of a hash are those of its fields. */
+  get isHash(): boolean {
+    return this.#find() === hashValue;
+  }
+
+  get held(): bigint {
+    return this.#held;
+  }
+
+  /** Loads an entry of a state if it is needed. */
+  loadEntry(key: Uint8Array, value: Uint8Array): void {
+    if (this.#options.isWhole || this.#machine.needsEntry(this.#slot, key)) this.#machine.loadEntry(key, value);
+  }
+
+  finishLoad(): void {
+    this.#machine.finishLoad("snapshot");
+    if (!this.#options.isWhole && (this.#machine.hasWaiting || this.#hasSharedHolds())) this.#isTied = true;
+    const { name } = this.#options;
+    for (const { id, owner, counters } of this.#openHolds(name.database, name.key) ?? []) {
+      if (counters.length > 0) this.#holds.set(textOf(id), { id, owner });
+    }
+    this.#value = this.#look();
+    this.#held = this.#machine.heldOf(name);
+  }
+
+  /** Applies a record; nothing once the history is tied. */
+  apply(position: Lsn, record: Uint8Array): void {
+    if (this.#isTied) return;
+    const machine = this.#machine;
+    this.#position = position;
+    if (machine.beginRecord(position, record) !== "apply") return;
+    this.#reader.reset(record);
+    this.#header.read(this.#reader, Infinity);
+    this.#users = undefined;
+    this.#compare(ofTime);
+    let isReadable = true;
+    while (machine.remainingCommands > 0) {
+      if (isReadable) isReadable = this.#applyNext();
+      else machine.applyNext();
+    }
+    while (this.#resumeNext());
+    machine.endRecord();
+    this.#flush();
+  }
+
+  /** After a record that has split the shard. Returns the new shard if the key is there now. */
+  followSplit(): number | undefined {
+    const { division } = this.#machine;
+    if (division === undefined) return undefined;
+    while (division.next(divisionStep));
+    if (!division.split.leaving.has(this.#slot)) return undefined;
+    this.#machine = division.child;
+    return division.split.child;
+  }
+
+  /** False: the record cannot be read from here on, which the machine answers for. */
+  #applyNext(): boolean {
+    const reader = this.#reader;
+    const machine = this.#machine;
+    try {
+      if (!this.#options.isWhole) {
+        const { commands, additions } = passAdditions(reader, this.#slot, machine.remainingCommands);
+        if (commands > 0) machine.pass(reader.position, commands, additions);
+        if (machine.remainingCommands === 0) return true;
+      }
+      if (reader.source[reader.position] === opcodeRun) this.#applyRun();
+      else this.#applyCommand(readCommand(reader));
+      return true;
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      return false;
+    }
+  }
+
+  #applyRun(): void {
+    const reader = this.#reader;
+    reader.u8();
+    const { database, count, start, end } = readRun(reader);
+    if (!this.#options.isWhole && database !== systemDatabase && keySlot(reader.source, start, end) !== this.#slot) {
+      return this.#machine.pass(reader.position, 1, count);
+    }
+    const result = this.#machine.applyNext();
+    if (!this.#isKey(database, reader.source, start, end)) return;
+    const cause = { ...ofAddition, user: this.#user() };
+    if (result === commandWaits) this.#later.set(this.#place(), cause);
+    else this.#compare(cause, this.#machine.run.admitted);
+  }
+
+  #applyCommand(command: Command): void {
+    const machine = this.#machine;
+    const relation = this.#options.isWhole ? "concerns" : relationTo(this.#slot, command);
+    if (relation === "none") {
+      const batch = command.type === "session" ? command : undefined;
+      return machine.pass(this.#reader.position, 1, operationsOf(command).length, batch);
+    }
+    // The record is applied to its end, as the machine wants it, but nothing of it counts.
+    if (relation === "tied" || this.#watchesAbsentKey(command)) this.#isTied = true;
+    // Only steps of transactions move log time within a record.
+    const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
+    if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
+    else if (command.type === "prepare") this.#notePrepared(this.#causeOf(command));
+    else if (command.type === "finish") {
+      // An aborted transaction changes nothing, but what it has reserved may end now.
+      const cause = this.#takeLater(this.#causeOf(command).transaction ?? "");
+      this.#compareNearExpiry(command.commit ? cause : { ...cause, user: null }, expiresAtMs);
+    } else if (this.#hasChanged()) this.#compareNearExpiry(this.#causeOf(command), expiresAtMs);
+  }
+
+  /** The version of a key that does not exist depends on what was removed in other slots (removals.ts). */
+  #watchesAbsentKey(command: Command): boolean {
+    if (this.#options.isWhole) return false;
+    const inner = command.type === "once" ? command.command : command;
+    const watches = inner.type === "transaction" ? inner.watches : "work" in inner ? inner.work.watches : [];
+    return watches.some(
+      ({ database, key }) => keySlot(key) === this.#slot && this.#machine.find(database, key, 0, key.length) < 0,
+    );
+  }
+
+  #noteWaiting(command: Command): void {
+    this.#later.set(this.#place(), this.#causeOf(command));
+    if (command.type === "prepare") this.#waitingPrepares.add(this.#place());
+    // A step may move log time before it waits.
+    if (isStep(command)) this.#compare(ofTime);
+  }
+
+  #notePrepared(cause: ChangeCause): void {
+    // It only reserves, so the user has changed nothing yet.
+    this.#compare({ ...cause, user: null });
+    if (cause.transaction !== null) this.#later.set(cause.transaction, cause);
+  }
+
+  /** False: no waiting command may run. */
+  #resumeNext(): boolean {
+    const expiresAtMs = this.#later.size > 0 ? this.#expiresAtMs() : Infinity;
+    const resumed = this.#machine.resumeNext();
+    if (resumed === undefined) return false;
+    const place = `${resumed.lsn}/${resumed.command}`;
+    const cause = this.#takeLater(place);
+    if (this.#waitingPrepares.delete(place)) this.#notePrepared(cause);
+    else this.#compareNearExpiry(cause, expiresAtMs);
+    return true;
+  }
+
+  /** Of the command that was just applied. */
+  get #index(): number {
+    return this.#header.commandCount - this.#machine.remainingCommands - 1;
+  }
+
+  /** Of the same, as the machine names it when it resumes it. */
+  #place(): string {
+    return `${this.#position}/${this.#index}`;
+  }
+
+  #causeOf(command: Command): ChangeCause {
+    return causeOf(command, this.#options.name, this.#user());
+  }
+
+  #user(): string | null {
+    const { usersBytes, commandCount } = this.#header;
+    if (usersBytes === 0) return null;
+    const { source, end } = this.#reader;
+    this.#users ??= readUsers(source.subarray(end, end + usersBytes), commandCount);
+    const sender = this.#users[this.#index] ?? null;
+    return sender === null ? null : nameOfSender(sender);
+  }
+
+  #takeLater(place: string): ChangeCause {
+    const cause = this.#later.get(place);
+    this.#later.delete(place);
+    return cause ?? { ...ofTime, type: "transaction", transaction: place };
+  }
+
+  /** A field expires with its hash. */
+  #expiresAtMs(): number {
+    const { name } = this.#options;
+    return Math.min(this.#machine.expiresAtMsOf(name), this.#machine.expiresAtMsOf(hashNameOf(name)));
+  }
+
+  /** `expiresAtMs`: of the key before the command. If that time has come, the expiry may be a part of the change, so it has no user. */
+  #compareNearExpiry(cause: ChangeCause, expiresAtMs: number): void {
+    this.#compare(expiresAtMs <= this.#machine.logTimeMs ? { ...cause, user: null } : cause);
+  }
+
+  #find(): Int64 | Uint8Array | null {
+    const { database, key } = this.#options.name;
+    const found = this.#machine.find(database, key, 0, key.length);
+    return found < 0 ? null : this.#machine.valueOf(found);
+  }
+
+  #look(): Int64 | Uint8Array | null {
+    const value = this.#find();
+    return value === hashValue ? null : value;
+  }
+
+  #hasChanged(): boolean {
+    return !isSame(this.#look(), this.#value) || this.#machine.heldOf(this.#options.name) !== this.#held;
+  }
+
+  #compare(cause: ChangeCause, requests: number = 1): void {
+    const found = this.#look();
+    const held = this.#machine.heldOf(this.#options.name);
+    if (isSame(found, this.#value) && held === this.#held) return;
+    const before = this.#value;
+    const after = typeof found === "object" && found !== null ? found.slice() : found;
+    const holds = this.#noteHolds(cause, held);
+    const atMs = this.#machine.logTimeMs;
+    const change: KeyChange = {
+      position: this.#position,
+      atMs,
+      node: this.#header.node,
+      cause: { ...cause, holds: holds.map(({ id, owner }) => ({ id: idOf(id), owner })) },
+      requests,
+      before,
+      after,
+      held,
+    };
+    this.#value = after;
+    this.#held = held;
+    const joined = joinedTo(this.#open, change);
+    if (joined === undefined) this.#flush();
+    this.#open = joined ?? change;
+  }
+
+  #flush(): void {
+    if (this.#open !== undefined && !this.#isTied) this.#options.take(this.#open);
+    this.#open = undefined;
+  }
+
+  /** Completes the owners of holds, and finds those that have ended by themselves. */
+  #noteHolds({ type, holds }: ChangeCause, held: bigint): readonly HoldName[] {
+    if (type === "end") return held === this.#held ? [] : this.#endedHolds();
+    return holds.map((hold) => {
+      const id = textOf(hold.id);
+      const known = this.#holds.get(id);
+      if (type === "hold") this.#holds.set(id, hold);
+      else this.#holds.delete(id);
+      return hold.owner === null && known !== undefined ? known : hold;
+    });
+  }
+
+  #endedHolds(): readonly HoldName[] {
+    const { database } = this.#options.name;
+    const ended: HoldName[] = [];
+    for (const [text, hold] of this.#holds) {
+      const head = this.#machine.read({ type: "holdHead", database, key: hold.id });
+      const isOpen = head.type === "array" && head.items[0]?.type === "integer" && head.items[0].value === 1;
+      if (isOpen) continue;
+      ended.push(hold);
+      this.#holds.delete(text);
+    }
+    return ended;
+  }
+
+  /** Whether an open hold takes from this slot, and belongs to another one too. */
+  #hasSharedHolds(): boolean {
+    const isHere = (key: Uint8Array): boolean => keySlot(key) === this.#slot;
+    for (let database = 0; database < databaseCount; database++) {
+      if (database === systemDatabase) continue;
+      const holds = this.#openHolds(database, null);
+      if (holds === undefined || holds.length >= holdsLookedAtMax) return true;
+      for (const { id, counters } of holds) {
+        if (counters.some(isHere) && ![id, ...counters].every(isHere)) return true;
+      }
+    }
+    return false;
+  }
+
+  /** Undefined: there are too many. */
+  #openHolds(
+    database: number,
+    counter: Uint8Array | null,
+  ): readonly (HoldName & { readonly counters: readonly Uint8Array[] })[] | undefined {
+    const query = { type: "holdsList", database, counter, owner: null, olderMs: 0, count: holdsLookedAtMax } as const;
+    const list = this.#machine.read(query);
+    if (list.type !== "array") return undefined;
+    return list.items.map((item) => {
+      const [id, owner, , , ...amounts] = item.type === "array" ? item.items : [];
+      const counters = amounts.flatMap((each) => (each.type === "bytes" ? [each.value] : []));
+      return {
+        id: id?.type === "bytes" ? id.value : new Uint8Array(0),
+        owner: owner?.type === "bytes" ? owner.value : null,
+        counters,
+      };
+    });
+  }
+
+  #isKey(database: number, bytes: Uint8Array, start: number, end: number): boolean {
+    const { name } = this.#options;
+    if (database !== name.database || end - start !== name.key.length) return false;
+    for (let at = start; at < end; at++) if (bytes[at] !== name.key[at - start]) return false;
+    return true;
+  }
+}
+
+/** Additions without a name of their own, of one user, in one record and in one direction, are one change. */
+function joinedTo(open: KeyChange | undefined, next: KeyChange): KeyChange | undefined {
+  if (open === undefined || open.cause.type !== "add" || next.cause.type !== "add") return undefined;
+  if (open.cause.user !== next.cause.user) return undefined;
+  for (const { request, session, transaction } of [open.cause, next.cause]) {
+    if (request !== null || session !== null || transaction !== null) return undefined;
+  }
+  const { before, after } = open;
+  if (typeof before === "object" || typeof after === "object" || typeof next.after === "object") return undefined;
+  return after > before === next.after > after
+    ? { ...next, before, requests: open.requests + next.requests }
+    : undefined;
+}
+
+function isSame(left: Int64 | Uint8Array | null, right: Int64 | Uint8Array | null): boolean {
+  if (left === null || right === null || typeof left !== "object" || typeof right !== "object") return left === right;
+  return left.length === right.length && left.every((byte, at) => byte === right[at]);
+}
+
+function textOf(id: Uint8Array): string {
+  return String.fromCharCode(...id);
+}

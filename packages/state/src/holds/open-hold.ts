@@ -1,0 +1,157 @@
+/** Opens a hold: takes amounts of one or more counters, all or nothing. */
+import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
+import { refusalOfAdd } from "../access/apply-run.ts";
+import { effectiveBound } from "../access/bounds.ts";
+import { refusalOfAmount } from "../access/hold-refusal.ts";
+import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { ContentHash } from "../common/hash.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, failure, integer } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import { endIn } from "../tables/holds/hold-ends.ts";
+import {
+  type Amount,
+  type HeldAmount,
+  holdOpen,
+  partMark,
+  type SharedRequest,
+  sharesOfHold,
+} from "../tables/holds/hold.ts";
+import type { State } from "../tables/state.ts";
+import type { Hold } from "./commands.ts";
+import { endedHold, findHold, goneCounter, mismatchedHold } from "./known-hold.ts";
+
+/** Kind of the content hash of a request. */
+const fingerprintKind = 0x68; // h
+
+/** Approximate size of an amount's encoding besides its key. */
+const amountBytes = 20;
+
+export function openHold(state: State, operation: Hold): OutcomeValue {
+  const { database, key: name, owner } = operation;
+  const { holds, counters, limits } = state;
+  const end = endIn(operation.lifetimeMs, state);
+  if (!isValid(state, operation) || !Number.isSafeInteger(end.clockMs)) return failure("INVALID_ARGUMENT");
+  const fingerprint = operation.spread?.request ?? holdFingerprint(operation);
+  const known = findHold(state, database, name);
+  if (known >= 0) return answerAgain(state, known, fingerprint);
+
+  const amounts: Amount[] = [];
+  let newKeys = 0;
+  let newBytes = name.length + (owner?.length ?? 0);
+  for (const wanted of operation.amounts) {
+    const { key } = wanted;
+    const taken = tryAmount(state, operation, wanted);
+    if ("type" in taken) return firstRefusal(state, operation) ?? taken;
+    const { id, delta } = taken;
+    const isNew = id < 0 || !counters.isPresent(id);
+    if (isNew) newKeys++;
+    newBytes += key.length * (isNew ? 2 : 1) + amountBytes;
+    amounts.push({ key, delta });
+  }
+  const isFull = holds.size >= limits.holdsMax || state.isExhausted("holds");
+  if (isFull || !state.hasRoomForKeys(newKeys) || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
+  const outcome = outcomeOf(amounts);
+  if (!state.takesOutcome(outcome)) return failure("VALUE_TOO_LARGE");
+  const held = amounts.map((amount) => marked(state, database, amount));
+  const { spread } = operation;
+  holds.add(database, name, { owner, amounts: held, spread, openedAtMs: state.logTimeMs, end, fingerprint });
+  return outcome;
+}
+
+/** How much can be held of the counter, whose entry is `id`; or an error. */
+function tryAmount(
+  state: State,
+  { database, upTo: isUpTo }: Hold,
+  { key, delta: wanted }: Amount,
+): { readonly id: number; readonly delta: Int64 } | OutcomeValue {
+  const id = state.counters.lookup(database, key, 0, key.length);
+  const delta = isUpTo ? upTo(state, { database, key }, id, wanted) : wanted;
+  const refusal = delta === 0 ? "OUT_OF_BOUNDS" : refusalOfAdd(state, id, { database, key, delta });
+  return refusal === null ? { id, delta } : refusalOfAmount(state, id, { key, delta: wanted }, refusal);
+}
+
+/** Several shards find the refusals share by share, so one shard reports the first in that order too. */
+function firstRefusal(state: State, operation: Hold): OutcomeValue | undefined {
+  if (operation.amounts.length === 1) return undefined;
+  const inOrder = sharesOfHold(operation.key, operation.amounts).flatMap(({ amounts }) => amounts);
+  return inOrder.map((amount) => tryAmount(state, operation, amount)).find((tried) => "type" in tried);
+}
+
+/** What is held of each counter. With UPTO it may be less than was asked for. */
+function outcomeOf(amounts: readonly Amount[]): OutcomeValue {
+  return array(amounts.map(({ delta }) => integer(delta)));
+}
+
+/** While the hold is open, the same request gets the same reply, unless a counter is gone: then its amount is not held any more. */
+function answerAgain(state: State, id: number, fingerprint: SharedRequest): OutcomeValue {
+  const { holds } = state;
+  if (holds.state(id) !== holdOpen) return endedHold(state, id);
+  if (!holds.isOf(id, fingerprint)) return mismatchedHold(holds.name(id));
+  const { amounts } = holds.content(id);
+  const gone = amounts.find((amount) => holds.isGone(id, amount));
+  if (gone !== undefined) return goneCounter(holds.name(id), gone.key);
+  const outcome = outcomeOf(amounts);
+  return state.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
+}
+
+function isValid({ limits }: State, { key: name, owner, lifetimeMs, amounts, spread }: Hold): boolean {
+  const isPart = spread?.type === "part";
+  return (
+    name.length > 0 &&
+    (name[0] === partMark) === isPart &&
+    (isPart ? spread.anchor : name).length <= limits.holdNameBytesMax &&
+    (owner?.length ?? 0) <= limits.holdNameBytesMax &&
+    lifetimeMs > 0 &&
+    lifetimeMs <= limits.holdLifetimeMaxMs &&
+    (amounts.length > 0 || spread?.type === "anchor") &&
+    amounts.length <= limits.holdCountersMax &&
+    amounts.every(({ delta }) => delta !== 0) &&
+    areDistinct(amounts)
+  );
+}
+
+/** True if each counter is named once. */
+export function areDistinct(amounts: readonly Amount[]): boolean {
+  if (amounts.length <= 1) return true;
+  const keys = amounts.map(({ key }) => key).sort(compareBytes);
+  return keys.every((key, at) => at === 0 || compareBytes(keys[at - 1] as Uint8Array, key) !== 0);
+}
+
+/** Recognizes a repeated request. */
+export function holdFingerprint({ lifetimeMs, owner, upTo: isUpTo, amounts }: Omit<Hold, "spread">): SharedRequest {
+  const hash = new ContentHash();
+  hash.start(fingerprintKind);
+  hash.double(lifetimeMs);
+  hash.word((isUpTo ? 1 : 0) + (owner === null ? 0 : 2));
+  if (owner !== null) hash.bytes(owner);
+  for (const { key, delta } of amounts) {
+    hash.bytes(key);
+    if (typeof delta === "bigint") hash.bigint(delta);
+    else hash.double(delta);
+  }
+  hash.finish();
+  return { low: hash.low, high: hash.high };
+}
+
+/** As much of `wanted` as the counter has left, perhaps 0. */
+function upTo({ counters }: State, { database, key }: KeyName, id: number, wanted: Int64): Int64 {
+  const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : 0;
+  if (typeof value === "object") return wanted; // Refused, because it is not an integer.
+  const end = wanted > 0 ? maximumEnd : minimumEnd;
+  const bound = id < 0 ? effectiveBound(counters.rules.find(database, key), end, null) : counters.limit(id, end);
+  const limit = bound ?? (end === maximumEnd ? int64Max : int64Min);
+  const room = BigInt(limit) - BigInt(value);
+  if (wanted > 0 ? room >= wanted : room <= wanted) return wanted;
+  return (wanted > 0 ? room <= 0n : room >= 0n) ? 0 : (int64FromBigInt(room) as Int64);
+}
+
+/** The amount with the mark of its counter, or for the name if there is no counter. */
+function marked({ counters, lsn, index }: State, database: number, { key, delta }: Amount): HeldAmount {
+  const id = counters.find(database, key);
+  if (id < 0) return { key, delta, mark: null };
+  const mark = counters.heldMark(id) ?? { lsn, index };
+  if (counters.heldMark(id) === null) counters.setHeldMark(id, mark);
+  return { key, delta, mark };
+}

@@ -1,0 +1,182 @@
+/**
+ * Settles a hold: the amounts become part of the values. What was held always fits, whatever was done to the counter
+ * meanwhile. Everything else needs room: more than was held, counters that the hold did not name, and a hold that has
+ * expired.
+ */
+import type { ErrorCode, Int64 } from "@quipu/core";
+import { refusalOfAdd } from "../access/apply-run.ts";
+import { refusalOfAmount } from "../access/hold-refusal.ts";
+import { ensureCounter } from "../access/windows.ts";
+import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { admittedOf, afterSteps } from "../common/fold.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, failure, integer, nil, textOutcome } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import {
+  type Amount,
+  type HeldAmount,
+  holdExpired,
+  holdOpen,
+  holdSettled,
+  partsOf,
+  sharesOfHold,
+} from "../tables/holds/hold.ts";
+import type { State } from "../tables/state.ts";
+import type { Settle } from "./commands.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  spendOnHold,
+  spreadHold,
+  unknownHold,
+} from "./known-hold.ts";
+import { areDistinct } from "./open-hold.ts";
+import { mayChangeAll } from "./writable.ts";
+
+/** An addition to a counter. Undefined `next`: the counter from which the hold took is gone, so there is none. */
+interface Booking extends Amount {
+  readonly next: Int64 | undefined;
+}
+
+export function settleHold(state: State, operation: Settle): OutcomeValue {
+  const { database, key: name, amounts, parts, places } = operation;
+  const { holds, limits } = state;
+  if (amounts !== null && (amounts.length > limits.holdCountersMax || !areDistinct(amounts)))
+    return failure("INVALID_ARGUMENT");
+  const id = findHold(state, database, name);
+  if (id < 0) return unknownHold(name);
+  const before = holds.state(id);
+  if (before !== holdOpen && before !== holdExpired) return endedHold(state, id);
+  spendOnHold(state, id);
+  if (!mayChangeAll(state, id, operation)) return forbiddenHold(name);
+  const { amounts: held, spread } = holds.content(id);
+  if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+  if (partsOf(spread) !== parts) return spreadHold(name);
+  if (before === holdOpen) holds.giveBack(id, held);
+  const wanted = amounts ?? held;
+  let bookings = plan(state, database, wanted, { id, held });
+  if (!Array.isArray(bookings) && wanted.length > 1) {
+    bookings = plan(state, database, inOrderOfShares(name, held, wanted), { id, held });
+  }
+  const outcome = Array.isArray(bookings)
+    ? outcomeOf(before === holdExpired, bookings, places)
+    : (bookings as OutcomeValue);
+  if (!Array.isArray(bookings) || !state.takesOutcome(outcome)) {
+    if (before === holdOpen) holds.take(id, held);
+    return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
+  }
+  if (state.mutation === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
+  for (const booking of bookings) book(state, database, booking);
+  holds.close(id, holdSettled, state.clockMs);
+  return outcome;
+}
+
+/**
+ * If several counters refuse a command, the first one in this order gives the error, on any number of shards: share by share of the hold `id`,
+ * which takes `held`, and then the counters that it does not hold.
+ */
+function inOrderOfShares(id: Uint8Array, held: readonly Amount[], amounts: readonly Amount[]): readonly Amount[] {
+  const shares = sharesOfHold(id, held);
+  const ranked = amounts.map((amount) => {
+    const rank = shares.findIndex((share) => share.amounts.some(({ key }) => compareBytes(key, amount.key) === 0));
+    return { amount, rank: rank < 0 ? shares.length : rank };
+  });
+  return ranked.sort((left, right) => left.rank - right.rank).map(({ amount }) => amount);
+}
+
+/** Books an amount of a counter that the settled hold did not name. Returns the new value, or an error. */
+export function bookAmount(state: State, database: number, amount: Amount): OutcomeValue {
+  const bookings = plan(state, database, [amount], { id: -1, held: [] });
+  if (!Array.isArray(bookings)) return bookings as OutcomeValue;
+  const booking = bookings[0] as Booking;
+  book(state, database, booking);
+  return integer(booking.next as Int64);
+}
+
+/**
+ * [SETTLED, LATE if the hold had expired, or GONE if one of its counters does not exist any more; the new value of each counter, nil if
+ * it is gone].
+ */
+function outcomeOf(isLate: boolean, bookings: readonly Booking[], places: readonly number[]): OutcomeValue {
+  const values = bookings.flatMap(({ next }, at) => {
+    const value = next === undefined ? nil : integer(next);
+    const place = places[at];
+    return place === undefined ? [value] : [integer(place), value];
+  });
+  const isGone = bookings.some(({ next }) => next === undefined);
+  return array([textOutcome(isGone ? "GONE" : isLate ? "LATE" : "SETTLED"), ...values]);
+}
+
+/** The amounts of the hold are given back already. Returns an error if one of the additions is not possible. */
+function plan(
+  state: State,
+  database: number,
+  amounts: readonly Amount[],
+  { id, held }: { readonly id: number; readonly held: readonly HeldAmount[] },
+): Booking[] | OutcomeValue {
+  const { holds, counters } = state;
+  const isOpen = (held.length > 0 && holds.isOpen(id)) || state.mutation === "late-settle-without-room";
+  const bookings: Booking[] = [];
+  let newKeys = 0;
+  let newBytes = 0;
+  for (const amount of amounts) {
+    const { key, delta } = amount;
+    const own = held.find((each) => each === amount || compareBytes(each.key, key) === 0);
+    const counter = counters.lookup(database, key, 0, key.length);
+    if (own !== undefined && holds.isGone(id, own)) {
+      bookings.push({ key, delta, next: undefined });
+      continue;
+    }
+    const isNew = counter < 0 || !counters.isPresent(counter);
+    // A part of the amount may be too little for a new counter, which must not be outside its bounds.
+    const isPromised = own !== undefined && isOpen && isWithin(delta, own.delta) && (!isNew || delta === 0);
+    // The counters that a hold has named can be created also by a user that has reached its limits.
+    const exempted = own === undefined ? 0 : state.exhausted;
+    const refusal =
+      refusalOfClaim(state, amount, database) ??
+      (isPromised ? null : state.exempt(exempted, () => refusalOfAdd(state, counter, { database, key, delta })));
+    if (refusal !== null && !mayOverdraw(state, database, counter, amount, refusal))
+      return refusalOfAmount(state, counter, amount, refusal);
+    if (isNew && delta !== 0) newKeys++;
+    if (isNew && delta !== 0) newBytes += key.length;
+    bookings.push({ key, delta, next: afterSteps(isNew ? 0 : (counters.value(counter) as Int64), delta, 1) });
+  }
+  return state.shardHasRoom(newKeys, newBytes) ? bookings : failure("OVERLOADED");
+}
+
+/**
+ * What is used is used: a rule with OVERDRAFT lets it be booked past the bounds, as far as there is room in 64 bits besides what is
+ * reserved.
+ */
+function mayOverdraw(
+  { counters }: State,
+  database: number,
+  id: number,
+  { key, delta }: Amount,
+  code: ErrorCode,
+): boolean {
+  if (code !== "OUT_OF_BOUNDS" || !counters.rules.find(database, key).overdraft) return false;
+  const value = id >= 0 && counters.isPresent(id) ? (counters.value(id) as Int64) : 0;
+  const [lowest, highest] = id < 0 ? [null, null] : [counters.room(id, minimumEnd), counters.room(id, maximumEnd)];
+  return admittedOf(value, delta, 1, lowest, highest) === 1;
+}
+
+/** True if `delta` is not more than what was held, and in the same direction. */
+function isWithin(delta: Int64, held: Int64): boolean {
+  return held < 0 ? delta <= 0 && delta >= held : delta >= 0 && delta <= held;
+}
+
+/**
+ * A transaction over shards has prepared a new value for the counter, and would overwrite this addition. The command has waited for such
+ * transactions ({@link Needs.implied}), unless the hold itself came while it waited.
+ */
+function refusalOfClaim({ claims }: State, { key }: Amount, database: number): "CONFLICT" | null {
+  return claims.find(database, key)?.admits("add") === false ? "CONFLICT" : null;
+}
+
+function book(state: State, database: number, { key, delta, next }: Booking): void {
+  if (next === undefined || delta === 0) return;
+  state.counters.write(ensureCounter(state, database, key), next, state.lsn, state.index);
+}

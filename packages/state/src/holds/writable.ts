@@ -1,0 +1,32 @@
+/**
+ * Commands that end or extend a hold name its id, and change what others can take of its counters. Which counters these are is known only
+ * when the command is applied. So for a user who may not change all keys, the command has the prefixes of those that the user may change.
+ */
+import type { ByteReader, ByteWriter } from "@quipu/core";
+import { readFlag, readKeys, writeFlag, writeKeys } from "../common/codec-fields.ts";
+import { beginsWith } from "../common/store-key.ts";
+import type { State } from "../tables/state.ts";
+
+export interface LimitedToWritable {
+  /** Prefixes of the keys that the user may change. Undefined: all keys. */
+  readonly writable?: readonly Uint8Array[];
+}
+
+export function writeWritable(writer: ByteWriter, { writable }: LimitedToWritable): void {
+  writeFlag(writer, writable !== undefined);
+  if (writable !== undefined) writeKeys(writer, writable);
+}
+
+export function readWritable(reader: ByteReader): LimitedToWritable {
+  return readFlag(reader) ? { writable: readKeys(reader) } : {};
+}
+
+/** True if the user may change all counters of the hold, also those on other shards. The hold must have its content. */
+export function mayChangeAll({ holds }: State, id: number, { writable }: LimitedToWritable): boolean {
+  if (writable === undefined) return true;
+  const { amounts, spread } = holds.content(id);
+  const elsewhere = spread?.type === "anchor" ? spread.parts.flatMap(({ counters }) => counters) : [];
+  return [...amounts.map(({ key }) => key), ...elsewhere].every((key) =>
+    writable.some((prefix) => beginsWith(key, prefix)),
+  );
+}

@@ -1,0 +1,205 @@
+/**
+ * Snapshots and checkpoints: the whole state, or what changed, as keys and values of the state store.
+ *
+ * A checkpoint is a frozen set: the entries dirty at one position, written in slices while later records are applied
+ * (entries that change before their turn are copied first). Log time and position are always part of it, so that
+ * one batch in the store is the state at one position.
+ */
+import { type ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
+import { ContentHash, HashSum } from "../common/hash.ts";
+import type { CounterMutation } from "../common/mutation.ts";
+import { compareBytes, storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
+import type { ChangeSink, ChangeTracker } from "../storage/change-tracker.ts";
+import type { StateTable } from "../storage/state-table.ts";
+import { hashMeta, loadMeta, metaEntry, metaPrefix } from "../tables/meta-entry.ts";
+import type { State } from "../tables/state.ts";
+import { needsOfBytes } from "../transactions/needs.ts";
+
+export interface StoreEntry {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+}
+
+/** The changes up to one position, to write as one batch. */
+export interface FrozenChanges {
+  readonly position: Lsn;
+  /** Number of entries, at most. */
+  readonly total: number;
+  /** Gives up to `count` entries to the sink. True if there are more. */
+  next(count: number, sink: ChangeSink): boolean;
+  /** Ends the freeze. If `written` is false, or entries are left, all of them are dirty again. */
+  release(written?: boolean): void;
+  /** After that, and before the next freeze: frees the memory of some more deleted entries, for about a millisecond. True if there are more. */
+  freeDeleted(): boolean;
+}
+
+/** Deliberate bugs: tables that are forgotten. */
+const forgotten: Readonly<Partial<Record<CounterMutation, (state: State) => StateTable>>> = {
+  "snapshot-without-idempotency": (state) => state.idempotency,
+  "snapshot-without-sessions": (state) => state.sessions,
+  "snapshot-without-holds": (state) => state.holds,
+  "snapshot-without-tokens": (state) => state.fencingTokens,
+  "snapshot-without-reservations": (state) => state.branches,
+  "snapshot-without-rules": (state) => state.counters.rules,
+  "snapshot-without-scripts": (state) => state.scripts,
+};
+
+function storedTables(state: State): readonly StateTable[] {
+  const omitted = state.mutation === undefined ? undefined : forgotten[state.mutation]?.(state);
+  return omitted === undefined ? state.tables : state.tables.filter((table) => table !== omitted);
+}
+
+function trackersOf(state: State): readonly ChangeTracker[] {
+  return storedTables(state).map(({ entries }) => entries.tracker);
+}
+
+export function dirtyCountOf(state: State): number {
+  let count = 0;
+  for (const tracker of trackersOf(state)) count += tracker.dirtyCount;
+  return count;
+}
+
+/** A million keys may have expired, or left in a split. */
+const freedPerSlice = 2_000;
+
+export class FrozenSet implements FrozenChanges {
+  readonly position: Lsn;
+  readonly total: number;
+  readonly #trackers: readonly ChangeTracker[];
+  #meta: StoreEntry | undefined;
+  readonly #released: () => void;
+  #exhausted = false;
+  #isReleased = false;
+  #hasDeleted = false;
+
+  constructor(state: State, position: Lsn, released: () => void) {
+    this.position = position;
+    this.#released = released;
+    this.#trackers = trackersOf(state);
+    this.#meta = metaEntry(state, position);
+    this.total = this.#trackers.reduce((total, tracker) => total + tracker.freeze(), 1);
+  }
+
+  next(count: number, sink: ChangeSink): boolean {
+    invariant(!this.#isReleased, "frozen changes used after their release");
+    let left = count;
+    if (left > 0 && this.#meta !== undefined) {
+      sink.put(this.#meta.key, this.#meta.value);
+      this.#meta = undefined;
+      left--;
+    }
+    for (const tracker of this.#trackers) {
+      if (left === 0) return true;
+      left = tracker.writeFrozen(left, sink);
+    }
+    this.#exhausted = left > 0;
+    return !this.#exhausted;
+  }
+
+  release(written: boolean = true): void {
+    invariant(!this.#isReleased, "frozen changes released twice");
+    this.#isReleased = true;
+    for (const tracker of this.#trackers) tracker.release(written && this.#exhausted);
+    this.#released();
+    this.#hasDeleted = true;
+    this.freeDeleted();
+  }
+
+  freeDeleted(): boolean {
+    if (!this.#hasDeleted) return false;
+    let left = freedPerSlice;
+    for (const tracker of this.#trackers) left = tracker.buryDeleted(left);
+    this.#hasDeleted = left === 0;
+    return this.#hasDeleted;
+  }
+}
+
+/** All entries in the order of their keys. */
+export function snapshotEntries(state: State, position: Lsn): readonly StoreEntry[] {
+  state.holds.lostNames.sweep(Infinity);
+  const snapshot = [metaEntry(state, position)];
+  for (const { entries } of storedTables(state)) {
+    for (let id = 0; id < entries.idLimit; id++) {
+      if (entries.isPresent(id)) snapshot.push({ key: entries.storeKey(id), value: entries.storeValue(id) });
+    }
+  }
+  return snapshot.sort((left, right) => compareBytes(left.key, right.key));
+}
+
+/** Adds an entry to the state. Returns the position if it is the meta entry. */
+export function loadEntry(state: State, reader: ByteReader, key: Uint8Array, value: Uint8Array): Lsn | undefined {
+  try {
+    reader.reset(value);
+    const position = loadByPrefix(state, reader, key);
+    if (reader.remaining !== 0) throw new DecodeError(`${reader.remaining} bytes too many`);
+    return position;
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    const name = Array.from(key, (byte) => byte.toString(16).padStart(2, "0")).join("");
+    throw new QuipuError("STORE_CORRUPT", `entry ${name} of the state store: ${error.message}`, { cause: error });
+  }
+}
+
+function loadByPrefix(state: State, reader: ByteReader, key: Uint8Array): Lsn | undefined {
+  if (key.length < storeKeyHeadBytes) throw new DecodeError("key too short");
+  const slot = storeKeySlot(key);
+  if (slot >= slotCount) throw new DecodeError(`no slot ${slot}`);
+  if (key[0] === metaPrefix) return loadMeta(state, reader);
+  const table = state.tables.find(({ prefix }) => prefix === key[0]);
+  if (table === undefined) throw new DecodeError(`unknown prefix ${key[0]}`);
+  table.load(slot, key, reader);
+  return undefined;
+}
+
+export function beginLoad(state: State): void {
+  for (const tracker of trackersOf(state)) tracker.beginLoad();
+}
+
+/** `inStore`: the entries come from this machine's own store, so none has to be written. */
+export function finishLoad(state: State, inStore: boolean): void {
+  try {
+    for (const table of state.tables) table.finishLoad?.(needsOfBytes);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    throw new QuipuError("STORE_CORRUPT", `transactions in the state store: ${error.message}`, { cause: error });
+  }
+  for (const tracker of trackersOf(state)) tracker.endLoad(inStore);
+  // The clock is not stored. It is never behind log time, and reads need it before the next record.
+  state.clockMs = Math.max(state.clockMs, state.logTimeMs);
+}
+
+/** True while loaded entries wait to be hashed, or departed ones to be swept. */
+export function hasBacklog(state: State): boolean {
+  return trackersOf(state).some((tracker) => tracker.hasBacklog);
+}
+
+/** Does as much of that as hashing `count` entries takes. */
+export function workOffBacklog(state: State, count: number): void {
+  let left = count;
+  for (const tracker of trackersOf(state)) left = tracker.workOffBacklog(left);
+}
+
+/** Hashes up to `count` changed entries. */
+export function hashChanges(state: State, count: number): void {
+  let left = count;
+  for (const tracker of trackersOf(state)) left = tracker.hashChanges(left);
+}
+
+export function hashPendingCountOf(state: State): number {
+  return trackersOf(state).reduce((sum, tracker) => sum + tracker.hashPendingCount, 0);
+}
+
+/** 16 hexadecimal digits over all entries, log time and slots; not over the position. */
+export function stateHashOf(state: State): string {
+  for (const { entries } of state.tables) entries.tracker.hashPending();
+  const total = new HashSum();
+  total.low = state.sum.low;
+  total.high = state.sum.high;
+  const hash = new ContentHash();
+  hash.start(metaPrefix);
+  hashMeta(hash, state);
+  hash.finish();
+  total.add(hash);
+  return total.text();
+}

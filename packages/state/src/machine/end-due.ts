@@ -1,0 +1,68 @@
+/** Ends entries whose time has come, at the start of each record: all replicas do it at the same place. */
+import { isLeftoverDatabase } from "../common/field-name.ts";
+import type { Ending } from "../storage/state-table.ts";
+import type { State } from "../tables/state.ts";
+import { applyFinish } from "../transactions/finish.ts";
+
+/**
+ * The earliest first, whatever table they are in, and at most `expiriesPerRecordMax`, so that no record takes long (decision 0006). The
+ * others stay due, and so the replica writes the next tick at once.
+ *
+ * Entries that stay do not count: a replica that has just loaded its state meets them again, and has to end the same ones as the others.
+ */
+export function endDue(state: State): void {
+  if (state.mutation === "participant-aborts-alone") abortOverdueBranches(state);
+  for (let left = state.limits.expiriesPerRecordMax; left > 0;) {
+    const { expiry, table } = earliest(state.endings);
+    if (expiry.nextMs > state.logTimeMs) return;
+    const { stayed } = state;
+    table.end(expiry.nextId, state);
+    if (state.stayed === stayed) left--;
+  }
+}
+
+/**
+ * At the end of a record: removes fields of hashes that it has deleted, so that only large ones need further records. Leftovers are due before
+ * all other entries.
+ */
+export function endLeftovers(state: State): void {
+  const { counters } = state;
+  for (let left = state.limits.expiriesPerRecordMax; left > 0 && counters.expiry.nextMs <= 0;) {
+    const id = counters.expiry.nextId;
+    // Departed entries do not count, as in endDue.
+    if (counters.isPresent(id)) {
+      if (!isLeftoverDatabase(counters.database(id))) break;
+      left--;
+    }
+    counters.end(id, state);
+  }
+  state.noteOverdue();
+}
+
+function earliest(endings: readonly Ending[]): Ending {
+  let first = endings[0] as Ending;
+  for (const ending of endings) if (ending.expiry.nextMs < first.expiry.nextMs) first = ending;
+  return first;
+}
+
+/** When the replica has to write a record, so that log time moves on and something ends. Infinity: nothing will end. */
+export function nextTickMs(state: State): number {
+  let next = Infinity;
+  for (const { expiry, table } of state.endings) next = Math.min(next, expiry.nextMs + (table.tickDelayMs ?? 0));
+  return next;
+}
+
+/** Deliberate bug. */
+function abortOverdueBranches(state: State): void {
+  for (const { head, state: decided } of [...state.branches.all()]) {
+    const { transaction, deadlineMs } = head;
+    if (decided !== "prepared" || deadlineMs >= state.logTimeMs) continue;
+    applyFinish(state, { type: "finish", transaction, deadlineMs, commit: false, decidedAtMs: 0 });
+  }
+}
+
+/** Deliberate bug: a read removes what is due by now. */
+export function removeDueKeys(state: State): void {
+  const { counters } = state;
+  while (counters.expiry.nextMs <= state.logTimeMs) counters.end(counters.expiry.nextId, state);
+}

@@ -1,0 +1,593 @@
+/**
+ * The replicated state machine: applies records and returns outcomes. It is deterministic and accepts any bytes, so
+ * every replica comes to the same state and the same outcomes.
+ *
+ * The node that wrote a record applies it command by command, so that it can answer each caller: beginRecord, applyNext
+ * until remainingCommands is 0, endRecord. Replay uses apply.
+ *
+ * An exception in any of them is a bug. It comes as an {@link ApplyFailure}, and the machine applies and stores nothing
+ * after it.
+ */
+import { ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
+import { applyEncodedRun } from "../access/apply-run.ts";
+import { removeOverdueOfRun } from "../access/overdue.ts";
+import { ApplyFailure, type FailedWork } from "../apply/apply-failure.ts";
+import { applyEncodedOnce } from "../apply/apply-once.ts";
+import { applySession } from "../apply/apply-session.ts";
+import { applyTransaction } from "../apply/apply-transaction.ts";
+import { featureLevelMax as versionsFeatureLevelMax } from "../common/feature-level.ts";
+import { firstFieldDatabase } from "../common/field-name.ts";
+import { defaultLimits, type MachineLimits } from "../common/limits.ts";
+import type { CounterMutation } from "../common/mutation.ts";
+import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
+import { failure, isZero, nil } from "../common/outcomes.ts";
+import { readRecordId, RecordHeader } from "../common/record-header.ts";
+import type { LinePlace, Resumed } from "../common/resumed.ts";
+import { opcodeRun, readRun } from "../common/run-layout.ts";
+import type { AwaitLock } from "../operations/await-lock.ts";
+import { applyOperation } from "../operations/operations.ts";
+import { readStep } from "../record/codec-steps.ts";
+import { readCommand } from "../record/codec.ts";
+import { type Command, operationsOf, type SessionCommand } from "../record/command.ts";
+import { opcodes } from "../record/opcodes.ts";
+import { exhaustedOfSender, readUsers } from "../record/record-users.ts";
+import { commandOf, readSent } from "../record/sent-commands.ts";
+import type { TransactionStep } from "../record/step-commands.ts";
+import { StateScriptRunner } from "../scripts/script-runner.ts";
+import { applySplit } from "../split/apply-split.ts";
+import { Division, SplitPreparation } from "../split/division.ts";
+import type { Waiting } from "../storage/claims.ts";
+import { Lookahead } from "../tables/counters/lookahead.ts";
+import type { Admission } from "../tables/sessions/writers.ts";
+import { State } from "../tables/state.ts";
+import type { StepAnswer } from "../tables/transactions/answers.ts";
+import { encodeStepAnswer } from "../tables/transactions/codec-answer.ts";
+import { applyStep } from "../transactions/apply-step.ts";
+import { needsNow } from "../transactions/needs.ts";
+import { isAddFree, mustStillWait, Stall, stallOf, stallOfRun, standInLine } from "../transactions/stall.ts";
+import { CrossingWatch } from "../watch/crossing-watch.ts";
+import { KeyWatch, type KeyWatcher } from "../watch/key-watch.ts";
+import {
+  beginLoad,
+  dirtyCountOf,
+  finishLoad,
+  type FrozenChanges,
+  FrozenSet,
+  hasBacklog,
+  workOffBacklog,
+  loadEntry,
+  snapshotEntries,
+  type StoreEntry,
+} from "./checkpoint.ts";
+import { timeBroughtBy } from "./cut.ts";
+import { endDue, endLeftovers } from "./end-due.ts";
+import { MachineView } from "./machine-view.ts";
+
+/** Results of applyNext, which say where the outcome is. */
+export const commandWasRun = 0;
+export const commandHasOutcome = 1;
+/**
+ * The command waits for a transaction or a lock. Its outcome comes with a later record, from {@link CounterMachine.resumeNext}.
+ */
+export const commandWaits = 2;
+
+/** More than any lock can have had since a backup: a thousand in a second, for thirty years. */
+const tokensSkippedMin = 1_000_000_000_000;
+/** A date that is centuries ahead must not use up the tokens. */
+const tokensSkippedMax = 4 * tokensSkippedMin;
+
+/** What the machine does before the first command of a record, and after the last one. */
+const endingWork = "the removal of expired entries";
+
+/** Must be equal on all replicas, because limits decide outcomes. */
+export interface MachineOptions extends Partial<MachineLimits> {
+  /** Seed of the hash tables, which clients do not know. It influences only speed. */
+  readonly seed?: number;
+  /** The highest feature level that this machine understands. Tests set it to act as other versions. */
+  readonly featureLevelMax?: number;
+  /** Tests only. */
+  readonly mutation?: CounterMutation;
+  /** Tests only: called with each command that has just been applied, so that it can throw like a bug. */
+  readonly failpoint?: (command: Command) => void;
+}
+
+export class CounterMachine extends MachineView {
+  readonly #options: MachineOptions;
+  readonly featureLevelMax: number;
+  readonly #reader = new ByteReader();
+  readonly #header = new RecordHeader();
+  #remaining = 0;
+  #inRecord = false;
+  readonly #lookahead = new Lookahead();
+  /** Number of next commands that the lookahead has seen. Infinity: it does not look. */
+  #looked = 0;
+  #looksAhead = true;
+  /** A command could not be read, so it is unknown where the next ones begin. */
+  #broken = false;
+  #appliedLsn = 0 as Lsn;
+  #frozen: FrozenSet | undefined;
+  #loadedEntries = 0;
+  #metaLoaded = false;
+  readonly run: RunOutcome = new RunOutcome();
+  #outcome: OutcomeValue = nil;
+  /** The answer to a step. It becomes an outcome only when asked for, because most replicas do not need it. */
+  #answer: StepAnswer | undefined;
+  #preparation: SplitPreparation<CounterMachine> | undefined;
+  #division: Division<CounterMachine> | undefined;
+  readonly #scriptRunner: StateScriptRunner;
+  /** Undefined while no key is watched. */
+  #watch: KeyWatch | undefined;
+  readonly #crossings: CrossingWatch;
+  readonly #failpoint: MachineOptions["failpoint"];
+  #failure: ApplyFailure | undefined;
+  /** {@link State.exhausted} for each command of the record. Undefined: 0 for all. */
+  #exhausted: readonly number[] | undefined;
+
+  constructor(options: MachineOptions = {}) {
+    const { seed = 0, mutation, failpoint, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
+    super(new State({ ...defaultLimits, ...limits }, seed, mutation));
+    this.#options = options;
+    this.#failpoint = failpoint;
+    this.#crossings = new CrossingWatch(this.state);
+    this.#scriptRunner = new StateScriptRunner(this.state);
+    this.state.scripts.runner = this.#scriptRunner;
+    this.featureLevelMax = featureLevelMax;
+  }
+
+  /**
+   * The outcome of the last command, if applyNext returned `commandHasOutcome`. Valid until the next command is
+   * applied.
+   */
+  get outcome(): OutcomeValue {
+    try {
+      if (this.#answer !== undefined) this.#tell(encodeStepAnswer(this.#answer));
+    } catch (error) {
+      throw this.failed("the answer to a step of a transaction", error);
+    }
+    return this.#outcome;
+  }
+
+  #tell(outcome: OutcomeValue): typeof commandHasOutcome {
+    this.#outcome = outcome;
+    this.#answer = undefined;
+    return commandHasOutcome;
+  }
+
+  /** Set once applying has thrown. The state is half changed then: do not show it to clients. */
+  get failure(): ApplyFailure | undefined {
+    return this.#failure;
+  }
+
+  /** Notes an exception in `work`, and returns the error to throw. */
+  failed(work: FailedWork, cause: unknown): ApplyFailure {
+    // The record never ends, so no other one begins, and no snapshot or checkpoint is made.
+    this.#inRecord = true;
+    this.#remaining = 0;
+    return (this.#failure ??= new ApplyFailure(this.#appliedLsn, work, cause));
+  }
+
+  #commandFailed(place: LinePlace, bytes: Uint8Array, cause: unknown): ApplyFailure {
+    try {
+      return this.failed({ place, command: commandOf(bytes) }, cause);
+    } catch {
+      // Without its end, the next commands cannot be found either.
+      return this.failed("a command that cannot be read", cause);
+    }
+  }
+
+  get remainingCommands(): number {
+    return this.#remaining;
+  }
+
+  /** The last record seen, whether it was applied, a duplicate or void. */
+  get appliedLsn(): Lsn {
+    return this.#appliedLsn;
+  }
+
+  /**
+   * Begins a record. "duplicate": the record was applied before. "void": a number is missing before it, its writer has
+   * a newer incarnation, its header is not understood, or the shard was split since its commands were sent here. Both
+   * change nothing. After "apply", log time has moved,
+   * entries that are due have ended, and applyNext follows.
+   */
+  beginRecord(position: Lsn, record: Uint8Array): Admission {
+    invariant(!this.#inRecord, `record ${position} begins inside another`);
+    invariant(this.state.split === undefined, `record ${position} begins before the state is divided`);
+    invariant(position > this.#appliedLsn, `position went back: ${this.#appliedLsn} -> ${position}`);
+    this.#appliedLsn = position;
+    try {
+      return this.#begin(position, record);
+    } catch (error) {
+      throw this.failed(endingWork, error);
+    }
+  }
+
+  #begin(position: Lsn, record: Uint8Array): Admission {
+    this.#reader.reset(record);
+    if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
+    const state = this.state;
+    // Before its number is looked at, which its writer gives to another record then.
+    const isVoid = this.#header.epoch !== state.epoch && state.mutation !== "older-epoch-applied";
+    if (isVoid) return "void";
+    const admission = state.writers.admit(this.#header);
+    if (admission !== "apply") return admission;
+    state.lsn = position;
+    state.index = 0;
+    this.#crossings.beginRecord();
+    this.#watch?.beginRecord(record);
+    if (this.#header.featureLevel > state.featureLevel) state.featureLevel = this.#header.featureLevel;
+    if (this.#header.stampMs > state.logTimeMs) state.logTimeMs = this.#header.stampMs;
+    state.clockMs = Math.max(state.logTimeMs, this.#header.clockMs);
+    state.clockLagMs = this.#header.clockMs === 0 ? 0 : state.clockMs - this.#header.clockMs;
+    if (state.line.ended.length > 0) state.line.ended = [];
+    state.exhausted = 0;
+    this.#exhausted = this.#header.hasExhausted ? this.#readExhausted() : undefined;
+    endDue(state);
+    state.noteOverdue();
+    this.#remaining = this.#header.commandCount;
+    this.#inRecord = true;
+    this.#broken = false;
+    this.#looked = this.#looksAhead ? 0 : Infinity;
+    return "apply";
+  }
+
+  #readExhausted(): readonly number[] {
+    const { source, end } = this.#reader;
+    const { usersBytes, commandCount } = this.#header;
+    return readUsers(source.subarray(end, end + usersBytes), commandCount).map(exhaustedOfSender);
+  }
+
+  /** Applies the next command: {@link commandWasRun}, {@link commandHasOutcome} or {@link commandWaits}. */
+  applyNext(): 0 | 1 | 2 {
+    invariant(this.#remaining > 0, "no command left in the record");
+    this.#remaining--;
+    if (this.#exhausted !== undefined) this.state.exhausted = this.#exhausted[this.#commandIndex] ?? 0;
+    if (!this.#broken) {
+      const { source, position, end } = this.#reader;
+      try {
+        if (this.#looked === 0) this.#looked = this.state.counters.look(this.#lookahead, source, position, end);
+        this.#looked--;
+        const hash = this.#lookahead.takeHash();
+        if (this.#header.voided.length === 0 && this.#failpoint === undefined) return this.#applyEncoded(hash);
+        return this.#applyUnlessVoided({ lsn: this.#appliedLsn, command: this.#commandIndex }, hash);
+      } catch (error) {
+        if (!(error instanceof DecodeError)) {
+          const place = { lsn: this.#appliedLsn, command: this.#commandIndex };
+          throw this.#commandFailed(place, source.subarray(position, end), error);
+        }
+        this.#broken = true;
+        this.#lookahead.forget();
+      }
+    }
+    this.state.index++;
+    return this.#tell(failure("INVALID_ARGUMENT"));
+  }
+
+  /**
+   * Instead of applyNext, on a machine that follows only some slots: leaves out the next commands, which end at `end` and have
+   * `indexes` operations. All of their keys are in other slots. Of a batch, the session remembers that it was there.
+   */
+  pass(end: number, commands: number, indexes: number, batch?: SessionCommand): void {
+    invariant(commands <= this.#remaining, `${commands} commands passed, ${this.#remaining} left in the record`);
+    this.#remaining -= commands;
+    // Few commands are applied, so it is not worth looking at the next ones.
+    this.#looksAhead = false;
+    this.#lookahead.forget();
+    this.#looked = Infinity;
+    if (batch !== undefined) applySession(this.state, { ...batch, operations: [] });
+    this.#reader.reset(this.#reader.source, end, this.#reader.end);
+    this.state.index += indexes;
+  }
+
+  #applyUnlessVoided(place: LinePlace, hash: number | undefined): 0 | 1 | 2 {
+    if (this.#header.voided.some(({ lsn, command }) => lsn === place.lsn && command === place.command)) {
+      return this.#skipVoided();
+    }
+    const { source, position, end } = this.#reader;
+    const result = this.#applyEncoded(hash);
+    if (result !== commandWaits) this.#failpoint?.(commandOf(source.subarray(position, end)));
+    return result;
+  }
+
+  /** The command takes its indexes, so that a history that passes over it counts the same. */
+  #skipVoided(): 0 | 1 {
+    const reader = this.#reader;
+    if (reader.source[reader.position] !== opcodeRun) {
+      this.state.index += operationsOf(readSent(reader)).length;
+      return this.#tell(failure("INTERNAL"));
+    }
+    reader.u8();
+    const { count, delta } = readRun(reader);
+    this.state.index += count;
+    Object.assign(this.run, { count, delta, admitted: 0, first: 0, rejection: "INTERNAL", detail: undefined });
+    return commandWasRun;
+  }
+
+  #applyEncoded(hash: number | undefined): 0 | 1 | 2 {
+    const reader = this.#reader;
+    const state = this.state;
+    state.outcomeBytesLeft = state.limits.outcomeBytesMax;
+    state.budget.begin();
+    const start = reader.position;
+    const opcode = reader.u8();
+    // If no transaction claims the key, commands have no other cost for transactions than this line.
+    // The hash is that of a field; its hash may be claimed too.
+    const isContended =
+      state.claims.size > 0 &&
+      (state.claims.mayConcern(hash) || (reader.source[start + 1] as number) >= firstFieldDatabase) &&
+      state.line.running === undefined;
+    if (opcode === opcodeRun) {
+      const stall = isContended ? stallOfRun(state, reader, hash) : undefined;
+      if (stall !== undefined) return this.#wait(stall, start, null);
+      if (state.hasOverdue) removeOverdueOfRun(state, reader);
+      applyEncodedRun(state, reader, this.run, hash);
+      return commandWasRun;
+    }
+    if (opcode === opcodes.once && (!isContended || isAddFree(state, reader)))
+      return this.#tell(applyEncodedOnce(state, reader));
+    const step = readStep(reader, opcode);
+    if (step !== undefined) {
+      const answer = applyStep(state, step);
+      if (answer instanceof Stall) return this.#wait(answer, start, step);
+      this.#answer = answer;
+      return commandHasOutcome;
+    }
+    reader.reset(reader.source, start, reader.end);
+    return this.#applyCommand(readCommand(reader) as Exclude<Command, TransactionStep>, isContended, start);
+  }
+
+  #applyCommand(command: Exclude<Command, TransactionStep>, isContended: boolean, start: number): 0 | 1 | 2 {
+    const state = this.state;
+    if (command.type === "split") return this.#tell(applySplit(state, command, this.#header.commandCount === 1));
+    const stall = isContended ? stallOf(state, needsNow(state, command)) : undefined;
+    if (stall !== undefined) return this.#wait(stall, start, null);
+    if (command.type === "once") {
+      const reader = this.#reader;
+      reader.reset(reader.source, start + 1, reader.end);
+      return this.#tell(applyEncodedOnce(state, reader));
+    }
+    if (command.type === "session") return this.#tell(applySession(state, command));
+    if (command.type === "transaction") return this.#tell(applyTransaction(state, command));
+    if (command.type === "awaitLock") return this.#awaitLock(command);
+    return this.#tell(applyOperation(state, command));
+  }
+
+  #awaitLock(command: AwaitLock): 1 | 2 {
+    const state = this.state;
+    const outcome = applyOperation(state, command);
+    const lock = isZero(outcome) ? state.locks.find(command) : undefined;
+    const waiter = lock?.waiters.find(({ token }) => token === command.token);
+    // A command that has waited for a transaction gets its outcome now, and the client's node asks again.
+    if (lock === undefined || waiter === undefined || state.line.running !== undefined) return this.#tell(outcome);
+    state.locks.answerLater(lock, waiter, { lsn: state.lsn, command: this.#commandIndex }, state);
+    return commandWaits;
+  }
+
+  /** Index in the record of the command that was just read. */
+  get #commandIndex(): number {
+    return this.#header.commandCount - this.#remaining - 1;
+  }
+
+  /** Puts the command that was just read in line, if there is room. */
+  #wait(stall: Stall, start: number, step: TransactionStep | null): 1 | 2 {
+    const reader = this.#reader;
+    if (standInLine(this.state, stall, this.#commandIndex, reader.source.slice(start, reader.position), step))
+      return commandWaits;
+    return this.#tell(failure("OVERLOADED"));
+  }
+
+  #run(waiting: Waiting): Resumed {
+    const { line } = this.state;
+    const { lsn, command, bytes, exhausted } = waiting.fields;
+    this.state.exhausted = this.state.mutation === "waiting-command-loses-limits" ? 0 : exhausted;
+    line.running = waiting;
+    this.#reader.reset(bytes);
+    let result: 0 | 1 | 2;
+    try {
+      result = this.#applyUnlessVoided({ lsn, command }, undefined);
+      invariant(result !== commandWaits, `command ${lsn}/${command} waits again`);
+    } catch (error) {
+      throw this.#commandFailed({ lsn, command }, bytes, error);
+    }
+    line.running = undefined;
+    this.state.exhausted = 0;
+    line.leave(waiting);
+    return result === commandHasOutcome
+      ? { lsn, command, type: "outcome", outcome: this.outcome }
+      : { lsn, command, type: "run", run: this.run };
+  }
+
+  /**
+   * After the last command of a record: runs the next waiting command that may run, and returns its outcome. Undefined:
+   * there is none. The caller can read the state between them; endRecord runs the others.
+   */
+  resumeNext(): Resumed | undefined {
+    invariant(this.#inRecord && this.#remaining === 0, `resumed with ${this.#remaining} commands left`);
+    try {
+      return this.#resumeNext();
+    } catch (error) {
+      throw this.failed("the line of commands that wait for transactions", error);
+    }
+  }
+
+  #resumeNext(): Resumed | undefined {
+    const { line } = this.state;
+    this.state.exhausted = 0;
+    const ended = line.ended.pop();
+    if (ended !== undefined) return ended;
+    for (let waiting = line.nextCandidate(); waiting !== undefined; waiting = line.nextCandidate()) {
+      if (line.mayRun(waiting) && !mustStillWait(this.state, waiting)) return this.#run(waiting);
+    }
+    return undefined;
+  }
+
+  endRecord(): void {
+    invariant(this.#inRecord && this.#remaining === 0, `record ended with ${this.#remaining} commands left`);
+    if (this.#failure !== undefined) throw this.#failure;
+    try {
+      if (this.state.line.hasCandidates) while (this.resumeNext() !== undefined);
+      if (this.state.counters.fields.leftovers > 0) endLeftovers(this.state);
+      this.#inRecord = false;
+      this.#crossings.endRecord();
+      this.#watch?.endRecord();
+    } catch (error) {
+      throw this.failed(endingWork, error);
+    }
+  }
+
+  /** Tells `watcher` of changes from the next record on, in place of an earlier one. Undefined: no more. */
+  watch(watcher: KeyWatcher | undefined): void {
+    if (this.#failure !== undefined) return;
+    invariant(!this.#inRecord, "keys are watched from the middle of a record on");
+    this.#watch?.close();
+    this.#watch = watcher && new KeyWatch(this.state, this.#scriptRunner, watcher);
+  }
+
+  /**
+   * Before a split that will take these slots away: copies about `count` entries to the new shard, so that the split is a short pause. It
+   * changes nothing that a command sees. True: there are more. Later records make new work; the division does what is left.
+   */
+  prepareSplit(leaving: SlotSet, count: number): boolean {
+    invariant(!this.#inRecord && this.state.split === undefined, "a split is prepared inside a record, or a split");
+    return this.#preparationOf(leaving).next(count);
+  }
+
+  #preparationOf(leaving: SlotSet): SplitPreparation<CounterMachine> {
+    if (this.#preparation?.leaving.equals(leaving) === true) return this.#preparation;
+    this.#preparation?.close();
+    const child = new CounterMachine(this.#options);
+    this.#preparation = new SplitPreparation(this.state, leaving, child, child.state);
+    return this.#preparation;
+  }
+
+  /**
+   * After a record that has split the shard: divides the state, and makes that of the new shard. No record can be applied
+   * before it is complete.
+   */
+  get division(): Division<CounterMachine> | undefined {
+    const { split } = this.state;
+    if (this.#division?.split !== split) this.#division = undefined;
+    if (split !== undefined && !this.#inRecord && this.#division === undefined) {
+      try {
+        this.#division = new Division(this.state, split, this.#preparationOf(split.leaving));
+      } catch (error) {
+        throw this.failed("the split of the shard", error);
+      }
+      this.#preparation = undefined;
+    }
+    return this.#division;
+  }
+
+  /** Applies a whole record, without outcomes. */
+  apply(position: Lsn, record: Uint8Array): Admission {
+    const admission = this.beginRecord(position, record);
+    if (admission !== "apply") return admission;
+    while (this.#remaining > 0) this.applyNext();
+    this.endRecord();
+    return admission;
+  }
+
+  /**
+   * Applies those commands of a record that are not later in log time than `untilMs`. False: it has later ones, or is later
+   * itself. Then nothing after it may be applied.
+   */
+  applyUntil(position: Lsn, record: Uint8Array, untilMs: number): boolean {
+    const id = readRecordId(record, this.featureLevelMax);
+    const isLater = id !== undefined && id.stampMs > untilMs && id.epoch === this.epoch;
+    if (isLater && this.state.writers.expects(id)) return false;
+    if (this.beginRecord(position, record) !== "apply") return true;
+    while (this.#remaining > 0 && timeBroughtBy(this.#reader) <= untilMs) this.applyNext();
+    const isWhole = this.#remaining === 0;
+    this.#remaining = 0;
+    this.endRecord();
+    return isWhole;
+  }
+
+  /**
+   * Moves the ends of idempotency keys and holds: the cell did not run for this time, so nobody could repeat a request or settle a
+   * hold (decision 0045).
+   */
+  postponeEnds(byMs: number): void {
+    invariant(!this.#inRecord && byMs >= 0, `ends move by ${byMs} ms`);
+    this.state.idempotency.postpone(byMs);
+    this.state.holds.postpone(byMs);
+  }
+
+  /**
+   * Forgets all locks and skips fencing tokens: others may have held the locks after the moment to which the state was restored
+   * (decision 0049). New tokens are far above `highestToken`, the highest that any cell is known to have given out. The skip is the date `nowMs`:
+   * so a second restore stays ahead of a first one of which nothing is known, unless that gave out more than a token per ms in one slot.
+   */
+  forgetLocks(highestToken: number = 0, nowMs: number = 0): void {
+    invariant(!this.#inRecord, "locks forgotten inside a record");
+    const { locks, fencingTokens } = this.state;
+    for (let id = 0; id < locks.entries.idLimit; id++) if (locks.entries.isPresent(id)) locks.drop(id);
+    const skipped = Math.min(Math.max(Math.floor(nowMs), tokensSkippedMin), tokensSkippedMax);
+    if (this.state.mutation !== "restore-repeats-tokens") fencingTokens.skip(highestToken, skipped);
+  }
+
+  /** The highest fencing token of any lock; 0: there was none. */
+  get highestToken(): number {
+    return this.state.fencingTokens.highestOfAll;
+  }
+
+  /** All entries in key order. */
+  snapshot(): readonly StoreEntry[] {
+    invariant(!this.#inRecord && this.state.split === undefined, "snapshot inside a record");
+    return snapshotEntries(this.state, this.#appliedLsn);
+  }
+
+  /**
+   * Adds one entry of a snapshot or of the state store, in any order. The machine must not have applied a record.
+   * Throws QuipuError STORE_CORRUPT if the entry cannot be decoded.
+   */
+  loadEntry(key: Uint8Array, value: Uint8Array): void {
+    if (this.#loadedEntries === 0) beginLoad(this.state);
+    const position = loadEntry(this.state, this.#reader, key, value);
+    this.#loadedEntries++;
+    if (position === undefined) return;
+    if (this.state.featureLevel > this.featureLevelMax) {
+      const levels = `level ${this.state.featureLevel}, this version knows ${this.featureLevelMax}`;
+      throw new QuipuError("VERSION_TOO_OLD", `the state was written at feature ${levels}`);
+    }
+    this.#appliedLsn = position;
+    this.state.lsn = position;
+    this.#metaLoaded = true;
+  }
+
+  /** `from`: "store" if the entries come from this machine's own state store, so that none has to be written there. */
+  finishLoad(from: "store" | "snapshot" = "store"): void {
+    if (this.#loadedEntries > 0 && !this.#metaLoaded) {
+      throw new QuipuError("STORE_CORRUPT", `${this.#loadedEntries} entries, but none that says at which position`);
+    }
+    if (this.#loadedEntries > 0) finishLoad(this.state, from === "store");
+    this.state.counters.removals.recent.since = this.#appliedLsn;
+    this.state.noteOverdue();
+  }
+
+  /** True for some time after a load, a split or a large flush: a state hash or a freeze would then take time in proportion to the entries. */
+  get hasBacklog(): boolean {
+    return hasBacklog(this.state);
+  }
+
+  /** Does as much of that as hashing `count` entries takes (about 0.1 µs each). Call it from time to time while there is a backlog. */
+  workOffBacklog(count: number): void {
+    workOffBacklog(this.state, count);
+  }
+
+  /** Entries changed since the last freeze; an upper bound. */
+  get dirtyCount(): number {
+    return dirtyCountOf(this.state);
+  }
+
+  /** Freezes the entries that have changed since the last freeze. Release it before the next one. */
+  freezeChanges(): FrozenChanges {
+    invariant(!this.#inRecord && this.state.split === undefined, "frozen inside a record");
+    invariant(this.#frozen === undefined, "frozen twice");
+    this.#frozen = new FrozenSet(this.state, this.#appliedLsn, () => {
+      this.#frozen = undefined;
+    });
+    return this.#frozen;
+  }
+}

@@ -1,0 +1,40 @@
+/**
+ * Asks whether a request in line has got its lock. integer 1: it holds the lock | integer 0: it waits | nil: neither; its time in line or
+ * its lease is over.
+ *
+ * As a command of its own it is answered when the lock comes, or after a short time with 0 (see {@link MachineLimits.lockAnswerMs}). Then
+ * the client's node asks again. So a node that fails leaves no waiters behind.
+ */
+import { holderOf, lockOfCommand } from "../access/present-lock.ts";
+import type { KeyName } from "../common/keys.ts";
+import { nil, one, zero } from "../common/outcomes.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+export interface AwaitLock extends KeyName {
+  readonly type: "awaitLock";
+  readonly token: number;
+}
+
+export const awaitLock: WriteKind<AwaitLock> = {
+  type: "awaitLock",
+  opcode: 53,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writer.varint(operation.token);
+  },
+  read(reader) {
+    const name = readName(reader);
+    return { type: "awaitLock", ...name, token: reader.varint() };
+  },
+  apply(state, operation) {
+    const lock = lockOfCommand(state, operation);
+    if (holderOf(lock, operation.token) !== undefined) return one;
+    return lock?.waiters.some(({ token }) => token === operation.token) === true ? zero : nil;
+  },
+};

@@ -1,0 +1,132 @@
+/**
+ * Q.BOUND: sets, keeps or clears each end. array [min | nil, max | nil], as they hold then | error BOUND_EXCLUDES_VALUE
+ * unless force, NOT_PERMITTED past the rule with `withinRule`. A bound is an exception from the rule for this counter, until it is deleted. Creates the key with value 0
+ * if there is an exception.
+ */
+import { type ByteReader, type ByteWriter, DecodeError, type Int64, int64Compare } from "@quipu/core";
+import { effectiveBound, goesPast } from "../access/bounds.ts";
+import { ensureCounter } from "../access/windows.ts";
+import { type BoundEnd, maximumEnd, minimumEnd, unbounded } from "../common/counter-entry.ts";
+import type { KeyName } from "../common/keys.ts";
+import { array, failure } from "../common/outcomes.ts";
+import type { EffectiveRule } from "../tables/rules/rule-set.ts";
+import { boundsOutcome } from "./describe.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+/** "clear": no bound, also if the rule has one. "rule": what the rule says. */
+type Change = Int64 | "keep" | "clear" | "rule";
+
+export interface Bound extends KeyName {
+  readonly type: "bound";
+  readonly minimum: Change;
+  readonly maximum: Change;
+  readonly force: boolean;
+  /** The user is no admin, so the bounds that it sets may only be narrower than those of the rule. */
+  readonly withinRule?: true;
+}
+
+const isForced = 1;
+const isWithinRule = 2;
+
+export const bound: WriteKind<Bound> = {
+  type: "bound",
+  opcode: 25,
+  level: 1,
+  mode: "write",
+  keys: oneKey,
+  growsOnly: () => true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writeChange(writer, operation.minimum);
+    writeChange(writer, operation.maximum);
+    writer.u8((operation.force ? isForced : 0) | (operation.withinRule === true ? isWithinRule : 0));
+  },
+  read(reader) {
+    const { database, key } = readName(reader);
+    const minimum = readChange(reader);
+    const maximum = readChange(reader);
+    const flags = reader.u8();
+    if (flags > (isForced | isWithinRule)) throw new DecodeError(`unknown flags ${flags} of a bound`);
+    const limited = (flags & isWithinRule) === 0 ? {} : ({ withinRule: true } as const);
+    return { type: "bound", database, key, minimum, maximum, force: (flags & isForced) !== 0, ...limited };
+  },
+  apply(state, operation) {
+    const { counters } = state;
+    const { database, key } = operation;
+    const tooLarge = state.refusalOfLength(key);
+    if (tooLarge !== null) return failure(tooLarge);
+    const found = counters.find(database, key);
+    const value = found < 0 ? 0 : counters.value(found);
+    if (typeof value === "object") return failure("NOT_AN_INTEGER");
+    const rule = counters.rules.find(database, key);
+    const { withinRule } = operation;
+    if (
+      withinRule === true &&
+      (isPast(operation.minimum, rule, minimumEnd) || isPast(operation.maximum, rule, maximumEnd))
+    )
+      return failure("NOT_PERMITTED", { type: "ruledBound", key: key.slice() });
+    const ownMinimum = ownAfter(
+      operation.minimum,
+      found < 0 ? null : counters.ownBound(found, minimumEnd),
+      rule,
+      minimumEnd,
+    );
+    const ownMaximum = ownAfter(
+      operation.maximum,
+      found < 0 ? null : counters.ownBound(found, maximumEnd),
+      rule,
+      maximumEnd,
+    );
+    const minimum = effectiveBound(rule, minimumEnd, ownMinimum);
+    const maximum = effectiveBound(rule, maximumEnd, ownMaximum);
+    const bounds = array(boundsOutcome(minimum, maximum));
+    if (operation.minimum === "keep" && operation.maximum === "keep") return bounds;
+    if (minimum !== null && maximum !== null && int64Compare(minimum, maximum) > 0) return failure("INVALID_ARGUMENT");
+    // What is held must fit too.
+    const place = counters.lookup(database, key, 0, key.length);
+    const lowest = place < 0 ? value : withHeld(value, counters.held.sum(place, minimumEnd));
+    const highest = place < 0 ? value : withHeld(value, counters.held.sum(place, maximumEnd));
+    const isExcluded = (minimum !== null && lowest < minimum) || (maximum !== null && highest > maximum);
+    if (!operation.force && isExcluded) return failure("BOUND_EXCLUDES_VALUE");
+    if (found < 0 && ownMinimum === null && ownMaximum === null) return bounds;
+    if (found < 0 && state.refusalOfStoring(-1, database, key.length, 0) !== null) return failure("OVERLOADED");
+    const id = found >= 0 ? found : ensureCounter(state, database, key);
+    counters.setBound(id, minimumEnd, ownMinimum);
+    counters.setBound(id, maximumEnd, ownMaximum);
+    counters.setVersion(id, state.lsn, state.index);
+    return bounds;
+  },
+};
+
+function withHeld(value: Int64, held: Int64): number | bigint {
+  return held === 0 ? value : BigInt(value) + BigInt(held);
+}
+
+/** True if the counter could leave the bounds of its rule at this end. */
+function isPast(change: Change, rule: EffectiveRule, end: BoundEnd): boolean {
+  if (change === "keep" || change === "rule") return false;
+  return goesPast(change === "clear" ? (unbounded[end] as Int64) : change, rule, end);
+}
+
+/** The counter's own bound after the change. Null: none, so the rule holds. */
+function ownAfter(change: Change, present: Int64 | null, rule: EffectiveRule, end: BoundEnd): Int64 | null {
+  if (change === "keep") return present;
+  if (change === "rule") return null;
+  if (change !== "clear") return change;
+  // Only an exception from a rule is remembered: a later rule holds for this counter, too.
+  return effectiveBound(rule, end, null) === null ? null : (unbounded[end] as Int64);
+}
+
+/** By tag. Undefined: a number follows. */
+const changes = ["keep", "clear", undefined, "rule"] as const;
+
+function writeChange(writer: ByteWriter, change: Change): void {
+  writer.u8(changes.indexOf(typeof change === "string" ? change : undefined));
+  if (typeof change !== "string") writer.int64(change);
+}
+
+function readChange(reader: ByteReader): Change {
+  const tag = reader.u8();
+  if (tag >= changes.length) throw new DecodeError(`unknown bound tag ${tag}`);
+  return changes[tag] ?? reader.int64();
+}

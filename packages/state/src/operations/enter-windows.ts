@@ -1,0 +1,27 @@
+/**
+ * Counters that are older than the windows of their rules (`access/windows.ts`): integer, how many of them are live. Nodes send it, not
+ * clients.
+ */
+import { integer } from "../common/outcomes.ts";
+import { allKeys, type KeyNames, readNames, writeNames, type WriteKind } from "./kind.ts";
+
+export interface EnterWindows extends KeyNames {
+  readonly type: "enterWindows";
+}
+
+export const enterWindows: WriteKind<EnterWindows> = {
+  type: "enterWindows",
+  opcode: 33,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: allKeys,
+  growsOnly: () => true,
+  write: writeNames,
+  read(reader) {
+    const { database, keys } = readNames(reader);
+    return { type: "enterWindows", database, keys };
+  },
+  // They got their windows before this, like the keys of every command.
+  apply: ({ counters }, { database, keys }) => integer(keys.filter((key) => counters.find(database, key) >= 0).length),
+};

@@ -1,0 +1,57 @@
+/** Q.EXTEND: integer, when the hold ends now (Unix time in ms) | error. Never shortens it, so a retry is harmless. */
+import type { KeyName } from "../common/keys.ts";
+import { failure, integer } from "../common/outcomes.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  type MayBeInBatch,
+  spendOnHold,
+  unknownHold,
+} from "../holds/known-hold.ts";
+import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
+import { endIn } from "../tables/holds/hold-ends.ts";
+import { holdOpen } from "../tables/holds/hold.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+/** `key`: the id of the hold. */
+export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
+  readonly type: "extend";
+  /** From now. */
+  readonly lifetimeMs: number;
+}
+
+export const extend: WriteKind<Extend> = {
+  type: "extend",
+  opcode: 43,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writer.int64(operation.lifetimeMs);
+    writeWritable(writer, operation);
+  },
+  read(reader) {
+    const { database, key } = readName(reader);
+    return { type: "extend", database, key, lifetimeMs: reader.safeInteger(), ...readWritable(reader) };
+  },
+  apply(state, operation) {
+    const { database, key, lifetimeMs } = operation;
+    const { holds, limits } = state;
+    const wanted = endIn(lifetimeMs, state);
+    const isValid = lifetimeMs > 0 && lifetimeMs <= limits.holdLifetimeMaxMs && Number.isSafeInteger(wanted.clockMs);
+    if (!isValid) return failure("INVALID_ARGUMENT");
+    const id = findHold(state, database, key);
+    if (id < 0) return unknownHold(key);
+    if (holds.state(id) !== holdOpen) return endedHold(state, id);
+    spendOnHold(state, id);
+    if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
+    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+    holds.extend(id, wanted);
+    return integer(holds.endsAtMs(id));
+  },
+};

@@ -1,0 +1,49 @@
+/**
+ * What the anchor of a hold has answered to the shard of a part: the hold has ended, or will end later. ok, also if the
+ * part has ended meanwhile.
+ */
+import { readFlag, writeFlag } from "../common/codec-fields.ts";
+import type { KeyName } from "../common/keys.ts";
+import { failure, ok } from "../common/outcomes.ts";
+import { endAt } from "../tables/holds/hold-ends.ts";
+import { holdExpired, holdOpen } from "../tables/holds/hold.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+/** `key`: the name of the part. */
+export interface FollowAnchor extends KeyName {
+  readonly type: "followAnchor";
+  readonly isOpen: boolean;
+  /** When to ask again, or when the hold has ended: the part is forgotten together with its anchor. 0: that is forgotten already. */
+  readonly endsAtMs: number;
+}
+
+export const followAnchor: WriteKind<FollowAnchor> = {
+  type: "followAnchor",
+  opcode: 44,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writeFlag(writer, operation.isOpen);
+    writer.varint(operation.endsAtMs);
+  },
+  read(reader) {
+    const { database, key } = readName(reader);
+    return { type: "followAnchor", database, key, isOpen: readFlag(reader), endsAtMs: reader.varint() };
+  },
+  apply(state, { database, key, isOpen, endsAtMs }) {
+    const { holds } = state;
+    const id = holds.find(database, key);
+    if (id < 0 || holds.state(id) !== holdOpen) return ok;
+    if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
+    if (isOpen) holds.extend(id, endAt(endsAtMs));
+    else {
+      holds.giveBack(id, holds.content(id).amounts);
+      holds.close(id, holdExpired, Math.min(endsAtMs, state.clockMs));
+    }
+    return ok;
+  },
+};

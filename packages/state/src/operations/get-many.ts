@@ -1,0 +1,38 @@
+/** MGET: array of bytes | integer | nil. */
+import { hashValue } from "../common/hash-value.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { array, failure, nil, outcomeBytes } from "../common/outcomes.ts";
+import { get } from "./get.ts";
+import { allKeys, type KeyNames, readNames, type ReadKind, writeNames } from "./kind.ts";
+
+export interface GetMany extends KeyNames {
+  readonly type: "getMany";
+}
+
+export const getMany: ReadKind<GetMany> = {
+  type: "getMany",
+  opcode: 65,
+  level: 1,
+  mode: "read",
+  on: "anything",
+  keys: allKeys,
+  write: writeNames,
+  read(reader) {
+    const { database, keys } = readNames(reader);
+    return { type: "getMany", database, keys };
+  },
+  evaluate(state, { database, keys }, bytesMax, nowMs) {
+    const items: OutcomeValue[] = [];
+    let bytesLeft = bytesMax;
+    for (const key of keys) {
+      const found = get.evaluate(state, { type: "get", database, key }, bytesLeft, nowMs);
+      // As in Redis, there is no string.
+      const item = found.type === "bytes" && found.value === hashValue ? nil : found;
+      bytesLeft -= outcomeBytes(item);
+      if (bytesLeft < 0) return failure("VALUE_TOO_LARGE");
+      items.push(item);
+    }
+    return array(items);
+  },
+  hits: (outcome) => (outcome.type === "array" ? outcome.items.filter(({ type }) => type !== "nil").length : 0),
+};

@@ -1,0 +1,73 @@
+/**
+ * SCRIPT LOAD: ok | bytes, an error in the notation of RESP2 | error OVERLOADED. SCRIPT FLUSH (`script` null): ok. It goes to every shard,
+ * because a script can be called for any key.
+ */
+import { DecodeError } from "@quipu/core";
+import {
+  readDatabaseOrAll,
+  readFlag,
+  readUserName,
+  writeDatabaseOrAll,
+  writeFlag,
+  writeUserName,
+} from "../common/codec-fields.ts";
+import { failure, ok } from "../common/outcomes.ts";
+import type { WriteKind } from "./kind.ts";
+import { runnerOf } from "./run-script.ts";
+
+export interface LoadScript {
+  readonly type: "loadScript";
+  readonly database: null;
+  /** `isFromEval`: a client has sent it with EVAL, so there is less room for it. */
+  readonly script: { readonly hash: Uint8Array; readonly source: Uint8Array; readonly isFromEval?: true } | null;
+  /** The user whose share of the room the script takes. */
+  readonly owner?: string;
+}
+
+const fromEval = 1;
+const owned = 2;
+
+export const loadScript: WriteKind<LoadScript> = {
+  type: "loadScript",
+  opcode: 61,
+  level: 1,
+  mode: "write",
+  stepsMax: Infinity,
+  keys: null,
+  write(writer, { script, owner }) {
+    writeDatabaseOrAll(writer, null);
+    writeFlag(writer, script !== null);
+    if (script === null) return;
+    writer.bytesWithLength(script.hash);
+    writer.bytesWithLength(script.source);
+    writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
+    if (owner !== undefined) writeUserName(writer, owner);
+  },
+  read(reader) {
+    if (readDatabaseOrAll(reader) !== null) throw new DecodeError("a script for one database");
+    if (!readFlag(reader)) return { type: "loadScript", database: null, script: null };
+    const script = { hash: reader.bytes(), source: reader.bytes() };
+    const flags = reader.u8();
+    if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
+    return {
+      type: "loadScript",
+      database: null,
+      script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
+      ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
+    };
+  },
+  apply(state, { script, owner }) {
+    const { scripts } = state;
+    if (script === null) {
+      scripts.forgetAll();
+      return ok;
+    }
+    const isAtLimit = state.isExhausted("scripts") || (owner !== undefined && !scripts.hasRoomOf(owner));
+    if (isAtLimit || (script.isFromEval === true && !scripts.hasRoomForEval)) {
+      return scripts.get(script.hash) === undefined ? failure("OVERLOADED") : ok;
+    }
+    const problem = runnerOf(state).check(script.hash, script.source);
+    if (problem !== undefined) return problem;
+    return scripts.keep(script.hash, script.source, owner) ? ok : failure("OVERLOADED");
+  },
+};

@@ -1,0 +1,440 @@
+/**
+ * The table of all operations on keys. Each has a file in `operations/`. A new one needs its line in one of the two
+ * unions and in the table; everything else follows from its file.
+ *
+ * Times are log time in milliseconds since the Unix epoch. A relative time is resolved when the record is applied, so a
+ * retry has the same bytes.
+ */
+import { type ByteReader, type ByteWriter, DecodeError, invariant, OutOfSteps } from "@quipu/core";
+import { mayHaveField } from "../access/may-have-field.ts";
+import { findForRead, removeOverdueKey } from "../access/overdue.ts";
+import { systemDatabase } from "../common/codec-fields.ts";
+import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
+import type { Database, KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { failure, isEncodable } from "../common/outcomes.ts";
+import { overUserLimit } from "../common/resources.ts";
+import { compareBytes } from "../common/store-key.ts";
+import type { Hold, Settle } from "../holds/commands.ts";
+import type { ClaimMode } from "../storage/claims.ts";
+import type { State } from "../tables/state.ts";
+import { type AddDecimal, addDecimal } from "./add-decimal.ts";
+import { type AddWithin, addWithin } from "./add-within.ts";
+import { type Add, add } from "./add.ts";
+import { type AdoptRules, adoptRules } from "./adopt-rules.ts";
+import { type Append, append } from "./append.ts";
+import { type Available, available } from "./available.ts";
+import { type AwaitLock, awaitLock } from "./await-lock.ts";
+import { type Book, book } from "./book.ts";
+import { type Bound, bound } from "./bound.ts";
+import { type CompareAndSet, compareAndSet } from "./compare-and-set.ts";
+import { type CountFields, countFields } from "./count-fields.ts";
+import { type DatabaseSize, databaseSize } from "./database-size.ts";
+import { type DeleteIf, deleteIf } from "./delete-if.ts";
+import { type Delete, deleteKeys } from "./delete.ts";
+import { type DeliverWarnings, deliverWarnings } from "./deliver-warnings.ts";
+import { type Describe, describe } from "./describe.ts";
+import { type EndSessions, endSessions } from "./end-sessions.ts";
+import { type EnterWindows, enterWindows } from "./enter-windows.ts";
+import { type Exists, exists } from "./exists.ts";
+import { type Expire, expire } from "./expire.ts";
+import { type Extend, extend } from "./extend.ts";
+import { type Fields, fields } from "./fields.ts";
+import { type Flush, flush } from "./flush.ts";
+import { type FollowAnchor, followAnchor } from "./follow-anchor.ts";
+import { type GetAndDelete, getAndDelete } from "./get-and-delete.ts";
+import { type GetAndExpire, getAndExpire } from "./get-and-expire.ts";
+import { type GetMany, getMany } from "./get-many.ts";
+import { type Get, get } from "./get.ts";
+import { type HoldHead, holdHead } from "./hold-head.ts";
+import { hold } from "./hold.ts";
+import { type HoldsList, holdsList } from "./holds-list.ts";
+import { type Info, info } from "./info.ts";
+import { type Keys, keys } from "./keys.ts";
+import type { ReadKind, WriteKind } from "./kind.ts";
+import { type KnownScripts, knownScripts } from "./known-scripts.ts";
+import { type ListRules, listRules } from "./list-rules.ts";
+import { type LoadScript, loadScript } from "./load-script.ts";
+import { type TakeLock, takeLock } from "./lock.ts";
+import { type LocksList, locksList } from "./locks-list.ts";
+import { type Measure, measure } from "./measure.ts";
+import { type Persist, persist } from "./persist.ts";
+import { type PutEntry, putEntry } from "./put-entry.ts";
+import { type RandomKey, randomKey } from "./random-key.ts";
+import { type ReadScript, readScript } from "./read-script.ts";
+import { type Release, release } from "./release.ts";
+import { type Rename, rename } from "./rename.ts";
+import { type RenewLock, renewLock } from "./renew-lock.ts";
+import { type RuleOf, ruleOf } from "./rule-of.ts";
+import { type RunScript, runScript } from "./run-script.ts";
+import { type ScanFields, scanFields } from "./scan-fields.ts";
+import { type Scan, scan } from "./scan.ts";
+import { type SetFields, setFields } from "./set-fields.ts";
+import { type SetMany, setMany } from "./set-many.ts";
+import { set, type SetValue } from "./set.ts";
+import { type SettleWindows, settleWindows } from "./settle-windows.ts";
+import { settle } from "./settle.ts";
+import { type Throttle, throttle } from "./throttle.ts";
+import { type TimeToLive, timeToLive } from "./time-to-live.ts";
+import { type TypeOf, typeOf } from "./type-of.ts";
+import { type Unlock, unlock } from "./unlock.ts";
+import { type VersionOf, versionOf } from "./version-of.ts";
+
+export type WriteOperation =
+  | Add
+  | AddDecimal
+  | AddWithin
+  | AdoptRules
+  | Append
+  | AwaitLock
+  | Book
+  | Bound
+  | CompareAndSet
+  | Delete
+  | DeleteIf
+  | DeliverWarnings
+  | EndSessions
+  | EnterWindows
+  | Expire
+  | Extend
+  | Flush
+  | FollowAnchor
+  | GetAndDelete
+  | GetAndExpire
+  | Hold
+  | LoadScript
+  | Persist
+  | PutEntry
+  | Release
+  | RenewLock
+  | Rename
+  | RunScript
+  | SetFields
+  | Settle
+  | SetValue
+  | SetMany
+  | SettleWindows
+  | TakeLock
+  | Throttle
+  | Unlock;
+
+export type ReadOperation =
+  | Available
+  | CountFields
+  | DatabaseSize
+  | Describe
+  | Exists
+  | Fields
+  | Get
+  | GetMany
+  | HoldHead
+  | HoldsList
+  | Info
+  | Keys
+  | KnownScripts
+  | ListRules
+  | LocksList
+  | Measure
+  | RandomKey
+  | ReadScript
+  | RuleOf
+  | Scan
+  | ScanFields
+  | TimeToLive
+  | TypeOf
+  | VersionOf;
+
+export type Operation = WriteOperation | ReadOperation;
+
+type Table = { readonly [Each in WriteOperation as Each["type"]]: WriteKind<Each> } & {
+  readonly [Each in ReadOperation as Each["type"]]: ReadKind<Each>;
+};
+
+const table: Table = {
+  add,
+  addDecimal,
+  addWithin,
+  adoptRules,
+  append,
+  available,
+  awaitLock,
+  book,
+  bound,
+  compareAndSet,
+  countFields,
+  databaseSize,
+  delete: deleteKeys,
+  deleteIf,
+  deliverWarnings,
+  describe,
+  endSessions,
+  enterWindows,
+  exists,
+  expire,
+  extend,
+  fields,
+  flush,
+  followAnchor,
+  get,
+  getAndDelete,
+  getAndExpire,
+  getMany,
+  hold,
+  holdHead,
+  holdsList,
+  info,
+  keys,
+  knownScripts,
+  listRules,
+  lock: takeLock,
+  locksList,
+  measure,
+  loadScript,
+  persist,
+  putEntry,
+  randomKey,
+  readScript,
+  release,
+  renewLock,
+  rename,
+  ruleOf,
+  runScript,
+  scan,
+  scanFields,
+  set,
+  setFields,
+  setMany,
+  settle,
+  settleWindows,
+  throttle,
+  timeToLive,
+  typeOf,
+  unlock,
+  versionOf,
+};
+
+type AnyKind = WriteKind<Operation> | ReadKind<Operation>;
+
+// The types are not tied to each other any more. But a kind that was found by an operation's type, or has read it, fits
+// it.
+const kinds = table as Readonly<Record<Operation["type"], AnyKind>>;
+
+const kindsByOpcode: (AnyKind | undefined)[] = [];
+for (const kind of Object.values(kinds)) {
+  invariant(kindsByOpcode[kind.opcode] === undefined, `two operations have opcode ${kind.opcode}`);
+  kindsByOpcode[kind.opcode] = kind;
+}
+
+/** First bytes of operations. */
+export const operationOpcodes: readonly number[] = Object.values(kinds).map(({ opcode }) => opcode);
+
+export function isRead(operation: Operation): operation is ReadOperation {
+  return kinds[operation.type].mode === "read";
+}
+
+/** An operation on a whole database, without keys. */
+export type DatabaseOperation = Exclude<
+  Operation,
+  { readonly key: Uint8Array } | { readonly keys: readonly Uint8Array[] } | SetMany
+>;
+
+export function isOnDatabase(command: { readonly type: string }): command is DatabaseOperation {
+  return kinds[command.type as Operation["type"]]?.keys === null;
+}
+
+/** How the operation uses its keys. */
+export function modeOf(operation: Operation): AnyKind["mode"] {
+  return kinds[operation.type].mode;
+}
+
+/** False: it is final, or on a whole database. Then it is in no transaction that is all or nothing, or over several shards. */
+export function canBeUndone(operation: Operation): boolean {
+  const kind = kinds[operation.type];
+  return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
+}
+
+/** The most steps that the operation can spend. Infinity: all that a request has. */
+export function stepsMaxOf(operation: Operation): number {
+  return kinds[operation.type].stepsMax ?? 0;
+}
+
+/** The feature level that a reader of the operation needs. */
+export function levelOf(operation: Operation): number {
+  return kinds[operation.type].level;
+}
+
+/**
+ * Calls `take` with each key of the operation, and how it is used if not as {@link modeOf} says. Before a field comes its hash, whose claim
+ * stands for all its fields. False: the operation is on a whole database.
+ */
+export function eachKey(
+  operation: Operation,
+  take: (database: Database, key: Uint8Array, mode?: ClaimMode) => void,
+): boolean {
+  const { keys: each, mode: usual } = kinds[operation.type];
+  const { database } = operation;
+  if (each === null || database === null) return false;
+  let hash: KeyName | undefined;
+  each(operation, (key, mode) => {
+    if (database >= firstFieldDatabase) {
+      const name = hashNameOf({ database, key });
+      if (hash === undefined || compareBytes(hash.key, name.key) !== 0) {
+        take(name.database, name.key, usual === "add" ? "fields" : usual);
+      }
+      hash = name;
+    }
+    take(database, key, mode);
+  });
+  return true;
+}
+
+/** Calls `take` with each key that the operation would change now, but does not name. */
+export function eachImpliedKey(
+  state: State,
+  operation: Operation,
+  take: (database: Database, key: Uint8Array) => void,
+): void {
+  const kind = kinds[operation.type];
+  const { database } = operation;
+  if (kind.mode === "read" || database === null) return;
+  kind.impliedKeys?.(state, operation, (key) => take(database, key));
+}
+
+/** The first byte of the operation in a record. */
+export function opcodeOf(operation: Operation): number {
+  return kinds[operation.type].opcode;
+}
+
+export function writeOperation(writer: ByteWriter, operation: Operation): void {
+  const kind = kinds[operation.type];
+  writer.u8(kind.opcode);
+  kind.write(writer, operation);
+}
+
+/** Reads an operation whose opcode is already read. Its byte strings are views. */
+export function readOperation(reader: ByteReader, opcode: number = reader.u8()): Operation {
+  const kind = kindsByOpcode[opcode];
+  if (kind === undefined) throw new DecodeError(`unknown opcode ${opcode}`);
+  return kind.read(reader);
+}
+
+/**
+ * Applies an operation, alone or in another command. It takes the next index of the record.
+ *
+ * An outcome that cannot be encoded would be a bug. But an exception here would come again with each replay of the log, and no replica
+ * could start any more. So the command gets an error: INDOUBT if it may have changed something.
+ */
+export function applyOperation(state: State, operation: Operation): OutcomeValue {
+  let outcome: OutcomeValue;
+  try {
+    outcome = outcomeOf(state, operation);
+  } catch (error) {
+    outcome = refusalOfSteps(error);
+  }
+  if (state.counters.fields.hasEmptied) state.counters.fields.removeEmptied(state.lsn, state.index);
+  if (state.exhausted !== 0 && outcome.type === "error" && outcome.code === "OVERLOADED") {
+    return overUserLimit(state.exhausted);
+  }
+  return isEncodable(outcome) ? outcome : failure(isRead(operation) ? "OVERFLOW" : "INDOUBT");
+}
+
+/** Operations spend their steps before they change anything. */
+function refusalOfSteps(error: unknown): OutcomeValue {
+  if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
+  throw error;
+}
+
+function outcomeOf(state: State, operation: Operation): OutcomeValue {
+  if (state.hasOverdue) removeOverdueOf(state, operation);
+  state.index++;
+  const kind = kinds[operation.type];
+  // Without an exception, which takes long if thousands of them follow.
+  if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
+  if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
+  if (kind.mode !== "read") {
+    const isRefused =
+      state.counters.rules.hasOnlyUp && kind.growsOnly?.(operation) !== true && mayOnlyGrow(state, operation);
+    return isRefused ? failure("ONLY_UP") : kind.apply(state, operation);
+  }
+  const outcome = kind.evaluate(state, operation, state.outcomeBytesLeft, state.logTimeMs);
+  if (
+    outcome.type === "error" &&
+    (outcome.detail !== undefined || outcome.code === "TOO_MANY_STEPS" || outcome.code === "NO_SCRIPT")
+  )
+    return outcome;
+  if (outcome.type !== "error" && state.takesOutcome(outcome)) return outcome;
+  return failure("VALUE_TOO_LARGE");
+}
+
+/** SET NX and MSETNX look only whether there is a key. With GET, they return the value. */
+function isIfAbsent(operation: Operation): boolean {
+  if (operation.type === "setMany") return operation.ifNoneExists;
+  return operation.type === "set" && operation.condition === "ifAbsent" && !operation.returnPrevious;
+}
+
+/** True if a key of the operation has a value that it is not for. */
+function hasWrongType(state: State, operation: Operation, { on, keys, mode }: AnyKind): boolean {
+  const { fields } = state.counters;
+  const { database } = operation;
+  if (keys === null || database === null || database === systemDatabase) return false;
+  const isForHashes = on === "hashes" || database >= firstFieldDatabase;
+  if (!isForHashes && (on === "anything" || fields.size === 0 || isIfAbsent(operation))) return false;
+  let isWrong = false;
+  eachKey(operation, (of, key) => {
+    if (of >= firstFieldDatabase) {
+      isWrong ||= mode !== "read" && !mayHaveField(state, of, key);
+      return;
+    }
+    const id = findForRead(state, of, key);
+    isWrong ||= id >= 0 && fields.isHash(id) !== isForHashes;
+  });
+  return isWrong;
+}
+
+function mayOnlyGrow({ counters }: State, operation: Operation): boolean {
+  let mayOnly = false;
+  eachKey(operation, (database, key) => {
+    mayOnly ||= counters.rules.find(database, key).onlyUp;
+  });
+  return mayOnly;
+}
+
+/** Removes expired keys that the operation names or implies. Reads of whole databases remove nothing. */
+export function removeOverdueOf(state: State, operation: Operation): void {
+  eachKey(operation, (database, key) => removeOverdueKey(state, database, key));
+  eachImpliedKey(state, operation, (database, key) => removeOverdueKey(state, database, key));
+}
+
+/** Executes a read that is not logged: see {@link ReadKind.evaluate}. */
+export function evaluateRead(
+  state: State,
+  operation: ReadOperation,
+  bytesMax: number,
+  nowMs: number = state.logTimeMs,
+): OutcomeValue {
+  const kind = kinds[operation.type] as ReadKind<Operation>;
+  if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
+  try {
+    return kind.evaluate(state, operation, bytesMax, nowMs);
+  } catch (error) {
+    return refusalOfSteps(error);
+  }
+}
+
+/** The number of keys that the read names, and of those that exist. 0 and 0 for reads that do not count. */
+export function lookupsOf(
+  operation: ReadOperation,
+  outcome: OutcomeValue,
+): { readonly hits: number; readonly keys: number } {
+  const kind = kinds[operation.type] as ReadKind<Operation>;
+  if (kind.hits === undefined || outcome.type === "error") return { hits: 0, keys: 0 };
+  let count = 0;
+  kind.keys?.(operation, () => void count++);
+  return { hits: kind.hits(outcome), keys: count };
+}
+
+/** True if a condition was not met, so that nothing was done. The outcome must not be an error. */
+export function isRefusedOperation(operation: Operation, outcome: OutcomeValue): boolean {
+  const kind = kinds[operation.type];
+  return kind.mode !== "read" && kind.isRefusal?.(operation, outcome) === true;
+}

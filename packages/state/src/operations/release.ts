@@ -1,0 +1,62 @@
+/**
+ * Q.RELEASE: gives back what a hold has taken, and ends it for good: one whose time is over can no longer be settled late. integer, the
+ * number of counters that got something back | error.
+ */
+import type { KeyName } from "../common/keys.ts";
+import { failure, integer } from "../common/outcomes.ts";
+import {
+  endedHold,
+  findHold,
+  forbiddenHold,
+  isTooWideForBatch,
+  type MayBeInBatch,
+  spendOnHold,
+  spreadHold,
+  unknownHold,
+} from "../holds/known-hold.ts";
+import { type LimitedToWritable, mayChangeAll, readWritable, writeWritable } from "../holds/writable.ts";
+import { holdExpired, holdReleased, partsOf } from "../tables/holds/hold.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+/** `key`: the id of the hold. */
+export interface Release extends KeyName, LimitedToWritable, MayBeInBatch {
+  readonly type: "release";
+  /** Parts of the hold that get the same command in the same transaction. */
+  readonly parts: number;
+}
+
+export const release: WriteKind<Release> = {
+  type: "release",
+  opcode: 42,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writer.varint(operation.parts);
+    writeWritable(writer, operation);
+  },
+  read(reader) {
+    const { database, key } = readName(reader);
+    return { type: "release", database, key, parts: reader.varint(), ...readWritable(reader) };
+  },
+  apply(state, operation) {
+    const { database, key, parts } = operation;
+    const { holds } = state;
+    const id = findHold(state, database, key);
+    if (id < 0) return unknownHold(key);
+    const isOpen = holds.isOpen(id);
+    if (!isOpen && holds.state(id) !== holdExpired) return endedHold(state, id);
+    spendOnHold(state, id);
+    if (!mayChangeAll(state, id, operation)) return forbiddenHold(key);
+    const { amounts, spread } = holds.content(id);
+    if (isTooWideForBatch(state, id, operation)) return failure("CROSS_SLOT");
+    if (partsOf(spread) !== parts) return spreadHold(key);
+    // A counter that has gone meanwhile gets nothing back.
+    const count = isOpen ? holds.giveBack(id, amounts) : 0;
+    holds.close(id, holdReleased, state.clockMs);
+    return integer(count);
+  },
+};

@@ -1,0 +1,39 @@
+/** Q.RENEW: the lease of a lock ends later, counted from now; never earlier. integer, when it ends | error FENCED: the lock is lost. */
+import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
+import type { KeyName } from "../common/keys.ts";
+import { failure, integer } from "../common/outcomes.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+export interface RenewLock extends KeyName {
+  readonly type: "renewLock";
+  readonly token: number;
+  readonly leaseMs: number;
+}
+
+export const renewLock: WriteKind<RenewLock> = {
+  type: "renewLock",
+  opcode: 52,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writer.varint(operation.token);
+    writer.varint(operation.leaseMs);
+  },
+  read(reader) {
+    const name = readName(reader);
+    return { type: "renewLock", ...name, token: reader.varint(), leaseMs: reader.varint() };
+  },
+  apply(state, operation) {
+    const { token, leaseMs } = operation;
+    if (leaseMs === 0 || leaseMs > state.limits.lockTimeMaxMs) return failure("INVALID_ARGUMENT");
+    const lock = lockOfCommand(state, operation);
+    const holder = holderOf(lock, token);
+    if (lock === undefined || holder === undefined) return fenced(operation, token);
+    return integer(state.locks.renew(lock, holder, leaseMs, state));
+  },
+};

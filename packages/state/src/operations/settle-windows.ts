@@ -1,0 +1,32 @@
+/** Says that all counters have got the windows of the rules in `version`: ok. Nodes send it, not clients. */
+import { readDatabaseOrAll, writeDatabaseOrAll } from "../common/codec-fields.ts";
+import type { Database } from "../common/keys.ts";
+import { ok } from "../common/outcomes.ts";
+import type { WriteKind } from "./kind.ts";
+
+export interface SettleWindows {
+  readonly type: "settleWindows";
+  readonly database: Database | null;
+  readonly version: number;
+}
+
+export const settleWindows: WriteKind<SettleWindows> = {
+  type: "settleWindows",
+  opcode: 34,
+  level: 1,
+  mode: "write",
+  keys: null,
+  write(writer, { database, version }) {
+    writeDatabaseOrAll(writer, database);
+    writer.varint(version);
+  },
+  read(reader) {
+    const database = readDatabaseOrAll(reader);
+    return { type: "settleWindows", database, version: reader.varint() };
+  },
+  apply(state, { version }) {
+    state.counters.rules.settleWindows(version);
+    state.noteOverdue();
+    return ok;
+  },
+};

@@ -1,0 +1,34 @@
+/** Q.UNLOCK: gives a lock back, or leaves the line. integer 1; 0 if the token neither holds the lock nor waits for it. */
+import { lockOfCommand } from "../access/present-lock.ts";
+import type { KeyName } from "../common/keys.ts";
+import { one, zero } from "../common/outcomes.ts";
+import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
+
+export interface Unlock extends KeyName {
+  readonly type: "unlock";
+  readonly token: number;
+}
+
+export const unlock: WriteKind<Unlock> = {
+  type: "unlock",
+  opcode: 51,
+  level: 1,
+  mode: "write",
+  on: "anything",
+  keys: oneKey,
+  growsOnly: () => true,
+  isFinal: true,
+  write(writer, operation) {
+    writeName(writer, operation);
+    writer.varint(operation.token);
+  },
+  read(reader) {
+    const name = readName(reader);
+    return { type: "unlock", ...name, token: reader.varint() };
+  },
+  apply(state, operation) {
+    const lock = lockOfCommand(state, operation);
+    if (lock === undefined) return zero;
+    return state.locks.leave(lock, operation.token, state) === "nothing" ? zero : one;
+  },
+};

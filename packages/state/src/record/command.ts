@@ -1,0 +1,99 @@
+/**
+ * Commands that a record contains: single operations, commands that contain operations, and steps of transactions over
+ * shards.
+ */
+import { defaultLimits } from "../common/limits.ts";
+import type { SplitCommand } from "../common/split-command.ts";
+import type { CommitProtocol } from "../common/transaction-id.ts";
+import { type Operation, stepsMaxOf } from "../operations/operations.ts";
+import { isStep } from "./opcodes.ts";
+import type { Condition, TransactionStep, Watch } from "./step-commands.ts";
+
+/**
+ * Array of outcomes; nil if a watched key changed; error PRECONDITION_FAILED if a condition does not hold, and nothing is done.
+ * `atomicity` "each", as in MULTI … EXEC: one operation's error does not undo the others. "all": nothing is done, and the first
+ * error is the outcome.
+ */
+export interface TransactionCommand {
+  readonly type: "transaction";
+  readonly watches: readonly Watch[];
+  readonly conditions: readonly Condition[];
+  readonly atomicity: "all" | "each";
+  readonly operations: readonly Operation[];
+  /** Commit protocol over several shards, instead of the node's. Not logged. */
+  readonly protocol?: CommitProtocol;
+}
+
+/** A command under an idempotency key. A repetition gets the first outcome. */
+export interface OnceCommand {
+  readonly type: "once";
+  /** The caller's key; its scope is the lowest slot among the keys of `command` (no keys: slot 0). */
+  readonly id: Uint8Array;
+  readonly retentionMs: number;
+  /**
+   * When the client created the id (UUIDv7, `AT ms`), or null. If that is longer ago than the retention:
+   * IDEMPOTENCY_EXPIRED.
+   */
+  readonly bornAtMs: number | null;
+  /**
+   * Keeps refusals only for `idempotencyRefusalRetentionMs`; then the same request is tried again. SDK sessions do not
+   * set this: they tell their users that nothing was done, so a late copy of the request must not be applied.
+   */
+  readonly forgetsRefusals?: true;
+  /**
+   * The reply also describes the counter right after the change: array [outcome, description, replayed 0 | 1]. A
+   * refusal has no description. This does not belong to the request, so a repetition may differ in it.
+   */
+  readonly describes?: true;
+  readonly command: Operation | TransactionCommand;
+}
+
+/** Q.BATCH: one numbered batch of an SDK session (RIFL). array [position text, replayed 0|1, array of outcomes] | error. */
+export interface SessionCommand {
+  readonly type: "session";
+  readonly session: Uint8Array;
+  /** Absolute expiry in log time, which belongs to the session's identity. */
+  readonly expiresAtMs: number;
+  readonly number: number;
+  /** The lowest number whose reply the client has not seen; replies below it are dropped. */
+  readonly lowestOpen: number;
+  readonly operations: readonly Operation[];
+}
+
+export type Command = Operation | TransactionCommand | OnceCommand | SessionCommand | SplitCommand | TransactionStep;
+
+/** Keys spend no steps, but each takes as long as so many. Fewer than `costlyKeysMin` are not worth counting. */
+const keySteps = 60;
+const costlyKeysMin = 1_024;
+
+/** How long the command may take, from 0 to 1 for all steps of a request. */
+export function costOf(command: Command): number {
+  let steps = 0;
+  for (const operation of operationsOf(command)) steps += stepsMaxOf(operation);
+  return Math.min(1, steps / defaultLimits.requestStepsMax + costOfKeys(command));
+}
+
+/** The part of {@link costOf} that is certain, because it depends on the number of keys. May be more than 1. */
+export function costOfKeys(command: Command): number {
+  // A session's batches are the usual way to send many commands, and stay fast only if several are in progress.
+  if (command.type === "session") return 0;
+  let keys = 0;
+  for (const operation of operationsOf(command)) keys += keyCountOf(operation);
+  return keys < costlyKeysMin ? 0 : (keys * keySteps) / defaultLimits.requestStepsMax;
+}
+
+/** About how many keys the operation names. */
+function keyCountOf(operation: Operation): number {
+  if ("keys" in operation) return operation.keys.length;
+  if ("pairs" in operation) return operation.pairs.length;
+  return operation.type === "hold" ? operation.amounts.length : 1;
+}
+
+/** The operations in a command. */
+export function operationsOf(command: Command): readonly Operation[] {
+  if (command.type === "once") return operationsOf(command.command);
+  if ("operations" in command) return command.operations;
+  if (command.type === "split") return [];
+  if (isStep(command)) return "work" in command ? command.work.operations : [];
+  return [command];
+}

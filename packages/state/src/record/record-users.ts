@@ -1,0 +1,111 @@
+/**
+ * Which user sent each command of a record (decision 0047), and which resources that user had exhausted then (decision 0077). The state
+ * machine reads the marks only if the header says that some user had exhausted one.
+ *
+ * There is a mark wherever the user changes: `varint commands since the last mark | varint user`. User 0 is nobody, as before the first
+ * mark. The others are numbered from 1 on in their record, and the first mark of each has its {@link senderOf} behind it, in ASCII with its length.
+ */
+import { ByteReader, ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { readUserName, writeUserName } from "../common/codec-fields.ts";
+
+const nobody = 0;
+/** Printable ASCII, because a history prints names to terminals. The names of users are no longer than this. */
+const senderPattern = /^[!-~]{1,63}(?: [1-9][0-9]{0,2})?$/;
+
+/** A user as the log has it: the name, and after a space the `resourceBits` of which its commands may take no more. */
+export function senderOf(name: string, exhausted: number): string {
+  return exhausted === 0 ? name : `${name} ${exhausted}`;
+}
+
+export function nameOfSender(sender: string): string {
+  return sender.split(" ")[0] as string;
+}
+
+export function exhaustedOfSender(sender: string | null): number {
+  return Number(sender?.split(" ")[1] ?? 0);
+}
+
+/** The marks of the record that is being built. */
+export class UserMarks {
+  readonly #writer = new ByteWriter(0);
+  readonly #numbers = new Map<string, number>();
+  // Of the last mark.
+  #user: string | undefined = undefined;
+  #number = nobody;
+  #command = 0;
+  /** Some sender has exhausted a resource. */
+  hasExhausted = false;
+
+  /** 0: no command has a user. */
+  get byteLength(): number {
+    return this.#writer.length;
+  }
+
+  /** Valid until the next mark. */
+  get bytes(): Uint8Array {
+    return this.#writer.bytes();
+  }
+
+  reset(): void {
+    if (this.#writer.length === 0) return;
+    this.#writer.reset();
+    this.#numbers.clear();
+    this.#user = undefined;
+    this.#number = nobody;
+    this.#command = 0;
+    this.hasExhausted = false;
+  }
+
+  /** -1: the record has no command of this user yet. */
+  numberOf(user: string | undefined): number {
+    if (user === this.#user) return this.#number;
+    return user === undefined ? nobody : (this.#numbers.get(user) ?? -1);
+  }
+
+  /** Notes who sent the next command, whose index is `command`. Returns the number of the user. */
+  note(command: number, user: string | undefined): number {
+    if (user !== this.#user) this.#mark(command, user);
+    return this.#number;
+  }
+
+  #mark(command: number, user: string | undefined): void {
+    const known = this.numberOf(user);
+    // Before anything is written, so that the marks of other commands stay readable.
+    if (known < 0) invariant(senderPattern.test(user ?? ""), `not the name of a user: ${user}`);
+    const number = known < 0 ? this.#numbers.size + 1 : known;
+    this.#writer.varint(command - this.#command);
+    this.#writer.varint(number);
+    if (known < 0 && user !== undefined) {
+      this.#numbers.set(user, number);
+      this.hasExhausted ||= exhaustedOfSender(user) !== 0;
+      writeUserName(this.#writer, user);
+    }
+    this.#user = user;
+    this.#number = number;
+    this.#command = command;
+  }
+}
+
+/** The sender of each command; null: it has none. If the marks cannot be read, no command has one. */
+export function readUsers(marks: Uint8Array, commandCount: number): readonly (string | null)[] {
+  const reader = new ByteReader();
+  reader.reset(marks);
+  const users = new Array<string | null>(commandCount).fill(null);
+  const names: (string | null)[] = [null];
+  let [from, user]: [number, string | null] = [0, null];
+  try {
+    while (reader.remaining > 0) {
+      const command = from + reader.varint();
+      const number = reader.varint();
+      if (number === names.length) names.push(readUserName(reader, senderPattern));
+      const next = names[number];
+      if (next === undefined || command >= commandCount) throw new DecodeError(`user ${number} at command ${command}`);
+      users.fill(user, from, command);
+      [from, user] = [command, next];
+    }
+    return users.fill(user, from);
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    return users.fill(null);
+  }
+}

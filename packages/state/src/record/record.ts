@@ -1,0 +1,170 @@
+/** Builds records, which a replica appends to the log: a header (record-header.ts), the commands, and who sent them (record-users.ts). */
+import { ByteWriter, type Int64 } from "@quipu/core";
+import { firstEpoch } from "@quipu/routing";
+import { firstFeatureLevel } from "../common/feature-level.ts";
+import type { Database } from "../common/keys.ts";
+import { termForgetsRefusals } from "../common/once-terms.ts";
+import { recordHeaderBytes, type RecordOrigin, usersLengthBytes, writeHeader } from "../common/record-header.ts";
+import { opcodeRun, runCountOffset, writeRun } from "../common/run-layout.ts";
+import { levelOf } from "../operations/operations.ts";
+import { writeCommand, writeOnceHead } from "./codec.ts";
+import { type Command, operationsOf } from "./command.ts";
+import { OpenRuns } from "./open-runs.ts";
+import { UserMarks } from "./record-users.ts";
+
+/** The feature level that a reader of the command needs. */
+export function featureLevelOf(command: Command): number {
+  return operationsOf(command).reduce((highest, each) => Math.max(highest, levelOf(each)), firstFeatureLevel);
+}
+
+/**
+ * The open batch of a replica. It folds additions into runs. `user` is the name of who sent a command, if a user did.
+ * If adding a command throws, call {@link RecordBuilder.dropUnfinished}.
+ */
+export class RecordBuilder {
+  readonly #writer = new ByteWriter(1024);
+  readonly #runs: OpenRuns;
+  readonly #users = new UserMarks();
+  #commandCount = 0;
+  /** Where the last whole command ends. */
+  #wholeBytes = recordHeaderBytes;
+  /** The highest level of the commands. */
+  #featureLevel: number = firstFeatureLevel;
+
+  /** `seed` influences speed only. */
+  constructor(seed: number = 0) {
+    this.#runs = new OpenRuns(seed);
+    this.reset();
+  }
+
+  get byteLength(): number {
+    const usersBytes = this.#users.byteLength;
+    return this.#writer.length + (usersBytes === 0 ? 0 : usersBytes + usersLengthBytes);
+  }
+
+  get commandCount(): number {
+    return this.#commandCount;
+  }
+
+  reset(): void {
+    this.#writer.reset();
+    for (let length = 0; length < recordHeaderBytes; length += 4) this.#writer.u32(0);
+    this.#runs.reset();
+    this.#users.reset();
+    this.#commandCount = 0;
+    this.#wholeBytes = recordHeaderBytes;
+    this.#featureLevel = firstFeatureLevel;
+  }
+
+  /**
+   * Adds an addition to the key `bytes[start, end)`. Folds it into the open run of the key if delta and user are the same.
+   * Returns the index of the command in the record.
+   */
+  add(database: Database, bytes: Uint8Array, start: number, end: number, delta: Int64, user?: string): number {
+    const runs = this.#runs;
+    const run = runs.find(database, bytes, start, end);
+    if (run >= 0 && runs.delta(run) === delta && runs.user(run) === this.#users.numberOf(user)) {
+      this.#writer.setU32(runs.offset(run) + runCountOffset, runs.raise(run));
+      return runs.command(run);
+    }
+    const offset = this.#writer.length;
+    this.#writer.u8(opcodeRun);
+    writeRun(this.#writer, database, 1, delta, bytes, start, end);
+    runs.open(delta, offset, this.#commandCount, this.#users.note(this.#commandCount, user));
+    return this.#count();
+  }
+
+  /**
+   * Adds any other command, and ends all open runs. That is more than necessary, but other commands are rare. Returns
+   * its index in the record, or -1 if its encoding has more than `bytesMax` bytes; then the record does not contain it.
+   */
+  command(command: Command, bytesMax: number = Infinity, user?: string): number {
+    this.#runs.end();
+    const start = this.#writer.length;
+    writeCommand(this.#writer, command);
+    if (this.#writer.length - start > bytesMax) {
+      this.#writer.truncate(start);
+      return -1;
+    }
+    this.#featureLevel = Math.max(this.#featureLevel, featureLevelOf(command));
+    this.#users.note(this.#commandCount, user);
+    return this.#count();
+  }
+
+  /** The same as command() for a once with a single addition that forgets refusals, but without objects. */
+  onceAdd(
+    id: Uint8Array,
+    idStart: number,
+    idEnd: number,
+    retentionMs: number,
+    bornAtMs: number | null,
+    database: Database,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+    delta: Int64,
+    user?: string,
+  ): number {
+    this.#runs.end();
+    writeOnceHead(this.#writer, id, idStart, idEnd, retentionMs, bornAtMs, termForgetsRefusals);
+    this.#writer.u8(opcodeRun);
+    writeRun(this.#writer, database, 1, delta, bytes, start, end);
+    this.#users.note(this.#commandCount, user);
+    return this.#count();
+  }
+
+  /** The command is written. Returns its index. */
+  #count(): number {
+    this.#wholeBytes = this.#writer.length;
+    return this.#commandCount++;
+  }
+
+  /** Removes the bytes of a command whose encoding has thrown, so that later commands can be read. */
+  dropUnfinished(): void {
+    this.#writer.truncate(this.#wholeBytes);
+  }
+
+  /** Ends all runs, because a read comes here: later additions must not be applied before it. */
+  endRuns(): void {
+    this.#runs.end();
+  }
+
+  /**
+   * Returns the finished record, and resets the builder. `level`: the feature level, if higher than that of the
+   * commands; it raises the one in force. `clockMs`, `isClockHeard`: see {@link RecordHeader}.
+   */
+  finish(
+    { node, incarnation, number, epoch = firstEpoch, isGuest = false }: RecordOrigin,
+    stampMs: number,
+    level: number = firstFeatureLevel,
+    clockMs: number = 0,
+    isClockHeard: boolean = false,
+  ): Uint8Array {
+    const commandCount = this.#commandCount;
+    const featureLevel = Math.max(level, this.#featureLevel);
+    const { byteLength: usersBytes, hasExhausted } = this.#users;
+    if (usersBytes > 0) {
+      this.#writer.raw(this.#users.bytes);
+      this.#writer.u32(usersBytes);
+    }
+    if (clockMs > 0) this.#writer.f64(clockMs);
+    const record = this.#writer.copy();
+    this.reset();
+    const header = {
+      node,
+      incarnation,
+      number,
+      epoch,
+      isGuest,
+      featureLevel,
+      stampMs,
+      clockMs,
+      isClockHeard,
+      commandCount,
+      usersBytes,
+      hasExhausted,
+    };
+    writeHeader(record, header);
+    return record;
+  }
+}

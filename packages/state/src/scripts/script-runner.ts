@@ -1,0 +1,317 @@
+/**
+ * Runs scripts as one operation of the state machine. A script that fails changes nothing (decision 0050).
+ *
+ * It may use only the keys that it names, because rights, claims of transactions and the choice of the shard depend on them.
+ */
+import { invariant, OutOfSteps, stringOfBytes } from "@quipu/core";
+import {
+  errorSteps,
+  Interpreter,
+  LuaError,
+  type LuaFunction,
+  LuaLimitError,
+  LuaTable,
+  textOfC,
+  type Value,
+} from "@quipu/lua";
+import { clientKeyOf } from "../common/field-name.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { failure, outcomeBytes, textOutcome } from "../common/outcomes.ts";
+import { compareBytes } from "../common/store-key.ts";
+import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
+import {
+  hashText,
+  scriptBytesMax,
+  type ScriptCall,
+  scriptName,
+  type ScriptRunner,
+} from "../tables/scripts/script-store.ts";
+import type { State } from "../tables/state.ts";
+import { NameList } from "./name-list.ts";
+import { redisLibrary } from "./redis-library.ts";
+import { errorReply, ReplyTooLong, ReplyWriter } from "./reply.ts";
+import { sha1 } from "./sha1.ts";
+import { readShebang } from "./shebang.ts";
+import { CallError } from "./words.ts";
+
+/** Redis calls every script so in its messages. */
+const chunk = "user_script";
+/** Texts of the compiled scripts in memory, which need up to a hundred times as much. */
+const compiledBytesMax: number = 512 * 1024;
+/** A shorter script counts as this long. */
+const compiledBytesMin = 256;
+/** Steps to compile a byte of a script. A request spends them once for each script, also if it was compiled before. */
+const sourceByteSteps = 12;
+/** Steps to begin and end a script. */
+const scriptSteps = 150;
+const replyBytesMax: number = 8 * 1024 * 1024;
+/** Steps of a command for each of its keys, and for each item of a list that it returns. */
+const keySteps = 100;
+const itemSteps = 5;
+/** With each run, an earlier long one counts less by this factor. After 170 short runs, a million steps are forgotten. */
+const stepsFading = 31 / 32;
+
+/**
+ * By name, what compiling the last scripts has shown in this process: null, or the mistake. All shards of a node load a script at the same
+ * moment, and only those that run it have to compile it again. It depends on the text alone, so it changes no reply and no steps.
+ */
+const verdicts = new Map<string, string | null>();
+const verdictsMax = 256;
+
+/** The script that was hashed last in this process. Otherwise each shard of a node would hash and convert it again. */
+let hashed: { readonly source: Uint8Array; readonly hash: Uint8Array; readonly text: string } | undefined;
+
+/** Undefined: the script has another hash. */
+function textWithHash(source: Uint8Array, hash: Uint8Array): string | undefined {
+  if (hashed === undefined || compareBytes(hashed.source, source) !== 0) {
+    hashed = { source: new Uint8Array(source), hash: sha1(source), text: stringOfBytes(source) };
+  }
+  return compareBytes(hashed.hash, hash) === 0 ? hashed.text : undefined;
+}
+
+interface Compiled {
+  readonly script: () => LuaFunction;
+  readonly isReadOnly: boolean;
+  /** The last request that has spent the steps to compile it. */
+  request: number;
+  /** See {@link ScriptRunner.stepsOf}. */
+  steps: number | undefined;
+}
+
+/** The script that runs. */
+interface Run {
+  readonly call: ScriptCall;
+  readonly keys: NameList;
+  readonly isReadOnly: boolean;
+  /** Undefined: the script is part of the log. Otherwise it only reads, at this time. */
+  readonly nowMs: number | undefined;
+  /** The last command that was refused for lack of room. */
+  overloaded?: OutcomeValue;
+}
+
+export class StateScriptRunner implements ScriptRunner {
+  /** Called after each operation of a script that can change something, for those who watch keys. */
+  onWrite: ((operation: Operation) => void) | undefined;
+  readonly #state: State;
+  #interpreter: Interpreter | undefined;
+  readonly #compiled = new Map<string, Compiled>();
+  #compiledBytes = 0;
+  /** The last request that had a script. */
+  #request = -1;
+  #run: Run | undefined;
+
+  constructor(state: State) {
+    this.#state = state;
+  }
+
+  /** Made when the first script comes: most machines never run one. */
+  get #lua(): Interpreter {
+    if (this.#interpreter === undefined) {
+      this.#interpreter = new Interpreter(chunk, this.#state.budget);
+      const { runtime } = this.#interpreter;
+      const apply = (operation: Operation): OutcomeValue => this.#apply(operation);
+      const context = { apply, database: () => this.#present.call.database, timeMs: () => this.#timeMs };
+      this.#interpreter.addLibrary("redis", redisLibrary(runtime, context));
+    }
+    return this.#interpreter;
+  }
+
+  get #present(): Run {
+    invariant(this.#run !== undefined, "a script calls a command, but none runs");
+    return this.#run;
+  }
+
+  get #timeMs(): number {
+    return this.#present.nowMs ?? this.#state.logTimeMs;
+  }
+
+  check(hash: Uint8Array, source: Uint8Array): OutcomeValue | undefined {
+    const compiled = this.#compile(hash, source);
+    return "type" in compiled ? compiled : undefined;
+  }
+
+  stepsOf(hash: Uint8Array): number | undefined {
+    return this.#compiled.get(scriptName(hash))?.steps;
+  }
+
+  #compile(hash: Uint8Array, source: Uint8Array): Compiled | OutcomeValue {
+    const { budget } = this.#state;
+    const { request } = budget;
+    if (!budget.take(scriptSteps)) return failure("TOO_MANY_STEPS");
+    // Only between requests: the steps of a request must not depend on what this replica has compiled before.
+    if (request !== this.#request && this.#compiledBytes > compiledBytesMax) {
+      this.#compiled.clear();
+      this.#compiledBytes = 0;
+    }
+    this.#request = request;
+    const name = scriptName(hash);
+    const known = this.#compiled.get(name);
+    if (known?.request === request) return known;
+    if (source.length > scriptBytesMax) {
+      return textOutcome(errorReply(`ERR the script is longer than ${scriptBytesMax} bytes`));
+    }
+    if (!budget.take(source.length * sourceByteSteps)) return failure("TOO_MANY_STEPS");
+    if (known !== undefined) {
+      budget.saved(source.length * sourceByteSteps);
+      known.request = request;
+      return known;
+    }
+    const whole = textWithHash(source, hash);
+    if (whole === undefined) return failure("INVALID_ARGUMENT");
+    try {
+      const { text, isReadOnly } = readShebang(whole);
+      const compiled = { script: this.#checked(name, text), isReadOnly, request, steps: undefined };
+      this.#compiledBytes += Math.max(source.length, compiledBytesMin);
+      this.#compiled.set(name, compiled);
+      return compiled;
+    } catch (error) {
+      budget.take(2 * errorSteps);
+      if (error instanceof CallError) return textOutcome(errorReply(error.text));
+      if (!(error instanceof LuaError)) throw error;
+      return textOutcome(errorReply(`ERR Error compiling script (new function): ${error.message}`));
+    }
+  }
+
+  /** Throws LuaError if the text has a mistake. */
+  #checked(name: string, text: string): () => LuaFunction {
+    let script: LuaFunction | undefined;
+    if (!verdicts.has(name)) {
+      if (verdicts.size >= verdictsMax) verdicts.clear();
+      try {
+        script = this.#lua.compile(text);
+        verdicts.set(name, null);
+      } catch (error) {
+        if (!(error instanceof LuaError)) throw error;
+        verdicts.set(name, error.message);
+      }
+    }
+    const mistake = verdicts.get(name);
+    if (typeof mistake === "string") throw new LuaError(mistake);
+    return () => (script ??= this.#lua.compile(text));
+  }
+
+  run(call: ScriptCall): OutcomeValue {
+    const { scripts } = this.#state;
+    const source = call.source ?? scripts.get(call.hash);
+    if (source === undefined) return noScript;
+    const compiled = this.#compile(call.hash, source);
+    if ("type" in compiled) return compiled;
+    return this.#runCompiled(compiled, call, undefined);
+  }
+
+  read(call: ScriptCall, bytesMax: number, nowMs: number): OutcomeValue {
+    const source = call.source ?? this.#state.scripts.get(call.hash);
+    if (source === undefined) return noScript;
+    const compiled = this.#compile(call.hash, source);
+    if ("type" in compiled) return compiled;
+    const outcome = this.#runCompiled(compiled, call, nowMs);
+    return outcome.type === "bytes" && outcome.value.length > bytesMax ? failure("VALUE_TOO_LARGE") : outcome;
+  }
+
+  #runCompiled(compiled: Compiled, call: ScriptCall, nowMs: number | undefined): OutcomeValue {
+    const state = this.#state;
+    const script = compiled.script();
+    const isReadOnly = compiled.isReadOnly || nowMs !== undefined;
+    const { spent } = state.budget;
+    const { index, outcomeBytesLeft } = state;
+    if (!state.budget.take(stepsOfArguments(call))) return failure("TOO_MANY_STEPS");
+    const keys = new NameList();
+    for (const key of call.keys) keys.add(call.database, key);
+    const run: Run = { call, keys, isReadOnly, nowMs };
+    this.#run = run;
+    const { globals } = this.#lua;
+    globals.set("KEYS", new LuaTable(call.keys.map(stringOfBytes)));
+    globals.set("ARGV", new LuaTable(call.args.map(stringOfBytes)));
+    let outcome: OutcomeValue;
+    state.counters.fields.beginScript();
+    state.journal.begin();
+    try {
+      const [value] = this.#lua.run(script, state.lsn + index);
+      outcome = textOutcome(ReplyWriter.of(this.#lua.runtime, value, replyBytesMax));
+      if (nowMs === undefined) state.outcomeBytesLeft = outcomeBytesLeft;
+      if (nowMs === undefined && !state.takesOutcome(outcome)) throw new ReplyTooLong();
+      state.journal.commit();
+    } catch (error) {
+      state.journal.rollBack();
+      outcome = this.#failed(error, run);
+    } finally {
+      state.counters.fields.endScript();
+      this.#run = undefined;
+      state.index = index;
+    }
+    compiled.steps = Math.max(state.budget.spent - spent, (compiled.steps ?? 0) * stepsFading);
+    return outcome;
+  }
+
+  #failed(error: unknown, { call: { hash }, overloaded }: Run): OutcomeValue {
+    const { budget } = this.#state;
+    if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
+    budget.take(2 * errorSteps);
+    if (error instanceof ReplyTooLong) return failure("VALUE_TOO_LARGE");
+    const { runtime } = this.#lua;
+    const place = `script: ${hashText(hash)}, on @${chunk}:${Math.max(1, Math.abs(runtime.line))}.`;
+    if (error instanceof LuaLimitError) return textOutcome(errorReply(`ERR ${error.message} ${place}`));
+    // Any other exception is a bug. It must not become a reply, because another replica may not have it.
+    if (!(error instanceof LuaError)) throw error;
+    const text = textOfError(error.value);
+    // As an error, and not as the script's reply: it names the limit, and is not stored under an idempotency key.
+    if (overloaded !== undefined && text.startsWith("OVERLOADED ")) return overloaded;
+    return budget.take(2 * text.length)
+      ? textOutcome(errorReply(`${textOfC(text)} ${place}`))
+      : failure("TOO_MANY_STEPS");
+  }
+
+  #apply(operation: Operation): OutcomeValue {
+    const run = this.#present;
+    const state = this.#state;
+    const { runtime } = this.#lua;
+    const isReading = isRead(operation);
+    if (!isReading && run.isReadOnly) throw new CallError("ERR Write commands are not allowed from read-only scripts.");
+    eachKey(operation, (database, name) => {
+      runtime.spend(keySteps);
+      if (!run.keys.has(run.call.database, clientKeyOf(database, name))) {
+        throw new CallError("ERR Script attempted to access a key that is not in KEYS");
+      }
+    });
+    let outcome: OutcomeValue;
+    if (run.nowMs !== undefined && isReading) outcome = evaluateRead(state, operation, replyBytesMax, run.nowMs);
+    else {
+      // All of them have the place of the script in the record.
+      state.index -= 1;
+      outcome = applyOperation(state, operation);
+      if (outcome.type === "error" && outcome.code === "OVERLOADED") run.overloaded = outcome;
+      if (!isReading) this.onWrite?.(operation);
+    }
+    runtime.spend(stepsOfOutcome(operation, outcome));
+    return outcome;
+  }
+}
+
+/** Steps to make KEYS and ARGV. */
+function stepsOfArguments({ keys, args }: ScriptCall): number {
+  let steps = 0;
+  for (const key of keys) steps += 20 + (key.length >> 2);
+  for (const word of args) steps += 5 + (word.length >> 3);
+  return steps;
+}
+
+/** Steps for what a command has read or copied. */
+function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
+  if (outcome.type === "error") {
+    // A script cannot catch the first. The second comes after much work.
+    return outcome.code === "TOO_MANY_STEPS" || outcome.code === "VALUE_TOO_LARGE" ? Infinity : 0;
+  }
+  if (operation.type === "append" && outcome.type === "integer") return Number(outcome.value) >> 3;
+  return (outcomeBytes(outcome) >> 3) + (outcome.type === "array" ? outcome.items.length * itemSteps : 0);
+}
+
+const noScript: OutcomeValue = failure("NO_SCRIPT");
+
+/** An error of a command has its own first word. */
+function textOfError(value: Value): string {
+  const text = typeof value === "object" ? value.get("err") : undefined;
+  if (typeof text === "string") return text;
+  return typeof value === "object" || typeof value === "function"
+    ? "ERR the script failed with a value"
+    : `ERR ${value === undefined ? "nil" : value}`;
+}

@@ -1,0 +1,90 @@
+/**
+ * Finds the counters that break new rules: they are outside their bounds, or will be once their open holds are settled; or they may only
+ * grow, and expire or have something held that will be subtracted. It reads one replica in slices, outside the log, because a record must
+ * not go over all keys.
+ */
+import type { Int64 } from "@quipu/core";
+import { maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { clientDatabaseOf, isLeftoverDatabase, shownKey } from "../common/field-name.ts";
+import type { KeyName } from "../common/keys.ts";
+import { compareBytes } from "../common/store-key.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import { RuleSet } from "../tables/rules/rule-set.ts";
+import type { RuleList } from "../tables/rules/rule.ts";
+import type { State } from "../tables/state.ts";
+
+export interface Breach {
+  readonly key: Uint8Array;
+  readonly value: Int64 | Uint8Array;
+  /** What open holds will subtract (negative) and add when they are settled. */
+  readonly held: readonly [down: Int64, up: Int64];
+  readonly expires: boolean;
+}
+
+/** Entries in one slice: a few milliseconds. */
+const sliceEntries = 5_000;
+/** Enough to see what is wrong. */
+const examplesMax = 5;
+
+/** The examples for an error: the first ones by key, so that they do not depend on tables and shards. */
+export function firstBreaches(breaches: readonly Breach[]): readonly Breach[] {
+  return breaches.toSorted((left, right) => compareBytes(left.key, right.key)).slice(0, examplesMax);
+}
+
+export class BreachSearch {
+  count = 0;
+  examples: readonly Breach[] = [];
+  readonly #database: number;
+  readonly #present: RuleSet;
+  readonly #next: RuleSet;
+  #id = 0;
+
+  constructor(database: number, present: RuleList, next: RuleList) {
+    this.#database = database;
+    this.#present = new RuleSet(present);
+    this.#next = new RuleSet(next);
+  }
+
+  /** Looks at the next slice. False: it has seen all counters. */
+  look({ counters }: State): boolean {
+    const end = Math.min(this.#id + sliceEntries, counters.idLimit);
+    for (; this.#id < end; this.#id++) {
+      const id = this.#id;
+      const database = counters.database(id);
+      const isOther = clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database);
+      if (isOther || !counters.isPresent(id) || counters.fields.isHash(id) || counters.fields.isLeft(id)) continue;
+      const key = counters.key(id);
+      if (!this.#leaves(counters, id, { database, key })) continue;
+      this.count++;
+      const shown = shownKey({ database, key });
+      const last = this.examples[examplesMax - 1];
+      if (last !== undefined && compareBytes(last.key, shown) < 0) continue;
+      const held = [counters.held.sum(id, minimumEnd), counters.held.sum(id, maximumEnd)] as const;
+      const breach = { key: shown, value: counters.value(id), held, expires: counters.expiresAt(id) >= 0 };
+      this.examples = firstBreaches([...this.examples, breach]);
+    }
+    return this.#id < counters.idLimit;
+  }
+
+  /** Counters that are outside already are no reason to refuse a change that leaves their bounds as they are. */
+  #leaves(counters: CounterStore, id: number, { database, key }: KeyName): boolean {
+    const before = this.#present.ruleFor(database, key);
+    const after = this.#next.ruleFor(database, key);
+    const isNew = (end: "minimum" | "maximum", at: 0 | 1): boolean =>
+      after[end] !== before[end] && counters.ownBound(id, at) === null;
+    const value = counters.value(id);
+    const down = counters.held.sum(id, minimumEnd);
+    const mustGrow = after.onlyUp && !before.onlyUp;
+    // The end of a window goes with the window.
+    const expires = after.window === null && before.window === null && counters.expiresAt(id) >= 0;
+    if (mustGrow && (typeof value === "object" || expires || down !== 0)) return true;
+    const minimum = isNew("minimum", minimumEnd) ? after.minimum : null;
+    const maximum = isNew("maximum", maximumEnd) ? after.maximum : null;
+    if (minimum === null && maximum === null) return false;
+    if (typeof value === "object") return true;
+    // What is held always fits when it is settled, so it must fit now.
+    const lowest = BigInt(value) + BigInt(down);
+    const highest = BigInt(value) + BigInt(counters.held.sum(id, maximumEnd));
+    return (minimum !== null && lowest < minimum) || (maximum !== null && highest > maximum);
+  }
+}

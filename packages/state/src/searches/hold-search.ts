@@ -1,0 +1,40 @@
+/** Finds the open holds of a user by the prefixes of their ids and counters, so that an admin can release them. It works in slices, outside the log. */
+import type { KeyName } from "../common/keys.ts";
+import { beginsWith } from "../common/store-key.ts";
+import { mayChangeAll } from "../holds/writable.ts";
+import type { State } from "../tables/state.ts";
+
+/** Entries in one slice: a few milliseconds. */
+const sliceEntries = 50_000;
+/** Their ids fit into one message to another node. */
+const foundHoldsMax = 2_000;
+
+export class HoldSearch {
+  /** At most {@link foundHoldsMax}. Search again when they are released. */
+  readonly found: KeyName[] = [];
+  readonly #prefixes: readonly Uint8Array[];
+  readonly #untilMs: number;
+  #id = 0;
+
+  /** `untilMs`: holds that were opened later in log time are left out. */
+  constructor(prefixes: readonly Uint8Array[], untilMs: number) {
+    this.#prefixes = prefixes;
+    this.#untilMs = untilMs;
+  }
+
+  /** Looks at the next slice. False: it has seen all holds, or has found enough. */
+  look(state: State): boolean {
+    const { holds } = state;
+    const end = Math.min(this.#id + sliceEntries, holds.idLimit);
+    for (; this.#id < end; this.#id++) {
+      const id = this.#id;
+      if (!holds.isOpen(id) || holds.isPart(id) || holds.openedAtMs(id) > this.#untilMs) continue;
+      const key = holds.name(id);
+      if (!this.#prefixes.some((prefix) => beginsWith(key, prefix))) continue;
+      // An admin has made this one.
+      if (!mayChangeAll(state, id, { writable: this.#prefixes })) continue;
+      if (this.found.push({ database: holds.database(id), key }) === foundHoldsMax) return false;
+    }
+    return this.#id < holds.idLimit;
+  }
+}

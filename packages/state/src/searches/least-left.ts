@@ -1,0 +1,100 @@
+/**
+ * Finds the counters that have the least left before a bound stops them: how much is available above the minimum, or how much fits below the
+ * maximum. It reads one replica in slices, outside the log.
+ */
+import { type Int64, int64Compare } from "@quipu/core";
+import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
+import { firstFieldDatabase } from "../common/field-name.ts";
+import type { KeyName } from "../common/keys.ts";
+import { availableOf, roomOf } from "../operations/available.ts";
+import type { CounterStore } from "../tables/counters/counter-store.ts";
+import type { State } from "../tables/state.ts";
+
+export interface LeftOfCounter extends KeyName {
+  readonly left: Int64;
+  readonly value: Int64;
+  readonly end: "minimum" | "maximum";
+  /** The record that changed it last. */
+  readonly lsn: number;
+}
+
+/** Entries in one slice: about a millisecond. */
+const sliceEntries = 2_000;
+
+export class LeastLeftSearch {
+  /** With something left, the least first. */
+  readonly scarce: LeftOfCounter[] = [];
+  /** With nothing left, the last change first. */
+  readonly empty: LeftOfCounter[] = [];
+  /** With nothing left, all of them. */
+  emptyCount = 0;
+  readonly #countMax: number;
+  readonly #isWanted: ((key: Uint8Array) => boolean) | undefined;
+  #id = 0;
+
+  /** `countMax`: how many of each kind to find. `isWanted`: default: all are. */
+  constructor(countMax: number, isWanted?: (key: Uint8Array) => boolean) {
+    this.#countMax = countMax;
+    this.#isWanted = isWanted;
+  }
+
+  /** Looks at the next slice. False: it has seen all counters. */
+  look({ counters }: State): boolean {
+    const end = Math.min(this.#id + sliceEntries, counters.idLimit);
+    for (; this.#id < end; this.#id++) {
+      const id = this.#id;
+      if (!counters.isPresent(id) || counters.database(id) >= firstFieldDatabase || !counters.isInteger(id)) continue;
+      this.#take(counters, id);
+    }
+    return this.#id < counters.idLimit;
+  }
+
+  /** Goes on with another shard. */
+  rewind(): void {
+    this.#id = 0;
+  }
+
+  #take(counters: CounterStore, id: number): void {
+    const end = endOf(counters, id);
+    if (end === undefined) return;
+    const left = end === minimumEnd ? availableOf(counters, id) : roomOf(counters, id);
+    if (left === null || this.#isWanted?.(counters.key(id)) === false) return;
+    const isEmpty = left <= 0;
+    if (isEmpty) this.emptyCount++;
+    const [list, order] = isEmpty ? [this.empty, latestFirst] : [this.scarce, leastFirst];
+    const last = list.at(-1);
+    const lsn = counters.versionLsn(id);
+    if (list.length >= this.#countMax && last !== undefined && order({ left, lsn }, last) >= 0) return;
+    const found: LeftOfCounter = {
+      database: counters.database(id),
+      key: counters.key(id),
+      left,
+      value: counters.value(id) as Int64,
+      end: end === minimumEnd ? "minimum" : "maximum",
+      lsn,
+    };
+    const at = list.findIndex((each) => order(found, each) < 0);
+    list.splice(at < 0 ? list.length : at, 0, found);
+    if (list.length > this.#countMax) list.pop();
+  }
+}
+
+/**
+ * The bound that stops the counter; undefined: it has none. If it has both, its rule says which one matters: the one that it warns of. Otherwise
+ * the counter is taken to go away from 0, where counters begin: what was used of a quota grows towards the maximum.
+ */
+function endOf(counters: CounterStore, id: number): BoundEnd | undefined {
+  const minimum = counters.bound(id, minimumEnd);
+  const maximum = counters.bound(id, maximumEnd);
+  if (minimum === null) return maximum === null ? undefined : maximumEnd;
+  if (maximum === null) return minimumEnd;
+  const { warnBelow, warnAbove } = counters.ruleOf(id);
+  if ((warnBelow === null) !== (warnAbove === null)) return warnAbove === null ? minimumEnd : maximumEnd;
+  return maximum <= 0 || (counters.value(id) as Int64) < 0 ? minimumEnd : maximumEnd;
+}
+
+type Ordered = Pick<LeftOfCounter, "left" | "lsn">;
+
+const latestFirst = (one: Ordered, other: Ordered): number => other.lsn - one.lsn;
+const leastFirst = (one: Ordered, other: Ordered): number =>
+  int64Compare(one.left, other.left) || latestFirst(one, other);

@@ -1,0 +1,60 @@
+/** Finds the holds that have been open for the longest. Like Q.HOLDS, but it reads one replica in slices, so that clients need not wait. */
+import type { Database } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { describeHold } from "../operations/holds-list.ts";
+import type { State } from "../tables/state.ts";
+
+export interface OldHold {
+  readonly database: Database;
+  readonly openedAtMs: number;
+  /** As in the reply of Q.HOLDS. A hold with counters on several shards comes in parts with the same id. */
+  readonly description: OutcomeValue;
+}
+
+/** Entries in one slice: about a millisecond. */
+const sliceEntries = 10_000;
+
+export class OldestHoldsSearch {
+  /** The oldest first. */
+  readonly found: OldHold[] = [];
+  readonly #countMax: number;
+  readonly #isWanted: ((key: Uint8Array) => boolean) | undefined;
+  #id = 0;
+
+  /** `isWanted`: only holds of which the id and all counters are. */
+  constructor(countMax: number, isWanted?: (key: Uint8Array) => boolean) {
+    this.#countMax = countMax;
+    this.#isWanted = isWanted;
+  }
+
+  /** Looks at the next slice. False: it has seen all holds. */
+  look(state: State): boolean {
+    const { holds } = state;
+    const end = Math.min(this.#id + sliceEntries, holds.idLimit);
+    for (; this.#id < end; this.#id++) {
+      if (holds.isOpen(this.#id) && holds.endsAtMs(this.#id) > state.logTimeMs) this.#take(state, this.#id);
+    }
+    return this.#id < holds.idLimit;
+  }
+
+  /** Goes on with another shard. */
+  rewind(): void {
+    this.#id = 0;
+  }
+
+  #take(state: State, id: number): void {
+    const openedAtMs = state.holds.openedAtMs(id);
+    const last = this.found.at(-1);
+    if (this.found.length >= this.#countMax && last !== undefined && openedAtMs >= last.openedAtMs) return;
+    if (this.#isWanted !== undefined && !keysOf(state, id).every(this.#isWanted)) return;
+    // Holds are often in the order of their age.
+    const at = this.found.findLastIndex((each) => each.openedAtMs <= openedAtMs) + 1;
+    this.found.splice(at, 0, { database: state.holds.database(id), openedAtMs, description: describeHold(state, id) });
+    if (this.found.length > this.#countMax) this.found.pop();
+  }
+}
+
+function keysOf({ holds }: State, id: number): readonly Uint8Array[] {
+  const { spread, amounts } = holds.content(id);
+  return [spread?.type === "part" ? spread.anchor : holds.name(id), ...amounts.map(({ key }) => key)];
+}

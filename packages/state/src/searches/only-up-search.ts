@@ -1,0 +1,41 @@
+/** Finds the counters that may only grow, in slices. A restore moves them ahead (decision 0045). */
+import type { Int64 } from "@quipu/core";
+import { maximumEnd } from "../common/counter-entry.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { State } from "../tables/state.ts";
+
+export interface OnlyUpCounter extends KeyName {
+  readonly value: Int64;
+  /** Null: none. */
+  readonly maximum: Int64 | null;
+}
+
+/** Entries in one slice: about a millisecond. */
+const sliceEntries = 5_000;
+
+export class OnlyUpSearch {
+  #found: OnlyUpCounter[] = [];
+  #id = 0;
+
+  /** Looks at the next slice. False: it has seen all counters. */
+  look({ counters }: State): boolean {
+    if (!counters.rules.hasOnlyUp) return false;
+    const end = Math.min(this.#id + sliceEntries, counters.idLimit);
+    for (; this.#id < end; this.#id++) {
+      const id = this.#id;
+      if (!counters.isPresent(id) || !counters.ruleOf(id).onlyUp) continue;
+      const value = counters.value(id);
+      if (typeof value === "object") continue;
+      const maximum = counters.bound(id, maximumEnd);
+      this.#found.push({ database: counters.database(id), key: counters.key(id), value, maximum });
+    }
+    return this.#id < counters.idLimit;
+  }
+
+  /** What was found since the last call. */
+  take(): readonly OnlyUpCounter[] {
+    const found = this.#found;
+    this.#found = [];
+    return found;
+  }
+}

@@ -1,0 +1,202 @@
+/**
+ * Counts what each user has in a shard (decision 0077). Keys, holds and locks have no owner, so they count for every user who may write
+ * their names. This needs a look at each of them, which is done in slices, outside the log.
+ */
+import { systemDatabase } from "../common/codec-fields.ts";
+import { clientKeyOf, firstFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
+import { resourceBits, type StateResource } from "../common/resources.ts";
+import { beginsWith } from "../common/store-key.ts";
+import { idOfPart } from "../tables/holds/hold.ts";
+import type { State } from "../tables/state.ts";
+import { usedUpShares } from "../users/shares.ts";
+
+export interface CountedUser {
+  readonly name: string;
+  /** Prefixes of the keys that the user may change. None: its keys, holds and locks are not counted. */
+  readonly prefixes: readonly Uint8Array[];
+}
+
+export interface Usage extends Readonly<Record<StateResource, number>> {
+  /** The `resourceBits` that the state machine refuses, because the user has its whole share. Never keys, bytes, holds or locks. */
+  readonly usedUpShares: number;
+}
+
+/** Entries in one slice: about a millisecond. */
+const sliceEntries = 5_000;
+/**
+ * For each entry that was added since the last slice, it looks at this many more, as an incremental garbage collector does. So it ends
+ * before the shard has grown by a seventh. With a fixed slice, a user that adds entries faster would never be counted.
+ */
+const pace = 8;
+
+/** A prefix, with what lies under it. */
+class PrefixNode {
+  readonly children = new Map<number, PrefixNode>();
+  /** Some user has exactly this prefix. */
+  isCounted = false;
+  readonly used = { keys: 0, bytes: 0, holds: 0, locks: 0 };
+}
+
+class PrefixTree {
+  readonly #root = new PrefixNode();
+
+  get isEmpty(): boolean {
+    return !this.#root.isCounted && this.#root.children.size === 0;
+  }
+
+  add(prefix: Uint8Array): PrefixNode {
+    let node = this.#root;
+    for (const byte of prefix) {
+      const child = node.children.get(byte) ?? new PrefixNode();
+      node.children.set(byte, child);
+      node = child;
+    }
+    node.isCounted = true;
+    return node;
+  }
+
+  /** Counts an entry under each prefix of `name[0, length)`. */
+  count(name: Uint8Array, length: number, kind: "keys" | "holds" | "locks", count: number, bytes: number): void {
+    let node: PrefixNode | undefined = this.#root;
+    for (let at = 0; node !== undefined; at++) {
+      if (node.isCounted) {
+        node.used[kind] += count;
+        node.used.bytes += bytes;
+      }
+      node = at < length ? node.children.get(name[at] as number) : undefined;
+    }
+  }
+}
+
+/** Without those that begin with another one, so that no key counts twice. */
+function outermost(prefixes: readonly Uint8Array[]): readonly Uint8Array[] {
+  const kept: Uint8Array[] = [];
+  for (const prefix of prefixes.toSorted((left, right) => left.length - right.length)) {
+    if (!kept.some((shorter) => beginsWith(prefix, shorter))) kept.push(prefix);
+  }
+  return kept;
+}
+
+export class UsageSearch {
+  /** Of each user, in their order, and at the end of the whole shard. Complete when {@link UsageSearch.look} has returned false. */
+  usage: readonly Usage[] = [];
+  readonly #tree = new PrefixTree();
+  readonly #users: readonly { readonly name: string; readonly nodes: readonly PrefixNode[] }[];
+  readonly #resources: number;
+  /** {@link sizeOf} the shard at the last slice. */
+  #size = Infinity;
+  #scratch = new Uint8Array(256);
+  #counter = 0;
+  #hold = 0;
+  #lock = 0;
+
+  /** `resources`: `resourceBits`. Of keys, bytes, holds and locks, only these are sure to be counted. */
+  constructor(users: readonly CountedUser[], resources: number) {
+    this.#resources = resources;
+    this.#users = users.map(({ name, prefixes }) => ({
+      name,
+      nodes: outermost(prefixes).map((prefix) => this.#tree.add(prefix)),
+    }));
+  }
+
+  /** Looks at the next slice. False: it has seen everything. */
+  look(state: State): boolean {
+    const size = sizeOf(state);
+    const slice = sliceEntries + pace * Math.max(0, size - this.#size);
+    this.#size = size;
+    const isMore =
+      (this.#needs("keys") && this.#lookAtKeys(state, slice)) ||
+      (this.#needs("holds") && this.#lookAtHolds(state, slice)) ||
+      (this.#needs("locks") && this.#lookAtLocks(state, slice));
+    if (!isMore) this.usage = [...this.#users.map(({ name, nodes }) => usageOf(state, name, nodes)), totalOf(state)];
+    return isMore;
+  }
+
+  #needs(table: "keys" | "holds" | "locks"): boolean {
+    return !this.#tree.isEmpty && (this.#resources & (resourceBits[table] | resourceBits.bytes)) !== 0;
+  }
+
+  #lookAtKeys({ counters }: State, slice: number): boolean {
+    const { heldNames } = counters;
+    const end = Math.min(this.#counter + slice, counters.idLimit);
+    for (; this.#counter < end; this.#counter++) {
+      const id = this.#counter;
+      // Each hold on a key that does not exist has room for it.
+      const held = heldNames.keys === 0 || heldNames.hasLost(id) ? 0 : heldNames.amounts.holds(id);
+      const isPresent = counters.isPresent(id);
+      if (!isPresent && held === 0) continue;
+      const [database, length] = [counters.database(id), counters.keyLength(id)];
+      if (database === systemDatabase || isLeftoverDatabase(database)) continue;
+      if (length > this.#scratch.length) this.#scratch = new Uint8Array(2 * length);
+      counters.copyKey(id, this.#scratch);
+      const key = database < firstFieldDatabase ? undefined : clientKeyOf(database, this.#scratch, 0, length);
+      const count = held + (isPresent ? 1 : 0);
+      const bytes = count * length + (isPresent ? counters.textBytes(id) : 0);
+      this.#tree.count(key ?? this.#scratch, key?.length ?? length, "keys", count, bytes);
+    }
+    return this.#counter < counters.idLimit;
+  }
+
+  #lookAtHolds({ holds }: State, slice: number): boolean {
+    const end = Math.min(this.#hold + slice, holds.idLimit);
+    for (; this.#hold < end; this.#hold++) {
+      const id = this.#hold;
+      if (!holds.isPresent(id)) continue;
+      const name = holds.name(id);
+      const given = idOfPart(name) ?? name;
+      this.#tree.count(
+        given,
+        given.length,
+        "holds",
+        1,
+        name.length + (holds.hasContent(id) ? holds.contentBytes(id) : 0),
+      );
+    }
+    return this.#hold < holds.idLimit;
+  }
+
+  #lookAtLocks({ locks: { entries } }: State, slice: number): boolean {
+    const end = Math.min(this.#lock + slice, entries.idLimit);
+    for (; this.#lock < end; this.#lock++) {
+      if (!entries.isPresent(this.#lock)) continue;
+      const { name, holders, waiters } = entries.item(this.#lock);
+      this.#tree.count(name.key, name.key.length, "locks", holders.length + waiters.length, name.key.length);
+    }
+    return this.#lock < entries.idLimit;
+  }
+}
+
+/** In entries. Bytes count as so many keys as take the same part of the shard. */
+function sizeOf({ takenKeys, takenBytes, holds, locks, limits }: State): number {
+  return takenKeys + holds.size + locks.places + Math.floor((takenBytes / limits.storedBytesMax) * limits.keysMax);
+}
+
+function usageOf(state: State, name: string, nodes: readonly PrefixNode[]): Usage {
+  const { sessions, idempotency, scripts } = state;
+  const sum = (kind: keyof PrefixNode["used"]): number => nodes.reduce((total, { used }) => total + used[kind], 0);
+  return {
+    keys: sum("keys"),
+    bytes: sum("bytes"),
+    holds: sum("holds"),
+    locks: sum("locks"),
+    sessions: sessions.owned.countOf(name),
+    idempotencyKeys: idempotency.sizeOf(name),
+    replyBytes: idempotency.outcomeBytesOf(name) + sessions.owned.bytesOf(name),
+    scripts: scripts.owned.countOf(name),
+    usedUpShares: usedUpShares(state, name),
+  };
+}
+
+function totalOf({ takenKeys, takenBytes, holds, locks, sessions, idempotency, scripts }: State): Usage {
+  return {
+    keys: takenKeys,
+    bytes: takenBytes,
+    holds: holds.size,
+    locks: locks.places,
+    sessions: sessions.size,
+    idempotencyKeys: idempotency.size,
+    replyBytes: idempotency.outcomeBytes + sessions.replyBytes,
+    scripts: scripts.size,
+    usedUpShares: 0,
+  };
+}

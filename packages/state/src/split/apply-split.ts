@@ -1,0 +1,45 @@
+/**
+ * Splits the shard (decision 0041). From this command on it has fewer slots, and records that were sent to it before are
+ * void. Its state still has to be divided: see {@link Division}.
+ */
+import type { OutcomeValue } from "../common/outcome.ts";
+import { failure, ok } from "../common/outcomes.ts";
+import type { SplitCommand } from "../common/split-command.ts";
+import type { State } from "../tables/state.ts";
+import { contentToCut, isReplacedPart } from "./dividers.ts";
+import { Half } from "./half.ts";
+
+/** ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would get parts. */
+export function applySplit(state: State, command: SplitCommand, isAlone: boolean): OutcomeValue {
+  const { child, epoch, base, leaving, staying } = command;
+  const isValid =
+    isAlone &&
+    child > 0 &&
+    base > state.lsn &&
+    leaving.size > 0 &&
+    staying.size > 0 &&
+    leaving.size + staying.size === leaving.with(staying).size;
+  if (!isValid) return failure("INVALID_ARGUMENT");
+  const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
+  if (!isPresent || isHoldInTransaction(state, new Half(leaving))) return failure("CONFLICT");
+  state.line.returnAll();
+  state.locks.answerAll();
+  state.epoch = epoch;
+  state.slots = staying;
+  state.split = command;
+  return ok;
+}
+
+/**
+ * A transaction over shards has prepared a new entry for a hold that would get parts. It would finish without the parts.
+ * It soon ends, and then the shard can be split.
+ */
+function isHoldInTransaction({ branches, holds }: State, half: Half): boolean {
+  for (const { slots } of branches.all()) {
+    for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
+      const id = mode === "write" ? holds.find(database, key) : -1;
+      if (id >= 0 && (contentToCut(holds, half, id) !== undefined || isReplacedPart(holds, half, id))) return true;
+    }
+  }
+  return false;
+}

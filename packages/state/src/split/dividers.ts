@@ -1,0 +1,240 @@
+/**
+ * How each table of the state is divided between the two halves of a shard. What belongs to a slot goes with it; what belongs
+ * to no slot is copied.
+ */
+import { ByteWriter } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { cutReply } from "../apply/session-reply.ts";
+import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
+import { IdList } from "../storage/columns.ts";
+import type { StateTable } from "../storage/state-table.ts";
+import { type HoldContent, idOfPart } from "../tables/holds/hold.ts";
+import type { State } from "../tables/state.ts";
+import type { BranchSlot } from "../tables/transactions/branch.ts";
+import { writeBranchSlot } from "../tables/transactions/codec-entries.ts";
+import type { Half } from "./half.ts";
+import { spreadHold } from "./spread-hold.ts";
+
+export type Put = (key: Uint8Array, value: Uint8Array) => void;
+
+export interface Divider {
+  readonly table: StateTable;
+  /** The entries to divide, if the others were copied ahead. Absent: all. */
+  readonly ids?: IdList;
+  /** Gives the new shard what it gets of a present entry. False: nothing. */
+  copy(id: number, put: Put): boolean;
+  /** Removes from a present entry what has left. False: it stays as it is. */
+  cut(id: number): boolean;
+}
+
+/**
+ * Holds come first: they take from counters, so they have to be cut while those are still there. `lateCounters`: those that were not copied
+ * ahead.
+ */
+export function dividersOf(state: State, half: Half, lateCounters: IdList): readonly Divider[] {
+  const { counters, idempotency, locks, writers, line, mutation } = state;
+  const isKey = (id: number): boolean => half.hasKey(counters.database(id), counters.slot(id));
+  return [
+    holdDivider(state, half),
+    branchDivider(state, half),
+    decisionDivider(state, half),
+    { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
+    // All that leave were copied ahead.
+    remaining(idempotency),
+    sessionDivider(state, half),
+    bySlot(
+      locks,
+      (id) => half.hasSlot(keySlot(locks.entries.item(id).name.key)),
+      (id) => locks.drop(id),
+    ),
+    warningDivider(state, half),
+    copied(state.fencingTokens),
+    // Their places do not depend on slots.
+    copied(counters.removals),
+    copied(counters.rules),
+    mutation === "split-forgets-scripts" ? remaining(state.scripts) : copied(state.scripts),
+    // The log of the new shard has no records yet. The line is empty.
+    remaining(writers),
+    remaining(line),
+  ];
+}
+
+function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id: number) => void): Divider {
+  const { entries } = table;
+  return {
+    table,
+    copy(id, put) {
+      if (!leaves(id)) return false;
+      put(entries.storeKey(id), entries.storeValue(id));
+      return true;
+    },
+    cut(id) {
+      if (!leaves(id)) return false;
+      remove(id);
+      return true;
+    },
+  };
+}
+
+/** Each slot of a branch has an entry of its own. The lowest one in each half has the participants. */
+function branchDivider({ branches, line, mutation }: State, half: Half): Divider {
+  const { entries } = branches;
+  const leaves = ({ slot }: BranchSlot): boolean => mutation !== "split-keeps-reservations" && half.hasSlot(slot);
+  const firsts = new Set([...branches.all()].map(({ slots }) => slots.find(leaves)));
+  const writer = new ByteWriter(256);
+  return {
+    table: branches,
+    copy(id, put) {
+      const part = entries.item(id);
+      if (!leaves(part)) return false;
+      writer.reset();
+      writeBranchSlot(writer, part, firsts.has(part));
+      put(entries.storeKey(id), writer.copy());
+      return true;
+    },
+    cut(id) {
+      if (!leaves(entries.item(id))) return false;
+      for (const claim of branches.cut(id)) line.changed(claim);
+      return true;
+    },
+  };
+}
+
+function copied(table: StateTable): Divider {
+  const { entries } = table;
+  return {
+    table,
+    copy(id, put) {
+      put(entries.storeKey(id), entries.storeValue(id));
+      return true;
+    },
+    cut: () => false,
+  };
+}
+
+function remaining(table: StateTable): Divider {
+  return { table, ids: new IdList(), copy: () => false, cut: () => false };
+}
+
+/**
+ * A commitment is where its anchor is. That a transaction was aborted, or is complete, both have to know: a late step may
+ * come to either.
+ */
+function decisionDivider({ decisions }: State, half: Half): Divider {
+  const { entries, commitments } = decisions;
+  const leaves = (id: number): boolean => half.hasSlot(entries.item(id).transaction.anchorSlot);
+  return {
+    table: decisions,
+    copy(id, put) {
+      if (commitments.get(id) !== undefined && !leaves(id)) return false;
+      put(entries.storeKey(id), entries.storeValue(id));
+      return true;
+    },
+    cut(id) {
+      if (commitments.get(id) === undefined || !leaves(id)) return false;
+      decisions.cut(id);
+      return true;
+    },
+  };
+}
+
+/** Both halves know up to where the shard has delivered: the positions of the new shard are higher. */
+function warningDivider({ warnings }: State, half: Half): Divider {
+  const { entries } = warnings;
+  return {
+    table: warnings,
+    copy(id, put) {
+      const slot = warnings.slotOf(id);
+      if (slot !== undefined && !half.hasSlot(slot)) return false;
+      put(entries.storeKey(id), entries.storeValue(id));
+      return true;
+    },
+    cut(id) {
+      const slot = warnings.slotOf(id);
+      if (slot === undefined || !half.hasSlot(slot)) return false;
+      warnings.drop(id);
+      return true;
+    },
+  };
+}
+
+/** Both halves know every session, and have the outcomes of their own slots. */
+function sessionDivider({ sessions }: State, half: Half): Divider {
+  // Outcomes of operations without keys stay.
+  const leaving = (reply: Uint8Array): Uint8Array | undefined =>
+    cutReply(reply, (slot) => slot !== undefined && half.hasSlot(slot));
+  const staying = (reply: Uint8Array): Uint8Array | undefined =>
+    cutReply(reply, (slot) => slot === undefined || !half.hasSlot(slot));
+  return {
+    table: sessions,
+    copy(id, put) {
+      put(sessions.storeKey(id), sessions.storeValueWith(id, leaving));
+      return true;
+    },
+    cut(id) {
+      sessions.cutReplies(id, staying);
+      return true;
+    },
+  };
+}
+
+/** A hold is in the slot of its id. If its counters are in both halves, it gets parts. */
+function holdDivider({ holds }: State, half: Half): Divider {
+  const leaves = (id: number): boolean => half.hasSlot(keySlot(holds.name(id)));
+  return {
+    table: holds,
+    copy(id, put) {
+      const content = contentToCut(holds, half, id);
+      if (content === undefined) {
+        if (!leaves(id) || isReplacedPart(holds, half, id)) return false;
+        put(holds.storeKey(id), holds.storeValue(id));
+        return true;
+      }
+      for (const { name, content: own } of spreadHold(holds.name(id), content)) {
+        if (half.hasSlot(keySlot(name))) put(storeKeyOf(holds, id, name), holds.storeValueWith(id, own));
+      }
+      return true;
+    },
+    cut(id) {
+      const content = contentToCut(holds, half, id);
+      if (content === undefined && !leaves(id)) return false;
+      const [database, name] = [holds.database(id), holds.name(id)];
+      const entries = content === undefined ? [] : spreadHold(name, content);
+      const staying = entries
+        .filter((entry) => !half.hasSlot(keySlot(entry.name)))
+        .map((entry) => ({ name: entry.name, image: holds.storeValueWith(id, entry.content) }));
+      holds.drop(database, name);
+      for (const entry of entries) holds.drop(database, entry.name);
+      for (const entry of staying) holds.putImage(database, entry.name, entry.image);
+      return true;
+    },
+  };
+}
+
+/** The content of a hold that has taken from counters in both halves; undefined: it has not, or it has parts already. */
+export function contentToCut(holds: State["holds"], half: Half, id: number): HoldContent | undefined {
+  if (!holds.hasContent(id)) return undefined;
+  const content = holds.content(id);
+  if (content.spread !== null) return undefined;
+  const leaves = half.hasSlot(keySlot(holds.name(id)));
+  return content.amounts.some(({ key }) => half.hasSlot(keySlot(key)) !== leaves) ? content : undefined;
+}
+
+/**
+ * A part ends a little after its anchor, and is remembered longer. So the id can belong to a new hold by now. If that hold gets a part of the
+ * same name, the old part goes.
+ */
+export function isReplacedPart(holds: State["holds"], half: Half, id: number): boolean {
+  const name = holds.name(id);
+  const holdName = idOfPart(name);
+  if (holdName === undefined) return false;
+  const hold = holds.find(holds.database(id), holdName);
+  const content = hold < 0 ? undefined : contentToCut(holds, half, hold);
+  return content !== undefined && spreadHold(holdName, content).some((entry) => compareBytes(entry.name, name) === 0);
+}
+
+function storeKeyOf(holds: State["holds"], id: number, name: Uint8Array): Uint8Array {
+  const key = makeStoreKey(holds.prefix, keySlot(name), holds.database(id), name.length);
+  key.set(name, storeKeyHeadBytes);
+  return key;
+}

@@ -1,0 +1,136 @@
+/**
+ * Divides the state of a shard that is split (decision 0041), in slices, so that a million keys do not block the process.
+ *
+ * Counters and idempotency keys are copied ahead, while the shard still applies records. After the record that splits it, the shard applies
+ * none until the rest is divided. The new shard gets all copies first, and only then they are removed here. So until then, reads find what was
+ * there before the split.
+ */
+import { invariant } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
+import { systemDatabase } from "../common/codec-fields.ts";
+import type { SplitCommand } from "../common/split-command.ts";
+import { storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
+import { metaEntry } from "../tables/meta-entry.ts";
+import type { State } from "../tables/state.ts";
+import { type Divider, dividersOf, type Put } from "./dividers.ts";
+import { EarlyCopy, lookCost } from "./early-copy.ts";
+import { Half } from "./half.ts";
+
+/** What a machine needs to get the state of the new shard. */
+interface NewShard {
+  loadEntry(key: Uint8Array, value: Uint8Array): void;
+  finishLoad(from: "snapshot"): void;
+}
+
+/** The state of a new shard, from the announcement of a split until its record. */
+export class SplitPreparation<Child extends NewShard> {
+  readonly leaving: SlotSet;
+  readonly child: Child;
+  readonly counters: EarlyCopy;
+  readonly requests: EarlyCopy;
+  readonly put: Put;
+  readonly #state: State;
+
+  /** `childState`: that of `child`, which is empty. */
+  constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
+    const { counters, idempotency, mutation } = state;
+    const half = new Half(leaving);
+    this.#state = state;
+    this.leaving = leaving;
+    this.child = child;
+    for (const { entries } of childState.tables) entries.tracker.expectUnstored();
+    this.put = (key, value) => child.loadEntry(key, value);
+    const common = { put: this.put, missesChanges: mutation === "split-misses-changes" };
+    this.counters = new EarlyCopy({
+      ...common,
+      table: counters,
+      leaves: (id) => half.hasKey(counters.database(id), counters.slot(id)),
+      standsAlone: (id) => counters.fields.listOf(id) < 0,
+      takeBack: (key) => childState.counters.drop(childState.counters.find(key[3] as number, key, storeKeyHeadBytes)),
+    });
+    this.requests = new EarlyCopy({
+      ...common,
+      table: idempotency,
+      leaves: (id) => mutation !== "split-forgets-requests" && half.hasSlot(idempotency.slot(id)),
+      standsAlone: () => true,
+      takeBack: (key) => {
+        const theirs = childState.idempotency;
+        theirs.drop(theirs.lookup(storeKeySlot(key), key, storeKeyHeadBytes, key.length));
+      },
+    });
+  }
+
+  /** Copies about `count` entries. True: there are more. Call it between records. */
+  next(count: number): boolean {
+    // Those of an earlier split or a flush go first: a table has one set of departed entries.
+    let left = this.#state.counters.departed?.sweep(count) ?? count;
+    left = this.#state.idempotency.departed?.sweep(left) ?? left;
+    left = this.#state.holds.lostNames.sweep(left);
+    if (left <= 0) return true;
+    // Both tables go on in each slice, because clients write to both.
+    const spare = this.requests.next(left / 2);
+    return this.counters.next(left / 2 + spare) <= 0 || spare <= 0;
+  }
+
+  close(): void {
+    this.counters.close();
+    this.requests.close();
+  }
+}
+
+export class Division<Child extends NewShard> {
+  readonly split: SplitCommand;
+  /** The new shard at position `base`. Complete when {@link Division.next} has returned false. */
+  readonly child: Child;
+  readonly #state: State;
+  readonly #prepared: SplitPreparation<Child>;
+  readonly #slices: Iterator<void> = this.#divide();
+  /** Entries that the present slice may still move. */
+  #left = 0;
+
+  /** `prepared`: for the slots of `split`; it may have copied nothing yet. */
+  constructor(state: State, split: SplitCommand, prepared: SplitPreparation<Child>) {
+    this.split = split;
+    this.child = prepared.child;
+    this.#state = state;
+    this.#prepared = prepared;
+  }
+
+  /** Moves about `count` entries. True: there are more. */
+  next(count: number): boolean {
+    this.#left = count;
+    return this.#slices.next().done !== true;
+  }
+
+  *#divide(): Generator<void> {
+    const [state, prepared, { leaving, base }] = [this.#state, this.#prepared, this.split];
+    while (prepared.next(this.#left)) yield;
+    prepared.close();
+    const { logTimeMs, keyLagMs, featureLevel, epoch, counters } = state;
+    const meta = metaEntry({ logTimeMs, keyLagMs, featureLevel, epoch, expiredKeys: 0, slots: leaving }, base);
+    prepared.put(meta.key, meta.value);
+    const dividers = dividersOf(state, new Half(leaving), prepared.counters.late);
+    invariant(
+      state.tables.every((table) => dividers.some((divider) => divider.table === table)),
+      "a table of the state is not divided",
+    );
+    for (const divider of dividers) yield* this.#walk(divider, (id) => divider.copy(id, prepared.put));
+    this.child.finishLoad("snapshot");
+    for (const divider of dividers) yield* this.#walk(divider, (id) => divider.cut(id));
+    for (let database = 0; database < systemDatabase; database++) counters.slotLists(database)?.clear(leaving);
+    prepared.counters.copied.depart();
+    prepared.requests.copied.depart();
+    state.split = undefined;
+    state.noteOverdue();
+  }
+
+  /** `visit` returns whether it has moved anything. Entries that come during the walk stay. */
+  *#walk({ table: { entries }, ids }: Divider, visit: (id: number) => boolean): Generator<void> {
+    const count = ids?.length ?? entries.idLimit;
+    for (let at = 0; at < count; at++) {
+      if (this.#left <= 0) yield;
+      const id = ids?.at(at) ?? at;
+      this.#left -= entries.isPresent(id) && visit(id) ? 1 : lookCost;
+    }
+  }
+}

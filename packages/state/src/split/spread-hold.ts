@@ -1,0 +1,27 @@
+/**
+ * Makes parts of a hold whose counters are no longer on one shard, as the coordinator does for a hold on several shards
+ * (decision 0036): one for each slot besides that of the id.
+ */
+import { type HoldContent, sharesOfHold } from "../tables/holds/hold.ts";
+
+export interface SpreadEntry {
+  readonly name: Uint8Array;
+  readonly content: HoldContent;
+}
+
+/** The anchor first. */
+export function spreadHold(name: Uint8Array, { owner, amounts }: HoldContent): readonly SpreadEntry[] {
+  const [anchor, ...others] = sharesOfHold(name, amounts);
+  const parts = others.map(({ key, places, amounts: own }) => ({
+    key,
+    places,
+    counters: own.map((amount) => amount.key),
+  }));
+  return [
+    { name, content: { owner, amounts: anchor.amounts, spread: { type: "anchor", places: anchor.places, parts } } },
+    ...others.map(({ key, amounts: own }): SpreadEntry => ({
+      name: key,
+      content: { owner, amounts: own, spread: { type: "part", anchor: name } },
+    })),
+  ];
+}

@@ -1,0 +1,71 @@
+/**
+ * Byte strings by entry id. There may be millions, most of them short. Those are stored in slabs and cost their length
+ * and eight bytes; an object for each would cost hundreds.
+ */
+import { NumberMap } from "@quipu/core";
+import { type ContentHash, shortKeyBytesMax } from "../common/hash.ts";
+import { Int32Column } from "./columns.ts";
+import { KeyArena } from "./key-arena.ts";
+
+const words = new Int32Array(shortKeyBytesMax / 4);
+
+export class ByteColumn {
+  readonly #arena = new KeyArena();
+  readonly #references = new Int32Column();
+  /** Length plus one; 0 if there is none. */
+  readonly #lengths = new Int32Column();
+  readonly #long = new NumberMap<Uint8Array>();
+
+  /** Stores a copy of `bytes`. The id must not have a byte string yet. */
+  set(id: number, bytes: Uint8Array): void {
+    const { length } = bytes;
+    this.#lengths.ensure(id);
+    this.#lengths.set(id, length + 1);
+    if (length > shortKeyBytesMax) {
+      this.#long.set(id, bytes.slice());
+      return;
+    }
+    const count = wordsOf(length);
+    words.fill(0, 0, count);
+    for (let at = 0; at < length; at++) {
+      words[at >>> 2] = (words[at >>> 2] as number) | ((bytes[at] as number) << ((at & 3) * 8));
+    }
+    this.#references.ensure(id);
+    this.#references.set(id, this.#arena.store(words, count));
+  }
+
+  /** -1 if there is none. */
+  lengthOf(id: number): number {
+    return this.#lengths.get(id) - 1;
+  }
+
+  /** Returns a copy. The id must have a byte string. */
+  get(id: number): Uint8Array {
+    const length = this.lengthOf(id);
+    if (length > shortKeyBytesMax) return (this.#long.get(id) as Uint8Array).slice();
+    const bytes = new Uint8Array(length);
+    this.#arena.copy(this.#references.get(id), length, bytes, 0);
+    return bytes;
+  }
+
+  /** The id must have a byte string. */
+  delete(id: number): void {
+    const length = this.lengthOf(id);
+    this.#lengths.set(id, 0);
+    if (length > shortKeyBytesMax) this.#long.delete(id);
+    else this.#arena.release(this.#references.get(id), wordsOf(length));
+  }
+
+  /** The same as {@link ContentHash.bytes} of the byte string. */
+  hash(id: number, hash: ContentHash): void {
+    const length = this.lengthOf(id);
+    if (length > shortKeyBytesMax) return hash.bytes(this.#long.get(id) as Uint8Array);
+    hash.word(length);
+    this.#arena.hash(this.#references.get(id), wordsOf(length), hash);
+    if ((length & 3) === 0) hash.word(0);
+  }
+}
+
+function wordsOf(length: number): number {
+  return (length + 3) >>> 2;
+}

@@ -1,0 +1,319 @@
+/**
+ * Byte strings to small numbers: a hash table without an object per key.
+ *
+ * An entry is an id, from 0, which indexes the columns of whoever uses the table; ids of removed entries are used
+ * again. Linear hashing (Litwin, 1980) with chains grows one bucket at a time, so no insertion ever pays for a rehash
+ * of everything. A 32-bit hash is compared before the bytes. Looking up allocates nothing. Short keys, and the
+ * fields of the owner, lie in the entry itself.
+ */
+import { invariant } from "@quipu/core";
+import { ContentHash, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
+import { compareBytes } from "../common/store-key.ts";
+import { Int32Column } from "./columns.ts";
+import { EntryChunks } from "./entry-chunks.ts";
+import type { KeyOrder } from "./expiry-heap.ts";
+import { KeyArena } from "./key-arena.ts";
+
+/** Bits of a name space: a database or a slot. The length of the key has the other bits of the same word. */
+const spaceBits = 15;
+const spaceMax = 2 ** spaceBits - 1;
+
+/**
+ * Longest key. It is twice as long as the keys of clients may be, which leaves room for the names that are made of
+ * them, such as the leftover of a hash.
+ */
+export const tableKeyBytesMax: number = 2 ** (32 - spaceBits) - 1;
+
+// The first words of an entry. The owner's fields follow, then the words of a short key.
+const fieldHash = 0;
+/** Next id of the chain (or of the list of free ids), plus one; 0 ends it. */
+const fieldNext = 1;
+/** Reference of the key in the arena, if it is there. */
+const fieldKey = 2;
+/** Length of the key << spaceBits | name space. */
+export const shapeField = 3;
+/** The owner's first word. */
+export const ownerField = 4;
+
+const firstBuckets = 64;
+/** Longer keys are rare. They are stored outside the arena. */
+const longestArenaWords = shortKeyBytesMax / 4;
+
+/** The largest number of hashes that touch accepts. */
+export const touchedMax = 64;
+
+export class ByteTable implements KeyOrder {
+  readonly #hasher: KeyHasher;
+  readonly #arena = new KeyArena();
+  readonly #longKeys = new Map<number, Uint8Array>();
+  /** First id of each chain plus one; 0 if empty. */
+  readonly #buckets = new Int32Column();
+  #bucketCount = firstBuckets;
+  /** Largest power of two <= #bucketCount. */
+  #bucketBase = firstBuckets;
+  #size = 0;
+  #idLimit = 0;
+  /** First free id plus one; 0 if none. */
+  #free = 0;
+  // The last key that find has looked for, whose words are still in the hasher.
+  #soughtHash = 0;
+  #soughtShape = 0;
+  /** Links of the chains that touch has read. */
+  readonly #touchedLinks = new Int32Array(touchedMax);
+  readonly #tieHash = new ContentHash();
+
+  /** The entries, for the fields of the owner. */
+  readonly entries: EntryChunks;
+  readonly inlineField: number;
+  readonly #inlineWords: number;
+  readonly #lastField: number;
+
+  /**
+   * `seed` influences only speed. `ownerWords`: fields of the owner from {@link ownerField} on. `inlineWords`: words of
+   * a key that are stored in the entry. Together they are even.
+   */
+  constructor(seed: number, ownerWords: number, inlineWords: number) {
+    this.#hasher = new KeyHasher(seed);
+    this.inlineField = ownerField + ownerWords;
+    this.#inlineWords = inlineWords;
+    this.#lastField = this.inlineField + inlineWords - 1;
+    this.entries = new EntryChunks(this.inlineField + inlineWords);
+  }
+
+  /** Entries in the table. */
+  get size(): number {
+    return this.#size;
+  }
+
+  /** One past the highest id that was ever used. */
+  get idLimit(): number {
+    return this.#idLimit;
+  }
+
+  /** The id of `bytes[start, end)` in name space `space` (15 bits), or -1. `known`: its hash, if known. */
+  find(space: number, bytes: Uint8Array, start: number, end: number, known?: number): number {
+    const length = end - start;
+    if (length > tableKeyBytesMax) return -1; // The key is too long for the table.
+    const hash = known ?? this.#hasher.hash(space, bytes, start, end);
+    if (known !== undefined) this.#hasher.lay(bytes, start, end);
+    const { entries } = this;
+    const shape = (length << spaceBits) | space;
+    const words = (length + 3) >>> 2;
+    this.#soughtHash = hash;
+    this.#soughtShape = shape;
+    let link = this.#buckets.get(this.#bucketOf(hash));
+    while (link !== 0) {
+      const id = link - 1;
+      const chunk = entries.chunk(id);
+      const offset = entries.offset(id);
+      if (chunk[offset + fieldHash] === hash && chunk[offset + shapeField] === shape) {
+        if (words <= this.#inlineWords) {
+          if (sameWords(chunk, offset + this.inlineField, this.#hasher.words, words)) return id;
+        } else if (this.#outlyingKeyEquals(id, bytes, start, end)) {
+          return id;
+        }
+      }
+      link = chunk[offset + fieldNext] as number;
+    }
+    return -1;
+  }
+
+  /** False: there is no key with this hash. */
+  mayHave(hash: number): boolean {
+    return this.#buckets.get(this.#bucketOf(hash)) !== 0;
+  }
+
+  /** The hash for {@link ByteTable.touch}. */
+  hashOf(space: number, bytes: Uint8Array, start: number, end: number): number {
+    return this.#hasher.hash(space, bytes, start, end);
+  }
+
+  /**
+   * Reads the memory that finding the first `count` of `hashes` would read, in a separate loop for each kind: see
+   * lookahead.ts. The result has no meaning; it keeps the compiler from removing the reads.
+   */
+  touch(hashes: Int32Array, count: number): number {
+    const { entries } = this;
+    const links = this.#touchedLinks;
+    for (let index = 0; index < count; index++) {
+      links[index] = this.#buckets.get(this.#bucketOf(hashes[index] as number));
+    }
+    let seen = 0;
+    for (let index = 0; index < count; index++) {
+      const link = links[index] as number;
+      // Reads both ends, because an entry may be in two cache lines.
+      if (link !== 0) seen ^= entries.word(link - 1, fieldHash) ^ entries.word(link - 1, this.#lastField);
+    }
+    for (let index = 0; index < count; index++) {
+      const link = links[index] as number;
+      if (link === 0) continue;
+      const words = ((entries.word(link - 1, shapeField) >>> spaceBits) + 3) >>> 2;
+      if (words <= this.#inlineWords || words > longestArenaWords) continue;
+      seen ^= this.#arena.firstWord(entries.word(link - 1, fieldKey), words);
+    }
+    return seen;
+  }
+
+  /** Adds the key that {@link ByteTable.find} has just not found, with no other find in between. Returns its id. */
+  insert(space: number, bytes: Uint8Array, start: number, end: number): number {
+    const length = end - start;
+    invariant(length <= tableKeyBytesMax, `key of ${length} bytes, limit ${tableKeyBytesMax}`);
+    invariant(space >= 0 && space <= spaceMax, `name space ${space}`);
+    invariant(this.#soughtShape === ((length << spaceBits) | space), "inserted a key that was not sought just before");
+    const hash = this.#soughtHash;
+    const id = this.#takeId();
+    this.entries.setWord(id, fieldHash, hash);
+    this.entries.setWord(id, shapeField, (length << spaceBits) | space);
+    this.#storeKey(id, bytes, start, end);
+    this.#link(id, this.#bucketOf(hash));
+    this.#size++;
+    if (this.#size > this.#bucketCount) this.#splitOneBucket();
+    return id;
+  }
+
+  remove(id: number): void {
+    const { entries } = this;
+    const bucket = this.#bucketOf(entries.word(id, fieldHash));
+    const next = entries.word(id, fieldNext);
+    let link = this.#buckets.get(bucket);
+    if (link === id + 1) {
+      this.#buckets.set(bucket, next);
+    } else {
+      while (entries.word(link - 1, fieldNext) !== id + 1) link = entries.word(link - 1, fieldNext);
+      entries.setWord(link - 1, fieldNext, next);
+    }
+    const words = (this.keyLength(id) + 3) >>> 2;
+    if (words > longestArenaWords) this.#longKeys.delete(id);
+    else if (words > this.#inlineWords) this.#arena.release(entries.word(id, fieldKey), words);
+    entries.setWord(id, fieldNext, this.#free);
+    this.#free = id + 1;
+    this.#size--;
+  }
+
+  space(id: number): number {
+    return this.entries.word(id, shapeField) & spaceMax;
+  }
+
+  keyLength(id: number): number {
+    return this.entries.word(id, shapeField) >>> spaceBits;
+  }
+
+  /** A copy of the key. */
+  key(id: number): Uint8Array {
+    const key = new Uint8Array(this.keyLength(id));
+    this.copyKey(id, key, 0);
+    return key;
+  }
+
+  /** Copies the key from byte `from` on into `target` from `at`. */
+  copyKey(id: number, target: Uint8Array, at: number, from: number = 0): void {
+    const length = this.keyLength(id);
+    const words = (length + 3) >>> 2;
+    if (words > longestArenaWords) return target.set((this.#longKeys.get(id) as Uint8Array).subarray(from), at);
+    if (words > this.#inlineWords) return this.#arena.copy(this.entries.word(id, fieldKey), length, target, at, from);
+    const chunk = this.entries.chunk(id);
+    const offset = this.entries.offset(id) + this.inlineField;
+    for (let index = from; index < length; index++) {
+      target[at + index - from] = (chunk[offset + (index >>> 2)] as number) >>> ((index & 3) * 8);
+    }
+  }
+
+  /** Number of words of the key that are in the entry, from word {@link ByteTable.inlineField} on. */
+  inlineKeyWords(id: number): number {
+    const words = (this.keyLength(id) + 3) >>> 2;
+    return words <= this.#inlineWords ? words : 0;
+  }
+
+  /** Adds the key to a content hash, unless it is in the entry. */
+  hashOutlyingKey(id: number, hash: ContentHash): void {
+    const words = (this.keyLength(id) + 3) >>> 2;
+    if (words > longestArenaWords) hash.bytes(this.#longKeys.get(id) as Uint8Array);
+    else if (words > this.#inlineWords) this.#arena.hash(this.entries.word(id, fieldKey), words, hash);
+  }
+
+  /** Stores the key that was just hashed: in the entry, in the arena, or separately if it is very long. */
+  #storeKey(id: number, bytes: Uint8Array, start: number, end: number): void {
+    const words = (end - start + 3) >>> 2;
+    if (words > longestArenaWords) {
+      this.#longKeys.set(id, bytes.slice(start, end));
+    } else if (words > this.#inlineWords) {
+      this.entries.setWord(id, fieldKey, this.#arena.store(this.#hasher.words, words));
+    } else {
+      for (let index = 0; index < words; index++) {
+        this.entries.setWord(id, this.inlineField + index, this.#hasher.words[index] as number);
+      }
+    }
+  }
+
+  /** A hash of key and name space, the same in every process. */
+  keyTie(id: number): number {
+    const chunk = this.entries.chunk(id);
+    const offset = this.entries.offset(id);
+    const hash = this.#tieHash;
+    hash.start(0);
+    // The order of SCAN comes from this hash, so it must not depend on the layout of an entry.
+    hash.word((this.keyLength(id) << 16) | this.space(id));
+    hash.words(chunk, offset + this.inlineField, offset + this.inlineField + this.inlineKeyWords(id));
+    this.hashOutlyingKey(id, hash);
+    hash.finish();
+    return hash.low;
+  }
+
+  /** Compares name spaces, then the bytes of the keys. */
+  compareKeys(left: number, right: number): number {
+    return this.space(left) - this.space(right) || compareBytes(this.key(left), this.key(right));
+  }
+
+  /** True if the key of `id`, which is not in its entry, is the one that was just hashed. Their lengths are equal. */
+  #outlyingKeyEquals(id: number, bytes: Uint8Array, start: number, end: number): boolean {
+    const words = (end - start + 3) >>> 2;
+    if (words <= longestArenaWords) {
+      return this.#arena.equals(this.entries.word(id, fieldKey), this.#hasher.words, words);
+    }
+    const key = this.#longKeys.get(id) as Uint8Array;
+    for (let index = 0; index < key.length; index++) if (key[index] !== bytes[start + index]) return false;
+    return true;
+  }
+
+  #takeId(): number {
+    if (this.#free !== 0) {
+      const id = this.#free - 1;
+      this.#free = this.entries.word(id, fieldNext);
+      return id;
+    }
+    const id = this.#idLimit++;
+    if (id === 0) this.#buckets.ensure(0);
+    this.entries.ensure(id);
+    return id;
+  }
+
+  /** Buckets before the split point use one more bit of the hash than the others. */
+  #bucketOf(hash: number): number {
+    const bucket = hash & (this.#bucketBase * 2 - 1);
+    return bucket < this.#bucketCount ? bucket : bucket - this.#bucketBase;
+  }
+
+  #link(id: number, bucket: number): void {
+    this.entries.setWord(id, fieldNext, this.#buckets.get(bucket));
+    this.#buckets.set(bucket, id + 1);
+  }
+
+  #splitOneBucket(): void {
+    const from = this.#bucketCount - this.#bucketBase;
+    this.#buckets.ensure(this.#bucketCount);
+    this.#bucketCount++;
+    if (this.#bucketCount === this.#bucketBase * 2) this.#bucketBase *= 2;
+    let link = this.#buckets.get(from);
+    this.#buckets.set(from, 0);
+    while (link !== 0) {
+      const id = link - 1;
+      link = this.entries.word(id, fieldNext);
+      this.#link(id, this.#bucketOf(this.entries.word(id, fieldHash)));
+    }
+  }
+}
+
+function sameWords(left: Int32Array, offset: number, right: Int32Array, count: number): boolean {
+  for (let index = 0; index < count; index++) if (left[offset + index] !== right[index]) return false;
+  return true;
+}

@@ -1,0 +1,38 @@
+/**
+ * Tells the entries that FLUSHDB has deleted from those that came later, without a look at each of them (decision 0068). The
+ * deleted ones stay in the table as departed entries, until the replica has swept them (storage/copied-entries.ts).
+ */
+import { Uint8Column } from "./columns.ts";
+
+/** What this needs of the counters. */
+interface Entries {
+  database(id: number): number;
+  /** False for tombstones and free ids. */
+  hasContent(id: number): boolean;
+}
+
+export class FlushedDatabases {
+  readonly #entries: Entries;
+  /** By database, if it was flushed: 1 for each entry that was created since. */
+  readonly #created: (Uint8Column | undefined)[] = [];
+
+  constructor(entries: Entries) {
+    this.#entries = entries;
+  }
+
+  /** All present entries of the database are deleted. */
+  add(database: number): void {
+    while (this.#created.length <= database) this.#created.push(undefined);
+    this.#created[database] = new Uint8Column();
+  }
+
+  noteCreated(id: number, database: number): void {
+    this.#created[database]?.ensure(id);
+    this.#created[database]?.set(id, 1);
+  }
+
+  /** True if the entry was deleted, and is still in the table. */
+  has(id: number): boolean {
+    return this.#entries.hasContent(id) && this.#created[this.#entries.database(id)]?.get(id) === 0;
+  }
+}

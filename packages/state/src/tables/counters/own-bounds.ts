@@ -1,0 +1,30 @@
+/** The bounds of single counters: exceptions from their rules. By id of the counter. Few have one. */
+import type { Int64 } from "@quipu/core";
+import { type BoundEnd, maximumEnd, minimumEnd } from "../../common/counter-entry.ts";
+import { Float64Column } from "../../storage/columns.ts";
+
+export class OwnBounds {
+  /** NaN: the bound is in #bigs. */
+  readonly #bounds = new Float64Column(2);
+  readonly #bigs = new Map<number, bigint>();
+
+  /** Only for a counter that has one at this end. */
+  get(id: number, end: BoundEnd): Int64 {
+    const bound = this.#bounds.get(id, end);
+    return Number.isNaN(bound) ? (this.#bigs.get(id * 2 + end) as bigint) : bound;
+  }
+
+  set(id: number, end: BoundEnd, bound: Int64 | null): void {
+    this.#bigs.delete(id * 2 + end);
+    if (bound === null) return;
+    this.#bounds.ensure(id);
+    this.#bounds.set(id, typeof bound === "number" ? bound : Number.NaN, end);
+    if (typeof bound === "bigint") this.#bigs.set(id * 2 + end, bound);
+  }
+
+  forget(id: number): void {
+    if (this.#bigs.size === 0) return;
+    this.#bigs.delete(id * 2 + minimumEnd);
+    this.#bigs.delete(id * 2 + maximumEnd);
+  }
+}

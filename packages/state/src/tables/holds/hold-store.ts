@@ -1,0 +1,495 @@
+/**
+ * Holds, by database and id. Each is one entry under the slot of its id, open or ended.
+ *
+ * An open hold costs its id, its content and about 90 bytes. What it has taken is also in two sums at each counter
+ * (held-counters.ts), so commands on counters never look at holds.
+ */
+import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { databaseCount } from "../../common/codec-fields.ts";
+import type { ContentHash, HashSum } from "../../common/hash.ts";
+import { type KeyName, samePosition } from "../../common/keys.ts";
+import type { CounterMutation } from "../../common/mutation.ts";
+import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
+import { ByteColumn } from "../../storage/byte-column.ts";
+import { ByteTable, ownerField, shapeField } from "../../storage/byte-table.ts";
+import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
+import type { EntryChunks } from "../../storage/entry-chunks.ts";
+import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
+import type { EndContext, EndingTable } from "../../storage/state-table.ts";
+import type { CounterStore } from "../counters/counter-store.ts";
+import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
+import { HoldSummaries } from "./hold-summaries.ts";
+import {
+  type HeldAmount,
+  type HoldContent,
+  holdExpired,
+  holdOpen,
+  type HoldState,
+  readHoldContent,
+  holdStateOf,
+  writeHoldContent,
+} from "./hold.ts";
+import { LostNames, withoutNames } from "./lost-names.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x68; // h
+
+// The fields of an entry in the table. The fingerprint of the request comes first.
+const fieldLow: number = ownerField;
+const fieldHigh: number = ownerField + 1;
+/** Double. */
+const fieldOpenedAtMs: number = ownerField + 2;
+/** 0: a tombstone. Otherwise the state, and whether it is a part. */
+const fieldState: number = ownerField + 4;
+const stateMask = 0xff;
+const partFlag = 0x100;
+const entryWords = 6;
+/** In the first byte of a stored entry, beside its state. */
+const twoTimesFlag = 0x80;
+
+export interface NewHold extends HoldContent {
+  readonly openedAtMs: number;
+  readonly end: HoldEnd;
+  /** The request, to recognize a repetition. */
+  readonly fingerprint: Pick<ContentHash, "low" | "high">;
+}
+
+export interface HoldStoreOptions {
+  readonly seed: number;
+  readonly retentionMs: number;
+  readonly mutation: CounterMutation | undefined;
+}
+
+export class HoldStore implements EndingTable, TrackedEntries {
+  readonly prefix: number = prefix;
+  readonly entries: this = this;
+  readonly #counters: CounterStore;
+  readonly #retentionMs: number;
+  readonly #mutation: CounterMutation | undefined;
+  readonly #table: ByteTable;
+  readonly #words: EntryChunks;
+  /** Contents of open and expired holds. Those of others are not needed any more. */
+  readonly #contents = new ByteColumn();
+  readonly summaries: HoldSummaries = new HoldSummaries();
+  readonly lostNames: LostNames = new LostNames(this);
+  readonly #writer: ByteWriter;
+  readonly #reader = new ByteReader();
+  readonly #ends: HoldEnds;
+  readonly expiry: ExpiryHeap;
+  readonly tracker: ChangeTracker;
+  /** Parts whose time has come. Their shard has to ask the anchor. */
+  readonly #overdueParts = new Set<number>();
+  #size = 0;
+  #open = 0;
+  #storedBytes = 0;
+
+  /** `retentionMs`: how long an ended hold is remembered. */
+  constructor(
+    counters: CounterStore,
+    { seed, retentionMs, mutation }: HoldStoreOptions,
+    writer: ByteWriter,
+    sum: HashSum,
+  ) {
+    this.#table = new ByteTable(seed, entryWords, 0);
+    this.#counters = counters;
+    this.#retentionMs = retentionMs;
+    this.#mutation = mutation;
+    this.#words = this.#table.entries;
+    this.#writer = writer;
+    this.#ends = new HoldEnds(this.#table);
+    this.expiry = this.#ends.expiry;
+    this.tracker = new ChangeTracker(this, sum);
+  }
+
+  /** Open holds, and ended ones that are remembered. */
+  get size(): number {
+    return this.#size;
+  }
+
+  get openCount(): number {
+    return this.#open;
+  }
+
+  /** Bytes of ids and contents. */
+  get storedBytes(): number {
+    return this.#storedBytes;
+  }
+
+  get idLimit(): number {
+    return this.#table.idLimit;
+  }
+
+  /** The entry of a hold, open or ended, or -1. */
+  find(database: number, name: Uint8Array): number {
+    const id = this.#table.find(database, name, 0, name.length);
+    return id >= 0 && this.isPresent(id) ? id : -1;
+  }
+
+  isPresent(id: number): boolean {
+    return this.#words.word(id, fieldState) !== 0;
+  }
+
+  state(id: number): HoldState {
+    return (this.#words.word(id, fieldState) & stateMask) as HoldState;
+  }
+
+  isOpen(id: number): boolean {
+    return (this.#words.word(id, fieldState) & stateMask) === holdOpen;
+  }
+
+  /** An open part does not end by itself. */
+  isPart(id: number): boolean {
+    return (this.#words.word(id, fieldState) & partFlag) !== 0;
+  }
+
+  /** The open parts that need an answer of their anchor. */
+  *overdueParts(): Generator<{ readonly name: KeyName; readonly anchor: KeyName }, void> {
+    for (const id of this.#overdueParts) {
+      const { spread } = this.content(id);
+      if (spread?.type !== "part") continue;
+      const database = this.database(id);
+      yield { name: { database, key: this.name(id) }, anchor: { database, key: spread.anchor } };
+    }
+  }
+
+  database(id: number): number {
+    return this.#table.space(id);
+  }
+
+  /** The id that the client gave. A copy. */
+  name(id: number): Uint8Array {
+    return this.#table.key(id);
+  }
+
+  openedAtMs(id: number): number {
+    return this.#words.double(id, fieldOpenedAtMs);
+  }
+
+  /** When the hold ends, or has ended. */
+  endsAtMs(id: number): number {
+    return this.#ends.clockMs(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
+  }
+
+  /** The log time before which an open hold does not end. */
+  dueAtMs(id: number): number {
+    return this.isOpen(id) ? this.expiry.timeOf(id) : this.endsAtMs(id);
+  }
+
+  isOf(id: number, { low, high }: NewHold["fingerprint"]): boolean {
+    return this.#words.word(id, fieldLow) === low && this.#words.word(id, fieldHigh) === high;
+  }
+
+  /** The content of an open or expired hold. */
+  content(id: number): HoldContent {
+    const stored = this.#storedContent(id);
+    return this.lostNames.has(id) ? withoutNames(stored) : stored;
+  }
+
+  #storedContent(id: number): HoldContent {
+    this.#reader.reset(this.#contents.get(id));
+    return readHoldContent(this.#reader);
+  }
+
+  /** The size of that content. */
+  contentBytes(id: number): number {
+    return this.#contents.lengthOf(id);
+  }
+
+  /** The live counter from which the hold has taken the amount; -1 if it is gone, or the amount was taken from a name. */
+  counterOf(id: number, { key, mark }: HeldAmount): number {
+    if (mark === null) return -1;
+    const counter = this.#counters.find(this.database(id), key);
+    const present = counter < 0 ? null : this.#counters.heldMark(counter);
+    if (this.#mutation === "hold-knows-only-the-key") return present === null ? -1 : counter;
+    return present !== null && samePosition(present, mark) ? counter : -1;
+  }
+
+  /** True if the counter from which the hold has taken the amount does not exist any more. */
+  isGone(id: number, amount: HeldAmount): boolean {
+    return amount.mark !== null && this.counterOf(id, amount) < 0;
+  }
+
+  /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
+  add(database: number, name: Uint8Array, hold: NewHold): void {
+    const id = this.#insert(database, name, holdOpen, hold);
+    if (hold.spread?.type === "part") this.#words.setWord(id, fieldState, holdOpen | partFlag);
+    this.#writer.reset();
+    writeHoldContent(this.#writer, hold);
+    this.#setContent(id, this.#writer.copy(), hold);
+    this.summaries.set(id, hold);
+    this.#ends.set(id, hold.end);
+    this.take(id, hold.amounts);
+  }
+
+  #insert(
+    database: number,
+    name: Uint8Array,
+    state: HoldState,
+    { openedAtMs, fingerprint }: Pick<NewHold, "openedAtMs" | "fingerprint">,
+  ): number {
+    const found = this.#table.find(database, name, 0, name.length);
+    const id = found >= 0 ? found : this.#table.insert(database, name, 0, name.length);
+    invariant(!this.isPresent(id), `hold ${id} added twice`);
+    this.tracker.beforeChange(id);
+    this.#words.setWord(id, fieldLow, fingerprint.low);
+    this.#words.setWord(id, fieldHigh, fingerprint.high);
+    this.#words.setDouble(id, fieldOpenedAtMs, openedAtMs);
+    this.#words.setWord(id, fieldState, state);
+    this.#size++;
+    if (state === holdOpen) this.#open++;
+    this.#storedBytes += name.length;
+    return id;
+  }
+
+  #setContent(id: number, bytes: Uint8Array, content: HoldContent): void {
+    this.#contents.set(id, bytes);
+    this.lostNames.add(id, content);
+    this.#storedBytes += bytes.length;
+  }
+
+  #dropContent(id: number): void {
+    // A lookup frees the place that a lost name has kept among the counters.
+    if (this.lostNames.has(id)) {
+      for (const { key } of this.#storedContent(id).amounts)
+        this.#counters.lookup(this.database(id), key, 0, key.length);
+    }
+    this.lostNames.delete(id);
+    this.#storedBytes -= this.#contents.lengthOf(id);
+    this.#contents.delete(id);
+  }
+
+  /** False: it was settled or released, so its content is not needed any more. */
+  hasContent(id: number): boolean {
+    return this.state(id) === holdOpen || this.state(id) === holdExpired;
+  }
+
+  /** Takes the amounts of an open hold, from those counters that still exist. */
+  take(id: number, amounts: readonly HeldAmount[]): void {
+    const endsAtMs = this.endsAtMs(id);
+    for (const amount of amounts) if (!this.isGone(id, amount)) this.#change(id, amount, 1, endsAtMs);
+  }
+
+  /** Gives back what {@link HoldStore.take} has taken. Returns the number of counters that got something back. */
+  giveBack(id: number, amounts: readonly HeldAmount[]): number {
+    let count = 0;
+    for (const amount of amounts) {
+      if (this.isGone(id, amount)) continue;
+      this.#change(id, amount, -1, 0);
+      count++;
+    }
+    return count;
+  }
+
+  #change(id: number, amount: HeldAmount, sign: 1 | -1, endsAtMs: number): void {
+    if (this.#mutation === "held-amount-not-reserved") return;
+    const { key, delta, mark } = amount;
+    if (mark === null) this.#counters.heldNames.change({ database: this.database(id), key }, delta, sign, endsAtMs);
+    else this.#counters.changeHeld(this.counterOf(id, amount), delta, sign, endsAtMs);
+  }
+
+  get outdated(): LostNames | undefined {
+    return this.lostNames.count === 0 ? undefined : this.lostNames;
+  }
+
+  /** Stores a hold that a flush has outdated as it is read. */
+  rewrite(id: number): void {
+    const content = this.content(id);
+    this.tracker.beforeChange(id);
+    this.#writer.reset();
+    writeHoldContent(this.#writer, content);
+    this.#dropContent(id);
+    this.#setContent(id, this.#writer.copy(), content);
+  }
+
+  /** The open hold does not end before `end`. */
+  extend(id: number, end: HoldEnd): void {
+    this.tracker.beforeChange(id);
+    this.#setEnd(id, this.#ends.extended(id, end));
+    const endsAtMs = this.endsAtMs(id);
+    for (const amount of this.content(id).amounts) {
+      const counter = this.counterOf(id, amount);
+      if (counter >= 0) this.#counters.noteHeldUntil(counter, endsAtMs);
+      if (amount.mark === null)
+        this.#counters.heldNames.noteEnd({ database: this.database(id), key: amount.key }, endsAtMs);
+    }
+  }
+
+  /** Open holds end later, and ended ones are remembered longer. */
+  postpone(byMs: number): void {
+    for (let id = 0; id < this.idLimit; id++) {
+      if (!this.isPresent(id)) continue;
+      const { logTimeMs, clockMs, lifetimeMs } = this.#ends.of(id);
+      const end = { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs };
+      if (this.isOpen(id)) this.extend(id, end);
+      else {
+        this.tracker.beforeChange(id);
+        this.#ends.set(id, end);
+      }
+    }
+  }
+
+  /** Ends an open or expired hold, whose amounts were given back. It is remembered from `atMs` on, a time of the clock. */
+  close(id: number, state: Exclude<HoldState, typeof holdOpen>, atMs: number): void {
+    this.tracker.beforeChange(id);
+    if (this.isOpen(id)) this.#open--;
+    if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
+    this.#words.setWord(id, fieldState, state);
+    this.#setEnd(id, endAt(atMs + this.#retentionMs));
+  }
+
+  #setEnd(id: number, end: HoldEnd): void {
+    this.#overdueParts.delete(id);
+    this.#ends.set(id, end);
+  }
+
+  /**
+   * The time of an open hold is over, or an ended one is forgotten. While a transaction over shards settles or releases
+   * a hold, it stays open.
+   */
+  end(id: number, context: EndContext): void {
+    if (!this.isOpen(id)) return this.#remove(id);
+    if (this.#ends.hasTwoTimes(id)) {
+      this.tracker.beforeChange(id);
+      this.#setEnd(id, this.#ends.revised(id, context));
+      if (this.expiry.timeOf(id) > context.logTimeMs) return;
+    }
+    if (this.isPart(id)) this.#overdueParts.add(id);
+    if (this.isPart(id) || context.isNameClaimed(this.database(id), this.name(id))) {
+      context.stayed++;
+      return this.expiry.setAside(id);
+    }
+    const endedAtMs = this.endsAtMs(id) + (context.clockMs - context.logTimeMs);
+    if (this.#mutation !== "expired-hold-keeps-amounts") this.giveBack(id, this.content(id).amounts);
+    this.close(id, holdExpired, endedAtMs);
+  }
+
+  /**
+   * Ends the hold and forgets it, each if its time has come. False: the entry is gone, so `id` must not be used any more.
+   */
+  endIfDue(id: number, context: EndContext): boolean {
+    while (this.expiry.timeOf(id) <= context.logTimeMs) {
+      const wasOpen = this.isOpen(id);
+      this.end(id, context);
+      if (!wasOpen) return false;
+      if (this.isOpen(id)) return true;
+    }
+    return true;
+  }
+
+  #remove(id: number): void {
+    this.tracker.beforeChange(id);
+    if (this.hasContent(id)) this.#dropContent(id);
+    if (this.isOpen(id)) this.#open--;
+    this.#words.setWord(id, fieldState, 0);
+    this.#overdueParts.delete(id);
+    this.#ends.remove(id);
+    this.#size--;
+    this.#storedBytes -= this.#table.keyLength(id);
+    this.tracker.afterRemoval(id);
+  }
+
+  /** The whole entry, to be restored by {@link HoldStore.putImage}; null if there is none. */
+  image(id: number): Uint8Array | null {
+    if (!this.isPresent(id)) return null;
+    return this.lostNames.has(id) ? this.storeValueWith(id, this.content(id)) : this.storeValue(id);
+  }
+
+  /** Removes the hold with this name, if there is one. What it holds comes back. */
+  drop(database: number, name: Uint8Array): void {
+    const id = this.find(database, name);
+    if (id >= 0) this.dropEntry(id);
+  }
+
+  /** Removes the entry, if it is present. What it holds comes back. */
+  dropEntry(id: number): void {
+    if (!this.isPresent(id)) return;
+    if (this.isOpen(id)) this.giveBack(id, this.content(id).amounts);
+    this.#remove(id);
+  }
+
+  /** Adds an entry as it was. There must be none with this name. An open hold takes its amounts. */
+  putImage(database: number, name: Uint8Array, image: Uint8Array): void {
+    this.#reader.reset(image);
+    const id = this.#read(database, name, this.#reader);
+    if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+  }
+
+  hashEntry(id: number, hash: ContentHash): void {
+    const chunk = this.#words.chunk(id);
+    const offset = this.#words.offset(id);
+    hash.start(prefix);
+    hash.words(chunk, offset + shapeField, offset + fieldState + 1);
+    this.#table.hashOutlyingKey(id, hash);
+    this.#ends.hash(id, hash);
+    if (this.hasContent(id)) this.#contents.hash(id, hash);
+  }
+
+  storeKey(id: number): Uint8Array {
+    const name = this.name(id);
+    const key = makeStoreKey(prefix, keySlot(name), this.database(id), name.length);
+    key.set(name, storeKeyHeadBytes);
+    return key;
+  }
+
+  storeValue(id: number): Uint8Array {
+    const writer = this.#startValue(id);
+    if (this.hasContent(id)) writer.raw(this.#contents.get(id));
+    return writer.copy();
+  }
+
+  /** The value of the entry with another content. */
+  storeValueWith(id: number, content: HoldContent): Uint8Array {
+    const writer = this.#startValue(id);
+    writeHoldContent(writer, content);
+    return writer.copy();
+  }
+
+  /** Writes the fields before the content. */
+  #startValue(id: number): ByteWriter {
+    const writer = this.#writer;
+    writer.reset();
+    writer.u8(this.state(id) | (this.#ends.hasTwoTimes(id) ? twoTimesFlag : 0));
+    writer.u32(this.#words.word(id, fieldLow));
+    writer.u32(this.#words.word(id, fieldHigh));
+    writer.varint(this.openedAtMs(id));
+    this.#ends.write(id, writer);
+    return writer;
+  }
+
+  load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    const database = storeKey[3] as number;
+    const name = storeKey.subarray(storeKeyHeadBytes);
+    if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
+    if (keySlot(name) !== slot) throw new DecodeError(`hold of slot ${keySlot(name)} filed under ${slot}`);
+    if (this.find(database, name) >= 0) throw new DecodeError("hold twice");
+    this.#read(database, name, reader);
+  }
+
+  /** Reads what {@link HoldStore.storeValue} has written. Does not take the amounts. */
+  #read(database: number, name: Uint8Array, reader: ByteReader): number {
+    const first = reader.u8();
+    const state = holdStateOf(first & ~twoTimesFlag);
+    const fingerprint = { low: reader.u32() | 0, high: reader.u32() | 0 };
+    const openedAtMs = reader.varint();
+    const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
+    const id = this.#insert(database, name, state, { openedAtMs, fingerprint });
+    this.#ends.set(id, end);
+    if (!this.hasContent(id)) return id;
+    const start = reader.position;
+    const content = readHoldContent(reader);
+    this.summaries.set(id, content);
+    if (content.spread?.type === "part" && state === holdOpen) this.#words.setWord(id, fieldState, state | partFlag);
+    this.#setContent(id, reader.source.subarray(start, reader.position), content);
+    return id;
+  }
+
+  /** The sums at the counters are not stored. */
+  finishLoad(): void {
+    for (let id = 0; id < this.idLimit; id++) if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+  }
+
+  forget(id: number): void {
+    this.#table.remove(id);
+  }
+}

@@ -1,0 +1,196 @@
+/** A hold: amounts of counters that are taken for a while, and its encoding. */
+import { type ByteReader, type ByteWriter, DecodeError, type Int64 } from "@quipu/core";
+import { keySlot, slot, tagOfSlot } from "@quipu/routing";
+import {
+  itemsMax,
+  readKeys,
+  readOptionalBytes,
+  readPosition,
+  writeKeys,
+  writeOptionalBytes,
+  writePosition,
+} from "../../common/codec-fields.ts";
+import { type Position, samePosition } from "../../common/keys.ts";
+
+/** An addition to one counter. */
+export interface Amount {
+  readonly key: Uint8Array;
+  readonly delta: Int64;
+}
+
+/** What a hold has taken of one counter. */
+export interface HeldAmount extends Amount {
+  /** The mark of the counter (held-counters.ts). Null: the key did not exist, so the hold takes from the name. */
+  readonly mark: Position | null;
+}
+
+/**
+ * A hold whose counters are on several shards consists of one entry under its id, the anchor, and parts: one for each
+ * other slot that has counters of it. Parts do not end by themselves; their shards ask the anchor.
+ */
+export type Spread =
+  | {
+      readonly type: "anchor";
+      /** The places of its own amounts in the request. */
+      readonly places: readonly number[];
+      readonly parts: readonly HoldPart[];
+    }
+  /** `anchor`: the id of the hold. */
+  | { readonly type: "part"; readonly anchor: Uint8Array };
+
+export interface HoldPart {
+  /** The name of the part's own entry. */
+  readonly key: Uint8Array;
+  readonly places: readonly number[];
+  readonly counters: readonly Uint8Array[];
+}
+
+/** First byte of the names of parts, and of no id. */
+export const partMark = 0;
+
+/** The name of the part for the counters in a slot: its hash tag puts it there. */
+function partName(of: number, id: Uint8Array): Uint8Array {
+  const tag = tagOfSlot(slot(of));
+  const name = new Uint8Array(tag.length + 3 + id.length);
+  name[0] = partMark;
+  name[1] = openingBrace;
+  for (let at = 0; at < tag.length; at++) name[at + 2] = tag.charCodeAt(at);
+  name[tag.length + 2] = closingBrace;
+  name.set(id, tag.length + 3);
+  return name;
+}
+
+/** The amounts of one entry of a hold, and their places in the request. */
+export interface HoldShare<Each extends Amount> {
+  /** The name of the entry. */
+  readonly key: Uint8Array;
+  readonly amounts: Each[];
+  readonly places: number[];
+}
+
+/** Divides amounts by slot. The share of the anchor comes first, also if it is empty; then the parts, in the order of their first counters. */
+export function sharesOfHold<Each extends Amount>(
+  id: Uint8Array,
+  amounts: readonly Each[],
+): readonly [HoldShare<Each>, ...HoldShare<Each>[]] {
+  const anchor: HoldShare<Each> = { key: id, amounts: [], places: [] };
+  const bySlot = new Map<number, HoldShare<Each>>([[keySlot(id), anchor]]);
+  for (const [place, amount] of amounts.entries()) {
+    const of = keySlot(amount.key);
+    const share = bySlot.get(of) ?? { key: partName(of, id), amounts: [], places: [] };
+    bySlot.set(of, share);
+    share.amounts.push(amount);
+    share.places.push(place);
+  }
+  return [anchor, ...[...bySlot.values()].slice(1)];
+}
+
+/** The id in the name of a part; undefined: it is no such name. */
+export function idOfPart(name: Uint8Array): Uint8Array | undefined {
+  return name[0] === partMark ? name.subarray(name.indexOf(closingBrace) + 1) : undefined;
+}
+
+const openingBrace = 0x7b;
+const closingBrace = 0x7d;
+
+/** A share of a request knows the fingerprint of the whole, so that every entry of the hold recognizes a repetition. */
+export interface SharedRequest {
+  readonly low: number;
+  readonly high: number;
+}
+
+/** The part of a hold that does not change. */
+export interface HoldContent {
+  /** Who made the hold, for Q.HOLDS. */
+  readonly owner: Uint8Array | null;
+  readonly amounts: readonly HeldAmount[];
+  /** Null: all its counters are on the shard of its id. */
+  readonly spread: Spread | null;
+}
+
+/** Number of parts besides the entry itself. Whoever settles or releases a hold must reach all of them. */
+export function partsOf(spread: Spread | null): number {
+  return spread?.type === "anchor" ? spread.parts.length : 0;
+}
+
+export const holdOpen = 1;
+export const holdSettled = 2;
+export const holdReleased = 3;
+/** It came back by itself. It can still be settled, if there is room. */
+export const holdExpired = 4;
+
+export type HoldState = typeof holdOpen | typeof holdSettled | typeof holdReleased | typeof holdExpired;
+
+/** Throws DecodeError. */
+export function holdStateOf(state: number): HoldState {
+  if (state < holdOpen || state > holdExpired) throw new DecodeError(`unknown state ${state} of a hold`);
+  return state as HoldState;
+}
+
+/** No counter has this mark: positions in the log begin at 1. */
+const noMark: Position = { lsn: 0 as Position["lsn"], index: 0 };
+
+/** Amounts first, because most of what is read is the amounts. */
+export function writeHoldContent(writer: ByteWriter, { owner, amounts, spread }: HoldContent): void {
+  writer.varint(amounts.length);
+  for (const { key, delta, mark } of amounts) {
+    writer.bytesWithLength(key);
+    writer.int64(delta);
+    writePosition(writer, mark ?? noMark);
+  }
+  writeOptionalBytes(writer, owner);
+  writeSpread(writer, spread);
+}
+
+/** Its byte strings are views. Throws DecodeError. */
+export function readHoldContent(reader: ByteReader): HoldContent {
+  // A key, an amount and a mark have at least 1 + 5 + 2 bytes.
+  const count = reader.itemCount(itemsMax, 8);
+  const amounts: HeldAmount[] = [];
+  for (let at = 0; at < count; at++) {
+    const [key, delta, mark] = [reader.bytes(), reader.int64(), readPosition(reader)];
+    amounts.push({ key, delta, mark: samePosition(mark, noMark) ? null : mark });
+  }
+  return { owner: readOptionalBytes(reader), amounts, spread: readSpread(reader) };
+}
+
+const spreadTypes: readonly (Spread["type"] | null)[] = [null, "anchor", "part"];
+
+export function writeSpread(writer: ByteWriter, spread: Spread | null): void {
+  writer.u8(spreadTypes.indexOf(spread?.type ?? null));
+  if (spread?.type === "part") writer.bytesWithLength(spread.anchor);
+  if (spread?.type !== "anchor") return;
+  writePlaces(writer, spread.places);
+  writer.varint(spread.parts.length);
+  for (const { key, places, counters } of spread.parts) {
+    writer.bytesWithLength(key);
+    writePlaces(writer, places);
+    writeKeys(writer, counters);
+  }
+}
+
+export function readSpread(reader: ByteReader): Spread | null {
+  const type = spreadTypes[reader.u8()];
+  if (type === undefined) throw new DecodeError("unknown spread of a hold");
+  if (type === null) return null;
+  if (type === "part") return { type, anchor: reader.bytes() };
+  const places = readPlaces(reader);
+  const count = reader.itemCount(itemsMax, 3);
+  const parts: HoldPart[] = [];
+  for (let at = 0; at < count; at++) {
+    parts.push({ key: reader.bytes(), places: readPlaces(reader), counters: readKeys(reader) });
+  }
+  return { type, places, parts };
+}
+
+export function writePlaces(writer: ByteWriter, places: readonly number[]): void {
+  writer.varint(places.length);
+  for (const place of places) writer.varint(place);
+}
+
+export function readPlaces(reader: ByteReader): number[] {
+  const count = reader.itemCount(itemsMax, 1);
+  const places: number[] = [];
+  for (let at = 0; at < count; at++) places.push(reader.varint());
+  return places;
+}

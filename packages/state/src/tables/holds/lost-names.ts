@@ -1,0 +1,89 @@
+/**
+ * The holds that have taken from names (held-counters.ts), and those among them that FLUSHDB has outdated (decision 0068).
+ *
+ * FLUSHDB deletes all counters, so these holds lose what they have taken, as other holds do. There may be millions, so it only
+ * counts itself. Whoever reads an outdated hold gets it without the names, and each replica rewrites them at its own pace.
+ */
+import { databaseCount } from "../../common/codec-fields.ts";
+import type { Position } from "../../common/keys.ts";
+import { Int32Column } from "../../storage/columns.ts";
+import { skipCost } from "../../storage/copied-entries.ts";
+import type { HoldContent } from "./hold.ts";
+
+/** No counter has this mark. It takes as many bytes as no mark, so the size of a hold does not show whether it was rewritten. */
+const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
+
+export function withoutNames(content: HoldContent): HoldContent {
+  return {
+    ...content,
+    amounts: content.amounts.map(({ key, delta, mark }) => ({ key, delta, mark: mark ?? lostMark })),
+  };
+}
+
+/** What this needs of the holds. */
+interface Holds {
+  database(id: number): number;
+  /** Stores the outdated hold without its names. */
+  rewrite(id: number): void;
+}
+
+export class LostNames {
+  /** The number of outdated holds. */
+  count = 0;
+  readonly #holds: Holds;
+  /** By database. It begins at 1, and grows with each flush. */
+  readonly #generations = new Int32Array(databaseCount).fill(1);
+  /** By database: holds of the present generation. */
+  readonly #named = new Int32Array(databaseCount);
+  /** By hold: the generation in which it took from names. 0: it took from none. */
+  readonly #takenIn = new Int32Column();
+  /** No id below it is outdated. */
+  #sweptBelow = 0;
+
+  constructor(holds: Holds) {
+    this.#holds = holds;
+  }
+
+  /** The hold has got this content. */
+  add(id: number, { amounts }: HoldContent): void {
+    if (amounts.every(({ mark }) => mark !== null)) return;
+    const database = this.#holds.database(id);
+    this.#takenIn.ensure(id);
+    this.#takenIn.set(id, this.#generations[database] as number);
+    this.#named[database] = (this.#named[database] as number) + 1;
+  }
+
+  /** The hold loses its content. */
+  delete(id: number): void {
+    if (this.#takenIn.get(id) === 0) return;
+    const database = this.#holds.database(id);
+    if (this.has(id)) this.count--;
+    else this.#named[database] = (this.#named[database] as number) - 1;
+    this.#takenIn.set(id, 0);
+  }
+
+  flush(database: number): void {
+    if (this.#named[database] === 0) return;
+    this.count += this.#named[database] as number;
+    this.#named[database] = 0;
+    this.#generations[database] = (this.#generations[database] as number) + 1;
+    this.#sweptBelow = 0;
+  }
+
+  /** True if the hold is outdated. */
+  has(id: number): boolean {
+    const generation = this.count === 0 ? 0 : this.#takenIn.get(id);
+    return generation !== 0 && generation !== this.#generations[this.#holds.database(id)];
+  }
+
+  /** Rewrites up to `count` outdated holds. Returns how many of `count` are left. */
+  sweep(count: number): number {
+    let left = count;
+    for (; left > 0 && this.count > 0; this.#sweptBelow++) {
+      const isOutdated = this.has(this.#sweptBelow);
+      if (isOutdated) this.#holds.rewrite(this.#sweptBelow);
+      left -= isOutdated ? 1 : skipCost;
+    }
+    return Math.max(0, left);
+  }
+}

@@ -1,0 +1,267 @@
+/**
+ * The locks that somebody holds or waits for, by database and name. A free lock has no entry: what stays of it is the highest token
+ * (fencing-tokens.ts).
+ *
+ * Waiters get the lock strictly in the order of their tokens. So tokens can be given out when a request comes, and a repeated request has
+ * the same one.
+ */
+import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { databaseCount } from "../../common/codec-fields.ts";
+import { adjusted, deadlineAfter, deadlineIn, isReached, laterOf, type Now } from "../../common/deadline.ts";
+import type { HashSum } from "../../common/hash.ts";
+import { type KeyName, keyText } from "../../common/keys.ts";
+import type { MachineLimits } from "../../common/limits.ts";
+import type { CounterMutation } from "../../common/mutation.ts";
+import type { OutcomeValue } from "../../common/outcome.ts";
+import { nil, one, zero } from "../../common/outcomes.ts";
+import type { LinePlace, Resumed } from "../../common/resumed.ts";
+import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
+import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
+import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
+import type { EndContext, EndingTable } from "../../storage/state-table.ts";
+import { hasPlace, type Holder, type Lock, nextChangeMs, readPlaces, type Waiter, writeLock } from "./lock.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x6c; // l
+
+const kind: EntryKind<Lock> = {
+  storeKey: ({ storeKey }) => storeKey,
+  storeKeyTie: ({ storeKey }) => bytesTie(storeKey),
+  encode: writeLock,
+};
+
+export interface LockStoreOptions {
+  readonly limits: Pick<MachineLimits, "lockAnswerMs" | "lockAbsenceMs">;
+  readonly mutation: CounterMutation | undefined;
+  /** Takes the outcome of a command that has waited. */
+  readonly answer: (resumed: Resumed) => void;
+}
+
+export class LockStore implements EndingTable {
+  readonly prefix: number = prefix;
+  readonly entries: KeptEntries<Lock>;
+  readonly #options: LockStoreOptions;
+  readonly #byName = new Map<string, Lock>();
+  /** Holders and waiters of all locks. */
+  places = 0;
+  /** Bytes of names and owners. */
+  storedBytes = 0;
+
+  constructor(options: LockStoreOptions, writer: ByteWriter, sum: HashSum) {
+    this.#options = options;
+    this.entries = new KeptEntries(kind, writer, sum);
+  }
+
+  /** Locks that somebody holds or waits for. */
+  get size(): number {
+    return this.entries.size;
+  }
+
+  get expiry(): ExpiryHeap {
+    return this.entries.expiry;
+  }
+
+  /** May be behind by what ends now: see {@link LockStore.advance}. */
+  find({ database, key }: KeyName): Lock | undefined {
+    return this.#byName.size === 0 ? undefined : this.#byName.get(keyText(database, key));
+  }
+
+  /** True if the token holds the lock now. */
+  isHeldBy(name: KeyName, token: number | bigint, now: Now): boolean {
+    const { mutation } = this.#options;
+    const holders = this.find(name)?.holders ?? [];
+    if (mutation === "fence-accepts-any-token") return true;
+    return holders.some(
+      (holder) =>
+        holder.token === token &&
+        (mutation === "fence-ignores-lost-leases" || (!holder.isLost && !isReached(holder.ends, now))),
+    );
+  }
+
+  /** Puts a request in line. It gets the lock at once if nobody is before it. */
+  enter(name: KeyName, waiter: Waiter, now: Now): void {
+    const lock = this.find(name) ?? this.#add(name);
+    this.entries.beforeChange(lock.entry);
+    lock.waiters.push(waiter);
+    this.#count(waiter, 1);
+    this.#settle(lock, now);
+  }
+
+  #add({ database, key }: KeyName): Lock {
+    const storeKey = makeStoreKey(prefix, keySlot(key), database, key.length);
+    storeKey.set(key, storeKeyHeadBytes);
+    return this.#insert(storeKey, { holders: [], waiters: [] });
+  }
+
+  #insert(storeKey: Uint8Array, places: Pick<Lock, "holders" | "waiters">): Lock {
+    const name = { database: storeKey[3] as number, key: storeKey.subarray(storeKeyHeadBytes) };
+    const lock: Lock = { name, storeKey, ...places, entry: -1 };
+    lock.entry = this.entries.add(lock);
+    this.#byName.set(keyText(name.database, name.key), lock);
+    this.storedBytes += name.key.length;
+    for (const place of [...lock.holders, ...lock.waiters]) this.#count(place, 1);
+    return lock;
+  }
+
+  #count({ owner }: Holder | Waiter, sign: 1 | -1): void {
+    this.places += sign;
+    this.storedBytes += sign * (owner?.length ?? 0);
+  }
+
+  /** The client gives the lock back, or leaves the line. Returns what it had. */
+  leave(lock: Lock, token: number, now: Now): "held" | "waited" | "nothing" {
+    const isOther = (place: Holder | Waiter): boolean => place.token !== token;
+    const holder = lock.holders.find((place) => !isOther(place));
+    const waiter = lock.waiters.find((place) => !isOther(place));
+    const place = holder ?? waiter;
+    if (place === undefined) return "nothing";
+    this.entries.beforeChange(lock.entry);
+    lock.holders = lock.holders.filter(isOther);
+    lock.waiters = lock.waiters.filter(isOther);
+    this.#count(place, -1);
+    if (waiter !== undefined) this.#answer(waiter, nil);
+    this.#settle(lock, now);
+    if (waiter !== undefined) return "waited";
+    // Its owner has come back, so nobody has to wait for the end of the lock-delay.
+    return holder?.isLost === true ? "nothing" : "held";
+  }
+
+  /** Returns the new end of the lease, which never comes earlier than the old one. */
+  renew(lock: Lock, holder: Holder, leaseMs: number, now: Now): number {
+    this.entries.beforeChange(lock.entry);
+    holder.ends = laterOf(holder.ends, deadlineIn(leaseMs, now));
+    holder.leaseMs = Math.max(holder.leaseMs, leaseMs);
+    this.#schedule(lock);
+    return holder.ends.clockMs;
+  }
+
+  /** The command at `place` gets its outcome when the waiter has the lock, or at the latest after `lockAnswerMs`. */
+  answerLater(lock: Lock, waiter: Waiter, place: LinePlace, now: Now): void {
+    this.entries.beforeChange(lock.entry);
+    // The client has asked again, over another connection.
+    this.#answer(waiter, zero);
+    waiter.answerTo = place;
+    const leftMs = Math.max(0, waiter.untilMs - now.clockMs);
+    waiter.due = deadlineIn(Math.min(this.#options.limits.lockAnswerMs, leftMs), now);
+    this.#schedule(lock);
+  }
+
+  /** The shard is split, so each command that waits is sent again, to the shard that has the lock then. */
+  answerAll(): void {
+    for (const lock of this.entries.items()) {
+      if (lock.waiters.every(({ answerTo }) => answerTo === null)) continue;
+      this.entries.beforeChange(lock.entry);
+      for (const waiter of lock.waiters) this.#answer(waiter, zero);
+    }
+  }
+
+  /** Tells the command that waits, if there is one: {@link one} it has the lock, {@link zero} not yet, {@link nil} it will not get it. */
+  #answer(waiter: Waiter, outcome: OutcomeValue): void {
+    if (waiter.answerTo === null) return;
+    this.#options.answer({ ...waiter.answerTo, type: "outcome", outcome });
+    waiter.answerTo = null;
+  }
+
+  /** A time has come. While a transaction over shards relies on the lock, it keeps its holders. */
+  end(id: number, context: EndContext): void {
+    const { name } = this.entries.item(id);
+    if (context.isNameClaimed(name.database, name.key)) {
+      context.stayed++;
+      return this.expiry.setAside(id);
+    }
+    this.advance(this.entries.item(id), context);
+  }
+
+  /** Ends what has to end by now, and gives the lock to the next. Afterwards the lock may have no entry any more. */
+  advance(lock: Lock, now: Now): void {
+    if (this.expiry.timeOf(lock.entry) > now.logTimeMs) return;
+    this.entries.beforeChange(lock.entry);
+    lock.holders = lock.holders.filter((holder) => !this.#endLease(holder, now));
+    this.#endWaits(lock, now);
+    this.#settle(lock, now);
+  }
+
+  /** True if the holder does not take a place any more. */
+  #endLease(holder: Holder, now: Now): boolean {
+    holder.ends = adjusted(holder.ends, holder.isLost ? holder.delayMs : holder.leaseMs, now);
+    if (!isReached(holder.ends, now)) return false;
+    if (!holder.isLost) {
+      holder.isLost = true;
+      const delayMs = this.#options.mutation === "no-lock-delay" ? 0 : holder.delayMs;
+      holder.ends = adjusted(deadlineAfter(holder.ends, delayMs), delayMs, now);
+      if (!isReached(holder.ends, now)) return false;
+    }
+    this.#count(holder, -1);
+    return true;
+  }
+
+  #endWaits(lock: Lock, now: Now): void {
+    const { lockAbsenceMs } = this.#options.limits;
+    const gone = new Set<Waiter>();
+    for (const waiter of lock.waiters) {
+      const due = adjusted(waiter.due, lockAbsenceMs, now);
+      // A clock that was set back moves the end of the wait with it.
+      if (due !== waiter.due) waiter.untilMs += due.clockMs - waiter.due.clockMs;
+      waiter.due = due;
+      if (!isReached(due, now)) continue;
+      if (waiter.answerTo === null || waiter.untilMs <= now.clockMs) {
+        this.#answer(waiter, nil);
+        this.#count(waiter, -1);
+        gone.add(waiter);
+      } else {
+        // Its client's node asks again, if it still exists.
+        this.#answer(waiter, zero);
+        waiter.due = deadlineIn(lockAbsenceMs, now);
+      }
+    }
+    if (gone.size > 0) lock.waiters = lock.waiters.filter((waiter) => !gone.has(waiter));
+  }
+
+  /** After any change: the first waiters get the lock, if there is a place. */
+  #settle(lock: Lock, now: Now): void {
+    for (let next = this.#next(lock); next !== undefined; next = this.#next(lock)) {
+      lock.waiters.splice(lock.waiters.indexOf(next), 1);
+      const { token, permits, owner, delayMs, leaseMs } = next;
+      const ends = deadlineIn(leaseMs, now);
+      lock.holders.push({ token, permits, owner, delayMs, leaseMs, sinceMs: now.clockMs, ends, isLost: false });
+      this.#answer(next, one);
+    }
+    if (lock.holders.length + lock.waiters.length === 0) this.#remove(lock);
+    else this.#schedule(lock);
+  }
+
+  #next(lock: Lock): Waiter | undefined {
+    const next = lock.waiters.at(this.#options.mutation === "last-waiter-first" ? -1 : 0);
+    if (next === undefined) return undefined;
+    return hasPlace(lock, next.permits) || this.#options.mutation === "lock-with-two-owners" ? next : undefined;
+  }
+
+  #schedule(lock: Lock): void {
+    this.expiry.set(lock.entry, nextChangeMs(lock));
+  }
+
+  #remove(lock: Lock): void {
+    this.entries.remove(lock.entry);
+    this.#byName.delete(keyText(lock.name.database, lock.name.key));
+    this.storedBytes -= lock.name.key.length;
+  }
+
+  /** Forgets a lock with its holders and waiters, which nobody is told. */
+  drop(id: number): void {
+    const lock = this.entries.item(id);
+    for (const place of [...lock.holders, ...lock.waiters]) this.#count(place, -1);
+    this.#remove(lock);
+  }
+
+  load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
+    const database = storeKey[3] as number;
+    const key = storeKey.subarray(storeKeyHeadBytes);
+    if (database >= databaseCount) throw new DecodeError(`no database ${database}`);
+    if (keySlot(key) !== slot) throw new DecodeError(`lock of slot ${keySlot(key)} filed under ${slot}`);
+    if (this.find({ database, key }) !== undefined) throw new DecodeError("lock twice");
+    const places = readPlaces(reader);
+    const lock = this.#insert(storeKey.slice(), places);
+    this.#schedule(lock);
+  }
+}

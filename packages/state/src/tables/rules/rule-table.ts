@@ -1,0 +1,219 @@
+/**
+ * The rules as a table of the state with one entry. Every shard has the same list (decision 0035).
+ *
+ * A counter looks for its rule once, and remembers it until the list changes. Then all counters forget at once, because
+ * the column of what they remember is dropped. So no record goes over all keys. The column is not stored: it follows from
+ * keys and list.
+ */
+import { type ByteReader, ByteWriter, lsn } from "@quipu/core";
+import { readFlag, readPosition, systemDatabase, writeFlag, writePosition } from "../../common/codec-fields.ts";
+import type { ContentHash, HashSum } from "../../common/hash.ts";
+import type { Position } from "../../common/keys.ts";
+import type { CounterMutation } from "../../common/mutation.ts";
+import { makeStoreKey } from "../../common/store-key.ts";
+import type { ByteTable } from "../../storage/byte-table.ts";
+import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
+import { Uint8Column } from "../../storage/columns.ts";
+import type { StateTable } from "../../storage/state-table.ts";
+import { type EarlierRetention, earlierRetention } from "./earlier-retention.ts";
+import { type EffectiveRule, haveSameEnds, noRule, RuleSet } from "./rule-set.ts";
+import {
+  decodeRules,
+  encodeRules,
+  prefixBytesMax,
+  readRules,
+  retentionMsMax,
+  type Rule,
+  type RuleList,
+  rulesMax,
+  writeRules,
+} from "./rule.ts";
+import { isWarningLevel } from "./warning-level.ts";
+
+const knownMax = 255;
+
+/** First byte of its key in the store. */
+const prefix = 0x75; // u
+
+function isUsable(rule: Rule): boolean {
+  const {
+    database,
+    prefix: { length },
+    retentionMs,
+    refusalRetentionMs,
+    warnBelow,
+    warnAbove,
+  } = rule;
+  if (!isWarningLevel(warnBelow) || !isWarningLevel(warnAbove)) return false;
+  const longestMs = Math.max(retentionMs ?? 0, refusalRetentionMs ?? 0);
+  return database !== systemDatabase && length <= prefixBytesMax && longestMs <= retentionMsMax;
+}
+
+export class RuleTable implements StateTable, TrackedEntries {
+  readonly prefix: number = prefix;
+  readonly entries: this = this;
+  readonly idLimit: number = 1;
+  readonly tracker: ChangeTracker;
+  readonly #mutation: CounterMutation | undefined;
+  #set = new RuleSet({ version: 0, rules: [] });
+  #before: EarlierRetention = { untilMs: 0, shortestMs: 0 };
+  /** When the present windows came, in log time; and whether all counters from before are in them (windows.ts). */
+  windowsSinceMs = 0;
+  areWindowsSettled = true;
+  /** Where in the log they came. */
+  windowsSince: Position = { lsn: lsn(0), index: 0 };
+  /** The entry in the store: all of the above. */
+  #encoded: Uint8Array = new Uint8Array(0);
+  /**
+   * By id of the counter: 1 plus the index of its rule; 0: not known. One byte, so that it stays in the processor's cache.
+   * Counters whose rule has a higher index look for it each time.
+   */
+  #known = new Uint8Column();
+
+  constructor(sum: HashSum, mutation: CounterMutation | undefined) {
+    this.#mutation = mutation;
+    this.tracker = new ChangeTracker(this, sum);
+  }
+
+  get list(): RuleList {
+    return this.#set.list;
+  }
+
+  /** False: no key of the database has a rule. */
+  has(database: number): boolean {
+    return this.#set.has(database);
+  }
+
+  /** True if some counters may only grow. */
+  get hasOnlyUp(): boolean {
+    return this.#set.hasOnlyUp;
+  }
+
+  /** True if the retention of idempotency keys depends on their rules. */
+  get hasRetention(): boolean {
+    return this.#set.hasRetention;
+  }
+
+  /** True if some counters end with a window. */
+  get hasWindows(): boolean {
+    return this.#set.hasWindows;
+  }
+
+  /** True if some rules warn. */
+  get hasWarnings(): boolean {
+    return this.#set.hasWarnings;
+  }
+
+  /** Whether the idempotency key of this time may have been forgotten under earlier rules. `defaultMs`: without a rule. */
+  mayBeForgotten(bornAtMs: number, logTimeMs: number, defaultMs: number): boolean {
+    const { untilMs, shortestMs } = this.#before;
+    return bornAtMs < untilMs && bornAtMs <= logTimeMs - Math.min(defaultMs, shortestMs);
+  }
+
+  /** What holds for a key that has no entry among the counters. */
+  find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
+    if (this.#mutation === "rules-ignore-absent-keys") return noRule;
+    return this.#set.effective[this.#set.find(database, bytes, start, end)] as EffectiveRule;
+  }
+
+  /** What holds for entry `id` of the counters. */
+  of(id: number, database: number, counters: ByteTable): EffectiveRule {
+    if (!this.#set.has(database)) return noRule;
+    const known = this.#known.get(id);
+    if (known !== 0) return this.#set.effective[known - 1] as EffectiveRule;
+    const found = this.#set.find(database, counters.key(id));
+    if (found < knownMax) {
+      this.#known.ensure(id);
+      this.#known.set(id, found + 1);
+    }
+    return this.#set.effective[found] as EffectiveRule;
+  }
+
+  /** Another key may get the id. */
+  forgetCounter(id: number): void {
+    if (this.#known.get(id) !== 0) this.#known.set(id, 0);
+  }
+
+  /**
+   * Takes the list if it is newer and usable. "old": this one, or a newer one, is here already. "unsettled": some counters have
+   * not got the present windows yet, and would miss them. `bornUntilMs`: the latest time that an idempotency key can have by now.
+   */
+  adopt(
+    list: RuleList,
+    at: Position,
+    logTimeMs: number,
+    bornUntilMs: number,
+  ): "adopted" | "old" | "invalid" | "unsettled" {
+    if (list.version <= this.list.version) return "old";
+    if (list.rules.length > rulesMax || !list.rules.every(isUsable)) return "invalid";
+    // Its prefixes are views of the copy, not of the record.
+    const set = new RuleSet(decodeRules(encodeRules(list)));
+    if (set.problem !== undefined) return "invalid";
+    const isSame = haveSameEnds(set, this.#set);
+    if (!isSame && !this.areWindowsSettled) return "unsettled";
+    this.tracker.beforeChange(0);
+    if (set.hasRetention || this.hasRetention) this.#before = earlierRetention(this.#before, this.#set, bornUntilMs);
+    if (!isSame) {
+      this.windowsSinceMs = logTimeMs;
+      this.windowsSince = at;
+      // Counters that may only grow lose the end that they had.
+      this.areWindowsSettled = !set.hasWindows && !set.hasOnlyUp;
+    }
+    this.#take(set);
+    return "adopted";
+  }
+
+  /** All counters from before the windows of this version are in them. */
+  settleWindows(version: number): void {
+    if (version !== this.list.version || this.areWindowsSettled) return;
+    this.tracker.beforeChange(0);
+    this.areWindowsSettled = true;
+    this.#encode();
+  }
+
+  #encode(): void {
+    const writer = new ByteWriter(256);
+    writer.varint(this.#before.untilMs);
+    writer.varint(this.#before.shortestMs);
+    writer.varint(this.windowsSinceMs);
+    writePosition(writer, this.windowsSince);
+    writeFlag(writer, this.areWindowsSettled);
+    writeRules(writer, this.list);
+    this.#encoded = writer.copy();
+  }
+
+  #take(set: RuleSet): void {
+    this.#set = set;
+    this.#encode();
+    if (this.#mutation !== "counters-remember-old-rules") this.#known = new Uint8Column();
+  }
+
+  isPresent(): boolean {
+    return this.list.version > 0;
+  }
+
+  hashEntry(_: number, hash: ContentHash): void {
+    hash.start(prefix);
+    hash.bytes(this.#encoded);
+  }
+
+  storeKey(): Uint8Array {
+    return makeStoreKey(prefix, 0, 0, 0);
+  }
+
+  storeValue(): Uint8Array {
+    return this.#encoded;
+  }
+
+  load(_slot: number, _storeKey: Uint8Array, reader: ByteReader): void {
+    this.tracker.beforeChange(0);
+    this.#before = { untilMs: reader.varint(), shortestMs: reader.varint() };
+    this.windowsSinceMs = reader.varint();
+    this.windowsSince = readPosition(reader);
+    this.areWindowsSettled = readFlag(reader);
+    this.#take(new RuleSet(decodeRules(encodeRules(readRules(reader)))));
+  }
+
+  /** The list is only replaced. */
+  forget(): void {}
+}

@@ -1,0 +1,127 @@
+/**
+ * Checks the ids of records. For each node, it knows the present incarnation and the number of its last record.
+ *
+ * Only the next number is applied. A lower number is a duplicate. A higher one is void: a record before it was lost,
+ * and the node appends again from there. The first record of a new incarnation makes all later records of older ones
+ * void.
+ *
+ * The records of a node without a replica (a guest) count for themselves: when the node gets a replica, both may write for a moment.
+ */
+import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
+import type { HashSum } from "../../common/hash.ts";
+import type { CounterMutation } from "../../common/mutation.ts";
+import type { RecordId } from "../../common/record-header.ts";
+import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
+import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
+import type { StateTable } from "../../storage/state-table.ts";
+
+/** First byte of its keys in the store. */
+const prefix = 0x77; // w
+
+interface Writer {
+  readonly node: number;
+  readonly isGuest: boolean;
+  incarnation: number;
+  lastNumber: number;
+}
+
+/** Behind the node in the store key of a guest. */
+const guestMark = 1;
+
+/** Nodes have 32 bits. */
+function numberOf(node: number, isGuest: boolean): number {
+  return isGuest ? node + 2 ** 32 : node;
+}
+
+export type Admission = "apply" | "duplicate" | "void";
+
+const kind: EntryKind<Writer> = {
+  storeKey({ node, isGuest }) {
+    const key = makeStoreKey(prefix, 0, 0, isGuest ? 5 : 4);
+    new DataView(key.buffer).setUint32(storeKeyHeadBytes, node);
+    if (isGuest) key[storeKeyHeadBytes + 4] = guestMark;
+    return key;
+  },
+  storeKeyTie: (writer) => bytesTie(kind.storeKey(writer)),
+  encode(writer, { incarnation, lastNumber }) {
+    writer.u32(incarnation);
+    writer.varint(lastNumber);
+  },
+};
+
+export class Writers implements StateTable {
+  readonly prefix: number = prefix;
+  readonly entries: KeptEntries<Writer>;
+  /** Ids among the entries, by {@link numberOf}. */
+  readonly #ids = new Map<number, number>();
+  readonly #writersMax: number;
+  readonly #mutation: CounterMutation | undefined;
+
+  constructor(writersMax: number, mutation: CounterMutation | undefined, writer: ByteWriter, sum: HashSum) {
+    this.#writersMax = writersMax;
+    this.#mutation = mutation;
+    this.entries = new KeptEntries(kind, writer, sum);
+  }
+
+  get size(): number {
+    return this.#ids.size;
+  }
+
+  #get(node: number, isGuest: boolean): Writer | undefined {
+    const id = this.#ids.get(numberOf(node, isGuest));
+    return id === undefined ? undefined : this.entries.item(id);
+  }
+
+  /** 0 if this incarnation of the node has written no record, or is not the present one. */
+  lastNumber(node: number, incarnation: number, isGuest: boolean): number {
+    const writer = this.#get(node, isGuest);
+    return writer?.incarnation === incarnation ? writer.lastNumber : 0;
+  }
+
+  /** The present incarnation of the node; 0 if it has written no record. */
+  currentIncarnation(node: number, isGuest: boolean): number {
+    return this.#get(node, isGuest)?.incarnation ?? 0;
+  }
+
+  /** True if {@link Writers.admit} would apply the record. */
+  expects({ node, incarnation, number, isGuest = false }: RecordId): boolean {
+    const writer = this.#get(node, isGuest);
+    if (writer === undefined) return number === 1 && this.size < this.#writersMax;
+    if (incarnation !== writer.incarnation) return incarnation > writer.incarnation && number === 1;
+    return number === writer.lastNumber + 1;
+  }
+
+  /** Decides whether to apply the record. If so, it becomes the last one of its incarnation. */
+  admit({ node, incarnation, number, isGuest = false }: RecordId): Admission {
+    const id = this.#ids.get(numberOf(node, isGuest));
+    const writer = id === undefined ? undefined : this.entries.item(id);
+    const allowsGap = this.#mutation === "writer-gap-accepted";
+    if (id === undefined || writer === undefined || incarnation > writer.incarnation) {
+      if (number !== 1 && !allowsGap) return "void";
+      if (writer === undefined && this.size >= this.#writersMax) return "void";
+    } else {
+      if (incarnation < writer.incarnation) return "void";
+      if (number <= writer.lastNumber) return this.#mutation === "duplicate-record-applied" ? "apply" : "duplicate";
+      if (number !== writer.lastNumber + 1 && !allowsGap) return "void";
+    }
+    if (id === undefined || writer === undefined) this.#add({ node, isGuest, incarnation, lastNumber: number });
+    else {
+      this.entries.beforeChange(id);
+      writer.incarnation = incarnation;
+      writer.lastNumber = number;
+    }
+    return "apply";
+  }
+
+  #add(writer: Writer): void {
+    this.#ids.set(numberOf(writer.node, writer.isGuest), this.entries.add(writer));
+  }
+
+  load(_: number, storeKey: Uint8Array, reader: ByteReader): void {
+    const isGuest = storeKey.length === storeKeyHeadBytes + 5 && storeKey.at(-1) === guestMark;
+    if (!isGuest && storeKey.length !== storeKeyHeadBytes + 4) throw new DecodeError("not the key of a writer");
+    const node = new DataView(storeKey.buffer, storeKey.byteOffset).getUint32(storeKeyHeadBytes);
+    if (this.#ids.has(numberOf(node, isGuest))) throw new DecodeError("key twice");
+    this.#add({ node, isGuest, incarnation: reader.u32(), lastNumber: reader.varint() });
+  }
+}

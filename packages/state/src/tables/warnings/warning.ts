@@ -1,0 +1,59 @@
+/** What a rule has warned of, and its encoding (decision 0053). */
+import { type ByteReader, type ByteWriter, type Int64, type Lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { readDatabase, readFlag, writeDatabase, writeFlag } from "../../common/codec-fields.ts";
+import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../../common/field-name.ts";
+import type { KeyName, Position } from "../../common/keys.ts";
+import type { WarningEnd } from "../rules/warning-level.ts";
+
+/** A counter, or a field of a hash, was beyond a limit of its rule after a record. */
+export interface Warning extends KeyName {
+  /** The record, and a number among the warnings of that record. */
+  readonly position: Position;
+  /** Log time. */
+  readonly atMs: number;
+  readonly end: WarningEnd;
+  readonly limit: Int64;
+  /** After the record. */
+  readonly value: Int64;
+}
+
+/** As clients know the name. `field`: null for a counter. */
+export interface WarnedName extends KeyName {
+  readonly field: Uint8Array | null;
+}
+
+export function warnedName({ database, key }: KeyName): WarnedName {
+  const field = database < firstFieldDatabase ? null : fieldOf(key);
+  return { database: clientDatabaseOf(database), key: clientKeyOf(database, key), field };
+}
+
+export function warningSlot({ key }: Warning): number {
+  return keySlot(key);
+}
+
+/** Everything but the position, which is in the key. */
+export function writeWarning(writer: ByteWriter, warning: Warning): void {
+  writeDatabase(writer, warning.database);
+  writer.bytesWithLength(warning.key);
+  writer.varint(warning.atMs);
+  writeFlag(writer, warning.end === "above");
+  writer.int64(warning.limit);
+  writer.int64(warning.value);
+}
+
+/** Bytes are copied. Throws DecodeError. */
+export function readWarning(reader: ByteReader, position: Position): Warning {
+  const database = readDatabase(reader);
+  const key = reader.bytes().slice();
+  const atMs = reader.varint();
+  const end = readFlag(reader) ? "above" : "below";
+  return { position, database, key, atMs, end, limit: reader.int64(), value: reader.int64() };
+}
+
+/** Negative: `left` comes first. */
+export function comparePositions(left: Position, right: Position): number {
+  return left.lsn - right.lsn || left.index - right.index;
+}
+
+export const noPosition: Position = { lsn: 0 as Lsn, index: 0 };

@@ -1,0 +1,38 @@
+/** What a new list of rules means for the counters that are there. */
+import type { RuleList } from "../tables/rules/rule.ts";
+import { ruled } from "./model-rules.ts";
+import type { ModelState } from "./model-state.ts";
+import { error, type Expected, integer } from "./replies.ts";
+import { textOf } from "./text.ts";
+
+export function adoptRules(state: ModelState, list: RuleList): Expected {
+  // Windows and ONLYUP decide when a counter ends. If they are the same for all prefixes, they are for all keys.
+  const endOf = (rules: RuleList, database: number, prefix: string): string =>
+    JSON.stringify([
+      ruled(rules, database, prefix, "window") ?? null,
+      ruled(rules, database, prefix, "onlyUp") === true,
+    ]);
+  const isChanged = [...state.rules.rules, ...list.rules].some(({ database, prefix }) => {
+    const name = textOf(prefix);
+    return endOf(state.rules, database, name) !== endOf(list, database, name);
+  });
+  if (isChanged && !state.areWindowsSettled) return error("OVERLOADED");
+  const retentions = state.rules.rules.map(({ retentionMs }) => retentionMs ?? Infinity);
+  const isSet = [...state.rules.rules, ...list.rules].some(
+    ({ retentionMs, refusalRetentionMs }) => (retentionMs ?? refusalRetentionMs ?? null) !== null,
+  );
+  // The time of an idempotency key may be a day ahead.
+  const untilMs = state.clockMs + 86_400_000;
+  const shortestMs = Math.min(state.earlierRetention.shortestMs, ...retentions);
+  if (isSet) state.earlierRetention = { untilMs, shortestMs };
+  state.rules = list;
+  if (!isChanged) return integer(1);
+  state.areWindowsSettled = !list.rules.some(({ window, onlyUp }) => (window ?? null) !== null || onlyUp === true);
+  // Counters that are there keep their values, and get the end of the present window. Those that may only grow never end without one.
+  for (const [id, counter] of state.counters) {
+    const expiresAtMs = state.windowEndMs(counter.database, counter.key);
+    const mayOnlyGrow = ruled(list, counter.database, counter.key, "onlyUp") === true;
+    if (expiresAtMs !== undefined || mayOnlyGrow) state.counters.set(id, { ...counter, expiresAtMs });
+  }
+  return integer(1);
+}

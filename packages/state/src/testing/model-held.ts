@@ -1,0 +1,93 @@
+/** What is held of a counter, naively: counted anew each time, over all open holds. */
+import { keySlot, type Slot, tagOfSlot } from "@quipu/routing";
+import type { Operation } from "../operations/operations.ts";
+import { bytesOf } from "./text.ts";
+
+interface Amount {
+  readonly key: string;
+  readonly delta: bigint;
+  /** The counter from which it was taken. Null: there was none, so it was taken from the name. */
+  readonly born: number | null;
+}
+
+export interface ModelHold {
+  readonly database: number;
+  readonly id: string;
+  readonly request: string;
+  readonly owner: string | undefined;
+  readonly openedAtMs: number;
+  /** By the clock. */
+  readonly endsAtMs: number;
+  /** Only while log time is behind the clock: the hold is looked at again at `fromMs` in log time, and was given `lifetimeMs` at most. */
+  readonly early: { readonly fromMs: number; readonly lifetimeMs: number } | undefined;
+  readonly state: "open" | "settled" | "released" | "expired";
+  readonly amounts: readonly Amount[];
+  readonly spread: Extract<Operation, { readonly type: "hold" }>["spread"];
+}
+
+interface Holds {
+  readonly holds: ReadonlyMap<string, ModelHold>;
+}
+
+/** A counter, or the name of one that does not exist. */
+export interface Place {
+  readonly database: number;
+  readonly key: string;
+  readonly born?: number;
+}
+
+function isFrom(hold: ModelHold, { key, born }: Amount, place: Place): boolean {
+  return born === null ? hold.database === place.database && key === place.key : born === place.born;
+}
+
+/** What open holds will subtract from the counter (0 or less), and what they will add. */
+export function heldOf(state: Holds, place: Place): { readonly down: bigint; readonly up: bigint } {
+  const deltas = openHoldsOn(state, place).flatMap((hold) =>
+    hold.amounts.filter((amount) => isFrom(hold, amount, place)).map(({ delta }) => delta),
+  );
+  const sum = (of: readonly bigint[]): bigint => of.reduce((total, delta) => total + delta, 0n);
+  return { down: sum(deltas.filter((delta) => delta < 0n)), up: sum(deltas.filter((delta) => delta > 0n)) };
+}
+
+export function openHoldsOn(state: Holds, place: Place): readonly ModelHold[] {
+  return [...state.holds.values()].filter(
+    (hold) => hold.state === "open" && hold.amounts.some((amount) => isFrom(hold, amount, place)),
+  );
+}
+
+export const slotOf = (key: string): number => keySlot(bytesOf(key));
+
+/** True if the hold's id and all counters that it took from are in these slots. What has ended for good took nothing. */
+export function isIn({ id, amounts, state, spread }: ModelHold, has: (slot: number) => boolean): boolean {
+  const isKept = state === "open" || state === "expired";
+  return has(slotOf(id)) && (spread !== null || !isKept || amounts.every(({ key }) => has(slotOf(key))));
+}
+
+/** The hold as one on several shards: an entry for its id, and one for each other slot that has counters of it. */
+export function partsOf(hold: ModelHold): readonly ModelHold[] {
+  if (hold.spread !== null || hold.state === "settled" || hold.state === "released") return [hold];
+  const slots = new Set(hold.amounts.map(({ key }) => slotOf(key)));
+  slots.delete(slotOf(hold.id));
+  const amountsIn = (slot: number): ModelHold["amounts"] => hold.amounts.filter(({ key }) => slotOf(key) === slot);
+  const placesIn = (slot: number): number[] => amountsIn(slot).map((amount) => hold.amounts.indexOf(amount));
+  const parts = [...slots].map((slot) => ({ slot, id: `\0{${tagOfSlot(slot as Slot)}}${hold.id}` }));
+  const spread = {
+    type: "anchor",
+    request: { low: 0, high: 0 },
+    places: placesIn(slotOf(hold.id)),
+    parts: parts.map(({ slot, id }) => ({
+      key: bytesOf(id),
+      places: placesIn(slot),
+      counters: amountsIn(slot).map(({ key }) => bytesOf(key)),
+    })),
+  } as const;
+  return [
+    { ...hold, amounts: amountsIn(slotOf(hold.id)), spread },
+    ...parts.map(({ slot, id }) => ({
+      ...hold,
+      id,
+      amounts: amountsIn(slot),
+      spread: { type: "part", anchor: bytesOf(hold.id), request: { low: 0, high: 0 } } as const,
+    })),
+  ];
+}

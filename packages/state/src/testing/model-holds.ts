@@ -1,0 +1,373 @@
+/** What the commands on holds do and answer, naively. */
+import { int64Max, int64Min } from "@quipu/core";
+import type { Operation } from "../operations/operations.ts";
+import { heldOf, type ModelHold, openHoldsOn, type Place, slotOf } from "./model-held.ts";
+import { ruled } from "./model-rules.ts";
+import { type Counter, fits, type ModelState } from "./model-state.ts";
+import { array, error, type Expected, integer, nil, ok, text, valueReply } from "./replies.ts";
+import { commandText, textOf } from "./text.ts";
+
+type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
+
+const hourMs = 3_600_000;
+const lifetimeMaxMs = 366 * 24 * hourMs;
+const nameBytesMax = 255;
+
+/** Holds whose time has come expire, and ended ones are forgotten after an hour. */
+export function endHolds(state: ModelState): void {
+  const { logTimeMs, clockMs } = state;
+  for (const [name, before] of state.holds) {
+    let hold = lookedAt(before, state);
+    if (hold.state === "open" && hold.spread?.type !== "part" && hold.endsAtMs <= logTimeMs)
+      hold = { ...hold, state: "expired", endsAtMs: hold.endsAtMs + clockMs - logTimeMs };
+    if (hold.state !== "open" && hold.endsAtMs + hourMs <= logTimeMs) state.holds.delete(name);
+    else state.holds.set(name, hold);
+  }
+}
+
+/** Log time has gone on for long enough, and the clock says how much is left; it may have been set back. */
+function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHold {
+  if (hold.early === undefined || hold.early.fromMs > logTimeMs) return hold;
+  const { lifetimeMs } = hold.early;
+  const leftMs = Math.min(hold.endsAtMs - clockMs, lifetimeMs);
+  if (leftMs <= 0) return { ...hold, endsAtMs: Math.min(hold.endsAtMs, logTimeMs), early: undefined };
+  return { ...hold, ...endOf(clockMs + leftMs, logTimeMs + leftMs, lifetimeMs) };
+}
+
+function endOf(endsAtMs: number, fromMs: number, lifetimeMs: number): Pick<ModelHold, "endsAtMs" | "early"> {
+  return { endsAtMs, early: fromMs < endsAtMs ? { fromMs, lifetimeMs } : undefined };
+}
+
+const dueAtMs = ({ early, endsAtMs }: ModelHold): number => early?.fromMs ?? endsAtMs;
+
+function extended(hold: ModelHold, endsAtMs: number, fromMs: number, lifetimeMs: number): ModelHold {
+  const givenMs = Math.max(hold.early?.lifetimeMs ?? 0, lifetimeMs);
+  return { ...hold, ...endOf(Math.max(hold.endsAtMs, endsAtMs), Math.max(dueAtMs(hold), fromMs), givenMs) };
+}
+
+function closed(hold: ModelHold, how: ModelHold["state"], { clockMs }: ModelState): ModelHold {
+  return { ...hold, state: how, endsAtMs: clockMs, early: undefined };
+}
+
+/** The same refusals as those of INCRBY. */
+function refusalOfAdd(state: ModelState, database: number, key: string, delta: bigint): Expected | undefined {
+  const value = state.get(database, key)?.value ?? 0n;
+  if (state.get(database, key)?.isHash === true) return error("WRONG_TYPE");
+  if (typeof value === "string") return error("NOT_AN_INTEGER");
+  const refused = state.refusalOfAdd(database, key, value + delta);
+  return refused === undefined ? undefined : error(refused);
+}
+
+/** True if the counter from which the amount was taken does not exist any more. */
+function isGone(state: ModelState, database: number, { key, born }: ModelHold["amounts"][number]): boolean {
+  return born !== null && state.get(database, key)?.born !== born;
+}
+
+function partCount({ spread }: ModelHold): number {
+  return spread?.type === "anchor" ? spread.parts.length : 0;
+}
+
+function hasSeveralSlots(hold: ModelHold): boolean {
+  return partCount(hold) > 0 || hold.amounts.some(({ key }) => slotOf(key) !== slotOf(hold.id));
+}
+
+/** Of several refusals, that of the id's slot counts; then the slots in the order of the held counters; then other counters. */
+function firstRefusal(
+  id: string,
+  held: readonly string[],
+  refusals: ReadonlyMap<string, Expected>,
+): Expected | undefined {
+  const slots = [id, ...held].map(slotOf);
+  const rank = (key: string): number => (held.includes(key) ? slots.indexOf(slotOf(key)) : slots.length);
+  return [...refusals].sort(([left], [right]) => rank(left) - rank(right))[0]?.[1];
+}
+
+function isDistinct(amounts: readonly { readonly key: Uint8Array }[]): boolean {
+  return new Set(amounts.map(({ key }) => textOf(key))).size === amounts.length;
+}
+
+export function hold(state: ModelState, operation: Variant<"hold">): Expected {
+  const { database, lifetimeMs, owner, amounts, spread } = operation;
+  const id = textOf(operation.key);
+  const isValid =
+    id.length > 0 &&
+    Math.max(id.length, owner?.length ?? 0) <= nameBytesMax &&
+    lifetimeMs > 0 &&
+    lifetimeMs <= lifetimeMaxMs &&
+    (amounts.length > 0 || spread?.type === "anchor") &&
+    amounts.every(({ delta }) => BigInt(delta) !== 0n) &&
+    isDistinct(amounts);
+  if (!isValid) return error("INVALID_ARGUMENT");
+  const known = state.holds.get(`${database}/${id}`);
+  const request = commandText(operation);
+  if (known !== undefined && known.state !== "open") return error("HOLD_ENDED");
+  if (known !== undefined && known.request !== request) return error("IDEMPOTENCY_MISMATCH");
+  if (known?.amounts.some((amount) => isGone(state, database, amount)) === true) return error("HOLD_ENDED");
+  if (known !== undefined) return array(...known.amounts.map(({ delta }) => integer(delta)));
+
+  const taken: { readonly key: string; readonly delta: bigint }[] = [];
+  const refusals = new Map<string, Expected>();
+  for (const { key, delta: wanted } of amounts) {
+    const name = textOf(key);
+    const delta = operation.upTo ? atMost(state, database, name, BigInt(wanted)) : BigInt(wanted);
+    const refused = delta === 0n ? error("OUT_OF_BOUNDS") : refusalOfAdd(state, database, name, delta);
+    if (refused !== undefined) refusals.set(name, refused);
+    taken.push({ key: name, delta });
+  }
+  const refusal = firstRefusal(
+    id,
+    taken.map(({ key }) => key),
+    refusals,
+  );
+  if (refusal !== undefined) return refusal;
+  const held = taken.map(({ key, delta }) => ({ key, delta, born: state.get(database, key)?.born ?? null }));
+  state.holds.set(`${database}/${id}`, {
+    database,
+    id,
+    request,
+    owner: owner === null ? undefined : textOf(owner),
+    openedAtMs: state.logTimeMs,
+    ...endOf(state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs),
+    state: "open",
+    amounts: held,
+    spread,
+  });
+  return array(...held.map(({ delta }) => integer(delta)));
+}
+
+function atMost(state: ModelState, database: number, key: string, wanted: bigint): bigint {
+  const counter = state.get(database, key);
+  const { minimum, maximum } = state.boundsOf(database, key);
+  const value = counter?.value ?? 0n;
+  if (typeof value === "string") return wanted;
+  const { down, up } = heldOf(state, counter ?? { database, key });
+  const lowest = (minimum ?? int64Min) - down - value;
+  const highest = (maximum ?? int64Max) - up - value;
+  if (wanted > 0n) return highest < 0n ? 0n : wanted < highest ? wanted : highest;
+  return lowest > 0n ? 0n : wanted > lowest ? wanted : lowest;
+}
+
+export function settle(state: ModelState, operation: Variant<"settle">): Expected {
+  const { database, key, amounts, parts, places } = operation;
+  if (amounts !== null && !isDistinct(amounts)) return error("INVALID_ARGUMENT");
+  const name = `${database}/${textOf(key)}`;
+  const known = state.holds.get(name);
+  if (known === undefined) return error("NO_HOLD");
+  if (known.state === "settled" || known.state === "released") return error("HOLD_ENDED");
+  if (isForbidden(known, operation)) return error("NOT_PERMITTED");
+  if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
+  if (partCount(known) !== parts) return error("CONFLICT");
+  state.holds.set(name, { ...known, state: "settled" }); // From here on, what it held is available again.
+  const booked = amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ?? known.amounts;
+  const values: Expected[] = [];
+  const changes: (() => void)[] = [];
+  const refusals = new Map<string, Expected>();
+  for (const { key: counterKey, delta } of booked) {
+    const counter = state.get(database, counterKey);
+    const own = known.amounts.find((amount) => amount.key === counterKey);
+    if (own !== undefined && isGone(state, database, own)) {
+      values.push(nil);
+      continue;
+    }
+    const isHeld =
+      own !== undefined && (own.delta < 0n ? delta <= 0n && delta >= own.delta : delta >= 0n && delta <= own.delta);
+    const isPromised = known.state === "open" && isHeld && (counter !== undefined || delta === 0n);
+    const refused = isPromised ? undefined : refusalOfAdd(state, database, counterKey, delta);
+    if (refused !== undefined && !mayOverdraw(state, database, counterKey, delta, refused)) {
+      refusals.set(counterKey, refused);
+      continue;
+    }
+    const next = ((counter?.value ?? 0n) as bigint) + delta;
+    values.push(integer(next));
+    if (delta !== 0n) changes.push(() => state.put(database, counterKey, next, counter?.expiresAtMs));
+  }
+  const refusal = firstRefusal(
+    known.id,
+    known.amounts.map((amount) => amount.key),
+    refusals,
+  );
+  if (refusal !== undefined) {
+    state.holds.set(name, known);
+    return refusal;
+  }
+  for (const change of changes) change();
+  state.holds.set(name, closed(known, "settled", state));
+  const placed = values.flatMap((value, at) => (at < places.length ? [integer(places[at] as number), value] : [value]));
+  const word = values.includes(nil) ? "GONE" : known.state === "open" ? "SETTLED" : "LATE";
+  return array(text(word), ...placed);
+}
+
+/** An amount of a counter that the settled hold did not name. */
+export function book(state: ModelState, { database, key: name, delta: amount }: Variant<"book">): Expected {
+  const [key, delta] = [textOf(name), BigInt(amount)];
+  const refused = refusalOfAdd(state, database, key, delta);
+  if (refused !== undefined && !mayOverdraw(state, database, key, delta, refused)) return refused;
+  const counter = state.get(database, key);
+  const next = ((counter?.value ?? 0n) as bigint) + delta;
+  if (delta !== 0n) state.put(database, key, next, counter?.expiresAtMs);
+  return integer(next);
+}
+
+/** What is used is used: a rule may let it be booked past the bounds, as far as there is room in 64 bits. */
+function mayOverdraw(state: ModelState, database: number, key: string, delta: bigint, refused: Expected): boolean {
+  if (refused.type !== "error" || refused.code !== "OUT_OF_BOUNDS") return false;
+  if (ruled(state.rules, database, key, "overdraft") !== true) return false;
+  const counter = state.get(database, key);
+  const { down, up } = heldOf(state, counter ?? { database, key });
+  return fits(((counter?.value ?? 0n) as bigint) + delta + (delta > 0n ? up : down));
+}
+
+/** A user who may not change all keys may only change holds whose counters it may change. */
+function isForbidden(hold: ModelHold, { writable }: Pick<Variant<"settle">, "writable">): boolean {
+  const elsewhere = hold.spread?.type === "anchor" ? hold.spread.parts.flatMap(({ counters }) => counters) : [];
+  const keys = [...hold.amounts.map(({ key }) => key), ...elsewhere.map(textOf)];
+  return writable !== undefined && !keys.every((key) => writable.some((prefix) => key.startsWith(textOf(prefix))));
+}
+
+/** The open hold, or the error of a command that needs one. */
+function openHold(state: ModelState, name: string): ModelHold | Expected {
+  const known = state.holds.get(name);
+  if (known === undefined) return error("NO_HOLD");
+  return known.state === "open" ? known : error("HOLD_ENDED");
+}
+
+export function release(state: ModelState, operation: Variant<"release">): Expected {
+  const { database, key, parts } = operation;
+  const name = `${database}/${textOf(key)}`;
+  const known = state.holds.get(name);
+  if (known === undefined) return error("NO_HOLD");
+  if (known.state !== "open" && known.state !== "expired") return error("HOLD_ENDED");
+  if (isForbidden(known, operation)) return error("NOT_PERMITTED");
+  if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
+  if (partCount(known) !== parts) return error("CONFLICT");
+  state.holds.set(name, closed(known, "released", state));
+  if (known.state === "expired") return integer(0);
+  return integer(known.amounts.filter((amount) => !isGone(state, database, amount)).length);
+}
+
+export function extend(state: ModelState, operation: Variant<"extend">): Expected {
+  const { database, key, lifetimeMs } = operation;
+  if (lifetimeMs <= 0 || lifetimeMs > lifetimeMaxMs) return error("INVALID_ARGUMENT");
+  const name = `${database}/${textOf(key)}`;
+  const known = openHold(state, name);
+  if ("type" in known) return known;
+  if (isForbidden(known, operation)) return error("NOT_PERMITTED");
+  if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
+  const longer = extended(known, state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs);
+  state.holds.set(name, longer);
+  return integer(longer.endsAtMs);
+}
+
+export function followAnchor(
+  state: ModelState,
+  { database, key, isOpen, endsAtMs }: Variant<"followAnchor">,
+): Expected {
+  const name = `${database}/${textOf(key)}`;
+  const known = openHold(state, name);
+  if ("type" in known) return ok;
+  if (known.spread?.type !== "part") return error("INVALID_ARGUMENT");
+  if (isOpen) state.holds.set(name, extended(known, endsAtMs, endsAtMs, 0));
+  else state.holds.set(name, { ...closed(known, "expired", state), endsAtMs: Math.min(endsAtMs, state.clockMs) });
+  return ok;
+}
+
+/** What an anchor says of itself. */
+export function headOf(state: ModelState, { database, key }: Variant<"holdHead">): Expected {
+  const known = state.holds.get(`${database}/${textOf(key)}`);
+  if (known === undefined) return nil;
+  const isKept = known.state === "open" || known.state === "expired";
+  const { spread } = known;
+  const { places, parts } = isKept && spread?.type === "anchor" ? spread : { places: [], parts: [] };
+  return array(
+    integer(known.state === "open" ? 1 : 0),
+    integer(dueAtMs(known)),
+    array(...(isKept ? known.amounts : []).map((amount) => text(amount.key))),
+    array(...places.map(integer)),
+    array(
+      ...parts.map((part) =>
+        array(
+          text(textOf(part.key)),
+          array(...part.counters.map((counter) => text(textOf(counter)))),
+          array(...part.places.map(integer)),
+        ),
+      ),
+    ),
+  );
+}
+
+export function listHolds(state: ModelState, operation: Variant<"holdsList">): Expected {
+  const { database, counter, owner, olderMs, count } = operation;
+  const wanted = [...state.holds.values()].filter(
+    (each) =>
+      each.database === database &&
+      each.state === "open" &&
+      // A part may still wait for its anchor.
+      each.endsAtMs > state.logTimeMs &&
+      state.logTimeMs - each.openedAtMs >= olderMs &&
+      (owner === null || each.owner === textOf(owner)) &&
+      (counter === null || each.amounts.some((amount) => amount.key === textOf(counter))),
+  );
+  const idOf = (each: ModelHold): string =>
+    each.id.startsWith("\0") ? each.id.slice(each.id.indexOf("}") + 1) : each.id;
+  const byText = (left: string, right: string): number => Number(left > right) - Number(left < right);
+  wanted.sort(
+    (left, right) => left.openedAtMs - right.openedAtMs || byText(idOf(left), idOf(right)) || byText(left.id, right.id),
+  );
+  const listed = [...new Set(wanted.map(idOf))].slice(0, count);
+  return array(
+    ...wanted
+      .filter((each) => listed.includes(idOf(each)))
+      .map((each) =>
+        array(
+          text(each.spread?.type === "part" ? textOf(each.spread.anchor) : each.id),
+          each.owner === undefined ? nil : text(each.owner),
+          integer(each.openedAtMs),
+          integer(each.endsAtMs),
+          ...each.amounts
+            .filter(({ key }) => counter === null || key === textOf(counter))
+            .sort((left, right) => byText(left.key, right.key))
+            .flatMap(({ key, delta }) => [text(key), integer(delta)]),
+        ),
+      ),
+  );
+}
+
+const within64Bits = (value: bigint): bigint => (fits(value) ? value : value < 0n ? int64Min : int64Max);
+
+export function available(state: ModelState, { database, keys }: Variant<"available">): Expected {
+  return array(
+    ...keys.map((key) => {
+      const place = { database, key: textOf(key) };
+      return availableOf(state, state.get(database, place.key) ?? { ...place, value: 0n });
+    }),
+  );
+}
+
+function availableOf(state: ModelState, counter: Place & Pick<Counter, "value">): Expected {
+  if (typeof counter.value === "string") return nil;
+  const { minimum = 0n } = state.boundsOf(counter.database, counter.key);
+  return integer(within64Bits(counter.value + heldOf(state, counter).down - minimum));
+}
+
+export function info(state: ModelState, { database, key }: Variant<"info">): Expected {
+  const counter = state.get(database, textOf(key));
+  if (counter === undefined) return nil;
+  const { value, expiresAtMs, version } = counter;
+  const { minimum, maximum } = state.boundsOf(database, counter.key);
+  const { down, up } = heldOf(state, counter);
+  const room = maximum === undefined || typeof value === "string" ? undefined : within64Bits(maximum - value - up);
+  const orNil = (amount: bigint | undefined): Expected => (amount === undefined ? nil : integer(amount));
+  const isText = typeof value === "string";
+  return array(
+    valueReply(value),
+    text(version),
+    orNil(minimum),
+    orNil(maximum),
+    integer(expiresAtMs ?? -1),
+    isText ? nil : integer(within64Bits(-down)),
+    availableOf(state, counter),
+    isText ? nil : integer(within64Bits(up)),
+    orNil(room),
+    integer(openHoldsOn(state, counter).length),
+  );
+}

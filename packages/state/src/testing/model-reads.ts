@@ -1,0 +1,225 @@
+/** The reply to each read. */
+import { int64Max, int64Min, unreachable } from "@quipu/core";
+import { fieldOf } from "../common/field-name.ts";
+import type { ReadOperation } from "../operations/operations.ts";
+import { encodeRules, type Rule, type RuleList } from "../tables/rules/rule.ts";
+import { encodeWindow } from "../tables/rules/window.ts";
+import { hashText } from "../tables/scripts/script-store.ts";
+import { available, headOf, info, listHolds } from "./model-holds.ts";
+import { listLocks } from "./model-locks.ts";
+import { longestWith } from "./model-rules.ts";
+import { callScript } from "./model-scripts.ts";
+import { type ModelState, slotOf } from "./model-state.ts";
+import { hasWrongType } from "./model-types.ts";
+import { array, error, type Expected, integer, nil, text, valueReply } from "./replies.ts";
+import { bytesOf, textOf } from "./text.ts";
+
+type Variant<Type extends ReadOperation["type"]> = Extract<ReadOperation, { readonly type: Type }>;
+
+const boundReply = (bound: bigint | undefined): Expected => (bound === undefined ? nil : integer(bound));
+
+export function answerRead(state: ModelState, operation: ReadOperation): Expected {
+  if (hasWrongType(state, operation)) return error("WRONG_TYPE");
+  const { database } = operation;
+  const get = (key: Uint8Array): Expected => {
+    const found = state.get(database, textOf(key));
+    return found === undefined || found.isHash === true ? nil : valueReply(found.value);
+  };
+  const exists = (key: Uint8Array): boolean => state.get(database, textOf(key)) !== undefined;
+  switch (operation.type) {
+    case "get":
+      return get(operation.key);
+    case "getMany":
+      return array(...operation.keys.map(get));
+    case "exists":
+      return integer(operation.keys.filter(exists).length);
+    case "typeOf":
+      if (state.get(database, textOf(operation.key))?.isHash === true) return integer(2);
+      return integer(exists(operation.key) ? 1 : 0);
+    case "measure":
+      return measured(state, operation);
+    case "countFields":
+      return integer(state.fieldsOf(database, textOf(operation.key)).length);
+    case "fields":
+      return array(...fieldsOf(state, operation, operation.what));
+    case "scanFields": {
+      const what = operation.withValues ? "all" : "names";
+      const isWanted = (field: string): boolean => operation.pattern === null || matches(operation.pattern, field);
+      // So few fields come at once, from any cursor that a client got.
+      return array(integer(0), array(...(operation.cursor === 0 ? fieldsOf(state, operation, what, isWanted) : [])));
+    }
+    case "timeToLive":
+      return timeToLive(state, operation);
+    case "databaseSize":
+      return integer(state.in(database).length);
+    case "scan":
+      return scan(state, operation);
+    case "keys":
+      return { type: "keysInAnyOrder", keys: matching(state, database, operation.pattern) };
+    case "randomKey": {
+      const keys = state.in(database).map((counter) => counter.key);
+      return keys.length === 0 ? nil : { type: "oneOfKeys", keys };
+    }
+    case "describe":
+      return describeCounter(state, operation);
+    case "available":
+      return available(state, operation);
+    case "info":
+      return info(state, operation);
+    case "locksList":
+      return listLocks(state, operation);
+    case "holdsList":
+      return listHolds(state, operation);
+    case "holdHead":
+      return headOf(state, operation);
+    case "listRules":
+      return { type: "bytes", value: encodeRules(listRules(state, operation)) };
+    case "ruleOf":
+      return ruleOf(state, operation);
+    case "readScript":
+      return callScript(state, operation, true, (each) => answerRead(state, each as ReadOperation));
+    case "knownScripts":
+      return array(...operation.hashes.map((hash) => integer(state.scripts.has(hashText(hash)) ? 1 : 0)));
+    case "versionOf":
+      return text(state.version(database, textOf(operation.key)));
+    default:
+      return unreachable(operation);
+  }
+}
+
+/** In the order of the fields. */
+function measured(state: ModelState, { database, key }: Variant<"measure">): Expected {
+  const found = state.get(database, textOf(key));
+  if (found === undefined) return nil;
+  const lengthOf = (value: typeof found.value): number => (typeof value === "bigint" ? 0 : bytesOf(value).length);
+  const numbers = (...values: readonly number[]): Expected => array(...values.map(integer));
+  if (found.isHash !== true) {
+    const bytes = lengthOf(found.value);
+    return numbers(typeof found.value === "bigint" ? 0 : 1, 0, 0, bytes, bytes);
+  }
+  const fields = state.fieldsOf(database, textOf(key));
+  const lengths = fields.flatMap((field) => [fieldOf(bytesOf(field.key)).length, lengthOf(field.value)]);
+  const bytes = lengths.reduce((sum, each) => sum + each, 0);
+  return numbers(2, fields.length, fields.length, bytes, Math.max(...lengths));
+}
+
+function fieldsOf(
+  state: ModelState,
+  { database, key }: { readonly database: number; readonly key: Uint8Array },
+  what: Variant<"fields">["what"],
+  isWanted: (field: string) => boolean = () => true,
+): Expected[] {
+  return state
+    .fieldsOf(database, textOf(key))
+    .map((field) => ({ name: textOf(fieldOf(bytesOf(field.key))), value: field.value }))
+    .filter(({ name }) => isWanted(name))
+    .toSorted((left, right) => (left.name < right.name ? -1 : 1))
+    .flatMap(({ name, value }) => [
+      ...(what === "values" ? [] : [text(name)]),
+      ...(what === "names" ? [] : [valueReply(value)]),
+    ]);
+}
+
+function timeToLive(state: ModelState, operation: Extract<ReadOperation, { readonly type: "timeToLive" }>): Expected {
+  const found = state.get(operation.database, textOf(operation.key));
+  if (found === undefined) return integer(-2);
+  if (found.expiresAtMs === undefined) return integer(-1);
+  const ms = operation.absolute ? found.expiresAtMs : found.expiresAtMs - state.logTimeMs;
+  return integer(operation.unit === "ms" ? ms : Math.floor((ms + 500) / 1000));
+}
+
+function matching(state: ModelState, database: number, pattern: Uint8Array | null): string[] {
+  const keys = state.in(database).map((counter) => counter.key);
+  return pattern === null ? keys : keys.filter((key) => matches(pattern, key));
+}
+
+/** Patterns of `*`, `?` and simple classes. */
+function matches(pattern: Uint8Array, key: string): boolean {
+  const source = textOf(pattern)
+    .replace(/[{}()^$.|+\\]/g, "\\$&")
+    .replaceAll("?", ".")
+    .replaceAll("*", ".*");
+  return new RegExp(`^${source}$`, "s").test(key);
+}
+
+/** Whole slots from the cursor on, until `count` keys have been looked at. */
+function scan(state: ModelState, operation: Extract<ReadOperation, { readonly type: "scan" }>): Expected {
+  const bySlot = new Map<number, string[]>();
+  const isOf = (key: string): boolean => {
+    const isHash = state.get(operation.database, key)?.isHash === true;
+    return operation.of === undefined || isHash === (operation.of === "hash");
+  };
+  for (const { key } of state.in(operation.database))
+    bySlot.set(slotOf(key), [...(bySlot.get(slotOf(key)) ?? []), key]);
+  const seen: string[] = [];
+  let slot = operation.cursor;
+  for (; slot < 16_384 && seen.length < operation.count; slot++) seen.push(...(bySlot.get(slot) ?? []));
+  const { pattern } = operation;
+  const keys = seen.filter((key) => isOf(key) && (pattern === null || matches(pattern, key)));
+  return array(integer(slot < 16_384 ? slot : 0), { type: "keysInAnyOrder", keys });
+}
+
+function describeCounter(
+  state: ModelState,
+  operation: Extract<ReadOperation, { readonly type: "describe" }>,
+): Expected {
+  const found = state.get(operation.database, textOf(operation.key));
+  if (found === undefined) return nil;
+  const { minimum, maximum } = state.boundsOf(found.database, found.key);
+  return array(
+    valueReply(found.value),
+    text(found.version),
+    boundReply(minimum),
+    boundReply(maximum),
+    integer(found.expiresAtMs ?? -1),
+    found.minimum === "none" ? integer(int64Min) : boundReply(found.minimum),
+    found.maximum === "none" ? integer(int64Max) : boundReply(found.maximum),
+  );
+}
+
+function listRules({ rules: { version, rules } }: ModelState, operation: Variant<"listRules">): RuleList {
+  const { database } = operation;
+  const isWanted = (rule: Rule): boolean =>
+    (database === 16 || rule.database === database) && textOf(rule.prefix).startsWith(textOf(operation.prefix));
+  return { version, rules: rules.filter(isWanted) };
+}
+
+function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expected {
+  const name = textOf(key);
+  const found = state.get(database, name);
+  const bounds = state.boundsOf(database, name);
+  const lines = (["minimum", "maximum"] as const).flatMap((property) => {
+    const isOwn = found?.[property] !== undefined;
+    const rule = longestWith(state.rules, database, name, property);
+    if (!isOwn && rule === undefined) return [];
+    const bound = bounds[property];
+    const value = bound === undefined ? text("NONE") : integer(bound);
+    const word = { minimum: "MIN", maximum: "MAX" }[property];
+    return [array(text(word), value, isOwn || rule === undefined ? nil : text(textOf(rule.prefix)))];
+  });
+  const others = { onlyUp: "ONLYUP", overdraft: "OVERDRAFT", retentionMs: "RETENTION", refusalRetentionMs: "REFUSALS" };
+  for (const [property, word] of Object.entries(others) as [keyof typeof others, string][]) {
+    const rule = longestWith(state.rules, database, name, property);
+    const value = rule?.[property];
+    if (rule === undefined) continue;
+    const shown = typeof value === "number" ? integer(value) : text(value === true ? "YES" : "NONE");
+    lines.push(array(text(word), shown, text(textOf(rule.prefix))));
+  }
+  for (const [property, word] of [
+    ["warnBelow", "WARN BELOW"],
+    ["warnAbove", "WARN ABOVE"],
+  ] as const) {
+    const warning = longestWith(state.rules, database, name, property);
+    if (warning === undefined) continue;
+    const level = warning[property] ?? null;
+    const shown = level === null ? "NONE" : `${level.amount}${level.isPercent ? "%" : ""}`;
+    lines.push(array(text(word), text(shown), text(textOf(warning.prefix))));
+  }
+  const rule = longestWith(state.rules, database, name, "window");
+  if (rule !== undefined) {
+    const { window = null } = rule;
+    const value: Expected = window === null ? text("NONE") : { type: "bytes", value: encodeWindow(window) };
+    lines.push(array(text("EVERY"), value, text(textOf(rule.prefix))));
+  }
+  return array(...lines);
+}

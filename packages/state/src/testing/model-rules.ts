@@ -1,0 +1,69 @@
+/** The rules as the documentation describes them: each property from the longest prefix that has it. */
+import type { Rule, RuleList, RuleProperties } from "../tables/rules/rule.ts";
+import { hashOf, textOf } from "./text.ts";
+
+/** The value of a property for a key, or undefined. */
+export function ruled<Name extends keyof RuleProperties>(
+  list: RuleList,
+  database: number,
+  key: string,
+  property: Name,
+): RuleProperties[Name] | undefined {
+  return longestWith(list, database, key, property)?.[property];
+}
+
+/** A counter's own bounds. "none": no bound at this end. Undefined: the rule holds. */
+export interface Exceptions {
+  readonly minimum: bigint | "none" | undefined;
+  readonly maximum: bigint | "none" | undefined;
+}
+
+export interface Bounds {
+  readonly minimum: bigint | undefined;
+  readonly maximum: bigint | undefined;
+}
+
+export function longestWith(
+  { rules }: RuleList,
+  database: number,
+  key: string,
+  property: keyof RuleProperties,
+): Rule | undefined {
+  if (database >= 32) {
+    // A field has the rule of its hash, but only the hash expires.
+    const hash = hashOf(database, key);
+    return property === "window" ? undefined : longestWith({ version: 0, rules }, hash.database, hash.key, property);
+  }
+  return rules
+    .filter((rule) => rule.database === database && rule[property] !== undefined && key.startsWith(textOf(rule.prefix)))
+    .toSorted((left, right) => right.prefix.length - left.prefix.length)[0];
+}
+
+/** What a counter with these exceptions from its rule obeys. */
+export function boundsOf(list: RuleList, database: number, key: string, own: Exceptions | undefined): Bounds {
+  const end = (property: "minimum" | "maximum"): bigint | undefined => {
+    const exception = own?.[property];
+    if (exception !== undefined) return exception === "none" ? undefined : exception;
+    const bound = ruled(list, database, key, property) ?? null;
+    return bound === null ? undefined : BigInt(bound);
+  };
+  return { minimum: end("minimum"), maximum: end("maximum") };
+}
+
+export function isOutside(value: bigint, { minimum, maximum }: Bounds): boolean {
+  return (minimum !== undefined && value < minimum) || (maximum !== undefined && value > maximum);
+}
+
+/** A list may name each prefix once, and must leave room between bounds, also where they come from two prefixes. */
+export function isUsable(list: RuleList): boolean {
+  return list.rules.every((rule, index) => {
+    const { database, prefix } = rule;
+    const { minimum, maximum } = boundsOf(list, database, textOf(prefix), undefined);
+    const isTwice = list.rules.some(
+      (other, at) => at !== index && other.database === database && textOf(other.prefix) === textOf(prefix),
+    );
+    const retentions = [rule.retentionMs ?? 0, rule.refusalRetentionMs ?? 0];
+    if (Math.max(...retentions) > 366 * 86_400_000) return false;
+    return database < 16 && !isTwice && !(minimum !== undefined && maximum !== undefined && minimum > maximum);
+  });
+}

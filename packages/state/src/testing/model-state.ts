@@ -1,0 +1,272 @@
+/** The state of the model: plain maps, BigInt, copies. Written for the reader, not for speed. */
+import { type ErrorCode, int64Max, int64Min } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { removalPlace } from "../tables/counters/removals.ts";
+import type { RuleList } from "../tables/rules/rule.ts";
+import { WindowTimes } from "../tables/rules/window.ts";
+import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
+import { type Bounds, boundsOf, type Exceptions, isOutside, ruled } from "./model-rules.ts";
+import type { Value } from "./replies.ts";
+import { bytesOf, hashOf, textOf } from "./text.ts";
+
+export interface Counter extends Exceptions {
+  readonly database: number;
+  readonly key: string;
+  readonly value: Value;
+  readonly expiresAtMs: number | undefined;
+  /** `lsn-index` of the last change. */
+  readonly version: string;
+  /** Different for each counter that ever was, also under the same key. */
+  readonly born: number;
+  /** Its fields are counters in database 32 and above. */
+  readonly isHash?: true;
+  /** The properties of its rule that have warned, and will not do so again yet. */
+  readonly warned?: readonly string[];
+}
+
+/** The place of a client that holds a lock, has lost it, or waits for it. */
+export interface Seat {
+  readonly token: number;
+  readonly state: "held" | "lost" | "waiting";
+  readonly permits: number;
+  readonly owner: string | null;
+  readonly leaseMs: number;
+  readonly delayMs: number;
+  readonly sinceMs: number;
+  /** When the state ends, by the clock; and since when it may, in log time. */
+  readonly endsAtMs: number;
+  readonly fromMs: number;
+  readonly untilMs: number;
+}
+
+export const fits = (value: bigint): boolean => value >= int64Min && value <= int64Max;
+
+/** Text in the form in which Redis writes a 64-bit integer is an integer, any other text a string. */
+export function valueOf(written: string): Value {
+  return /^(0|-?[1-9]\d{0,18})$/.test(written) && fits(BigInt(written)) ? BigInt(written) : written;
+}
+
+export const counterName = (database: number, key: Uint8Array): string => `${database}/${textOf(key)}`;
+
+export const slotOf = (key: string): number => {
+  const bytes = bytesOf(key);
+  return keySlot(bytes, 0, bytes.length);
+};
+
+export class ModelState {
+  readonly counters: Map<string, Counter> = new Map();
+  /**
+   * The version of absent keys: where a key with the same {@link removalPlace} was last removed. Which keys share a place is
+   * the one thing that the model takes from the state machine.
+   */
+  readonly removals: Map<number, string> = new Map();
+  /** Counters changed since the set was last cleared, as `database/key`. */
+  readonly changed: Set<string> = new Set();
+  /** Open and ended, as `database/id`. */
+  readonly holds: Map<string, ModelHold> = new Map();
+  /** Seats in the order of their tokens, as `database/name`. */
+  readonly locks: Map<string, readonly Seat[]> = new Map();
+  /** The highest token of each slot. */
+  readonly tokens: Map<number, number> = new Map();
+  /** The scripts that EVALSHA can run: their texts by their hashes. */
+  readonly scripts: Map<string, string> = new Map();
+  #born = 0;
+  rules: RuleList = { version: 0, rules: [] };
+  /** The shortest retention of idempotency keys under earlier rules, which counts for keys with an earlier time. */
+  earlierRetention: { readonly untilMs: number; readonly shortestMs: number } = { untilMs: 0, shortestMs: Infinity };
+  /** False from a change of windows until a node says that all counters have got them. */
+  areWindowsSettled = true;
+  logTimeMs = 0;
+  /** From here lifetimes count: log time, or the writer's clock if it was ahead. */
+  clockMs = 0;
+  /** How far the clock of the record's writer is behind log time, and how far all keys with a time were at least. */
+  clockLagMs = 0;
+  keyLagMs: number = Infinity;
+  /** `lsn-index` of the operation being applied. */
+  position = "0-0";
+
+  /** To come back to with {@link ModelState.restore}. */
+  save(): ModelState {
+    const saved = new ModelState();
+    saved.restore(this);
+    return saved;
+  }
+
+  restore(saved: ModelState): void {
+    this.counters.clear();
+    for (const [id, counter] of saved.counters) this.counters.set(id, counter);
+    this.removals.clear();
+    for (const [place, position] of saved.removals) this.removals.set(place, position);
+    this.holds.clear();
+    for (const [name, hold] of saved.holds) this.holds.set(name, hold);
+    this.scripts.clear();
+    for (const [hash, source] of saved.scripts) this.scripts.set(hash, source);
+  }
+
+  get(database: number, key: string): Counter | undefined {
+    return this.counters.get(`${database}/${key}`);
+  }
+
+  /** Undefined: the rule of the key has no windows. */
+  windowEndMs(database: number, key: string): number | undefined {
+    const window = ruled(this.rules, database, key, "window") ?? null;
+    return window === null ? undefined : new WindowTimes(window).at(this.logTimeMs).endMs;
+  }
+
+  /** The bounds that hold for a key, whether it exists or not. */
+  boundsOf(database: number, key: string): Bounds {
+    return boundsOf(this.rules, database, key, this.get(database, key));
+  }
+
+  in(database: number): Counter[] {
+    return [...this.counters.values()].filter((counter) => counter.database === database);
+  }
+
+  /**
+   * No change moves a value outside its bounds, or further outside; towards them it may, if it was there before them. A new
+   * counter is never outside. What is held counts as if it were booked already.
+   */
+  refusal(database: number, key: string, next: Value): ErrorCode | undefined {
+    const counter = this.get(database, key);
+    const bounds = this.boundsOf(database, key);
+    const { minimum, maximum } = bounds;
+    const { down, up } = heldOf(this, counter ?? { database, key });
+    if (ruled(this.rules, database, key, "onlyUp") === true) {
+      if (typeof next === "string") return "NOT_AN_INTEGER";
+      if (typeof counter?.value !== "string" && next < (counter?.value ?? 0n)) return "ONLY_UP";
+    }
+    if (minimum === undefined && maximum === undefined && down === 0n && up === 0n) return undefined;
+    if (typeof next === "string") return "NOT_AN_INTEGER";
+    const before = counter?.value;
+    if (before === undefined)
+      return next + up > (maximum ?? int64Max) || next + down < (minimum ?? int64Min) ? "OUT_OF_BOUNDS" : undefined;
+    if (typeof before === "string") return isOutside(next, bounds) ? "OUT_OF_BOUNDS" : undefined;
+    if (next + up > (maximum ?? int64Max) && next > before) return "OUT_OF_BOUNDS";
+    if (next + down < (minimum ?? int64Min) && next < before) return "OUT_OF_BOUNDS";
+    return undefined;
+  }
+
+  /** The same for an addition. Without a bound on its side, only 64 bits limit it. */
+  refusalOfAdd(database: number, key: string, next: bigint): ErrorCode | undefined {
+    const counter = this.get(database, key);
+    const { minimum, maximum } = this.boundsOf(database, key);
+    const refused = this.refusal(database, key, next) ?? (fits(next) ? undefined : "OVERFLOW");
+    if (refused !== "OUT_OF_BOUNDS") return refused;
+    if (counter === undefined) return minimum === undefined && maximum === undefined ? "OVERFLOW" : refused;
+    return (next > (counter.value as bigint) ? maximum : minimum) === undefined ? "OVERFLOW" : refused;
+  }
+
+  /** Why the counter cannot be deleted or replaced. */
+  refusalOfRemoval(counter: Counter | undefined): ErrorCode | undefined {
+    return counter !== undefined && openHoldsOn(this, counter).length > 0 ? "HELD" : undefined;
+  }
+
+  /** Why no entry of another key can come here. */
+  refusalOfReplacement(database: number, key: string): ErrorCode | undefined {
+    return openHoldsOn(this, this.get(database, key) ?? { database, key }).length > 0 ? "HELD" : undefined;
+  }
+
+  /** A new counter comes under this key, without a removal that clients could see. */
+  replace(database: number, key: string): void {
+    const old = this.get(database, key);
+    if (old !== undefined) this.counters.set(`${database}/${key}`, { ...old, born: ++this.#born });
+  }
+
+  /** Writes a value: bounds stay, the expiry as given (undefined: none), the version is here. */
+  put(database: number, key: string, value: Value, expiresAtMs: number | undefined): void {
+    const old = this.get(database, key);
+    this.change(database, key, { value, expiresAtMs, minimum: old?.minimum, maximum: old?.maximum });
+  }
+
+  change(database: number, key: string, given: Omit<Counter, "database" | "key" | "version" | "born">): void {
+    // The expiry belongs to the rule: the end of the window in which the counter was created.
+    const windowEndMs = this.windowEndMs(database, key);
+    const present = this.get(database, key);
+    const content =
+      windowEndMs === undefined
+        ? given
+        : { ...given, expiresAtMs: present === undefined ? windowEndMs : present.expiresAtMs };
+    this.changed.add(`${database}/${key}`);
+    const born = present?.born ?? ++this.#born;
+    const warned = present?.warned ?? [];
+    this.counters.set(`${database}/${key}`, { database, key, ...content, version: this.position, born, warned });
+    if (database >= 32) this.#changeHash(hashOf(database, key));
+    // A counter whose expiry has passed already is removed at once.
+    if (content.expiresAtMs !== undefined && content.expiresAtMs <= this.logTimeMs) this.remove(database, key);
+  }
+
+  /** The fields of a hash. */
+  fieldsOf(database: number, key: string): Counter[] {
+    return this.in(32 + database).filter((field) => hashOf(field.database, field.key).key === key);
+  }
+
+  /** A field of it was changed, created or removed. */
+  #changeHash({ database, key }: { readonly database: number; readonly key: string }): void {
+    const present = this.get(database, key);
+    if (this.fieldsOf(database, key).length === 0) return void this.remove(database, key);
+    const expiresAtMs = present === undefined ? this.windowEndMs(database, key) : present.expiresAtMs;
+    const own = { minimum: undefined, maximum: undefined, isHash: true } as const;
+    const born = present?.born ?? ++this.#born;
+    const hash = { database, key, value: "", expiresAtMs, version: this.position, born, ...own };
+    this.counters.set(`${database}/${key}`, hash);
+    this.changed.add(`${database}/${key}`);
+  }
+
+  remove(database: number, key: string): boolean {
+    for (const field of this.get(database, key)?.isHash === true ? this.fieldsOf(database, key) : []) {
+      this.counters.delete(`${field.database}/${field.key}`);
+      this.changed.add(`${field.database}/${field.key}`);
+    }
+    const existed = this.counters.delete(`${database}/${key}`);
+    if (database >= 32) {
+      if (existed) this.#changeHash(hashOf(database, key));
+    } else if (existed) this.removals.set(removalPlace({ database, key: bytesOf(key) }), this.position);
+    if (existed) this.changed.add(`${database}/${key}`);
+    return existed;
+  }
+
+  removeAll(database: number | null): void {
+    for (const counter of [...this.counters.values()]) {
+      if (database === null || counter.database === database) this.remove(counter.database, counter.key);
+    }
+    for (const [name, hold] of this.holds) {
+      if (database !== null && hold.database !== database) continue;
+      this.holds.set(name, {
+        ...hold,
+        amounts: hold.amounts.map((amount) => ({ ...amount, born: amount.born ?? -1 })),
+      });
+    }
+  }
+
+  version(database: number, key: string): string {
+    return (
+      this.get(database, key)?.version ?? this.removals.get(removalPlace({ database, key: bytesOf(key) })) ?? "0-0"
+    );
+  }
+
+  /** Moves the slots that `leaves` names from another shard here. Both know what belongs to no slot. */
+  take(from: ModelState, leaves: (slot: number) => boolean): void {
+    for (const [hash, source] of from.scripts) this.scripts.set(hash, source);
+    const { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position } = from;
+    Object.assign(this, { rules, earlierRetention, areWindowsSettled, logTimeMs, clockMs, keyLagMs, position });
+    this.#born = from.#born;
+    for (const [place, version] of from.removals) this.removals.set(place, version);
+    for (const [name, hold] of [...from.holds]) {
+      const entries = isIn(hold, leaves) || isIn(hold, (slot) => !leaves(slot)) ? [hold] : partsOf(hold);
+      from.holds.delete(name);
+      for (const entry of entries)
+        (leaves(slotOf(entry.id)) ? this : from).holds.set(`${hold.database}/${entry.id}`, entry);
+    }
+    for (const [slot, token] of from.tokens) this.tokens.set(slot, token);
+    for (const [name, seats] of from.locks) {
+      if (!leaves(slotOf(name.slice(name.indexOf("/") + 1)))) continue;
+      this.locks.set(name, seats);
+      from.locks.delete(name);
+    }
+    for (const [name, counter] of from.counters) {
+      if (!leaves(slotOf(counter.key))) continue;
+      this.counters.set(name, counter);
+      from.counters.delete(name);
+    }
+  }
+}

@@ -1,0 +1,475 @@
+/** The effect and the reply of each write, one function per operation, as simply as possible. */
+import { type ErrorCode, type Int64, int64Max, int64Min, unreachable } from "@quipu/core";
+import type { ExpiryChange } from "../common/codec-fields.ts";
+import type { WriteOperation } from "../operations/operations.ts";
+import {
+  add as addDecimals,
+  type DecimalError,
+  format,
+  isBelow,
+  type ModelDecimal,
+  negated,
+  parse,
+} from "./decimals.ts";
+import { adoptRules } from "./model-adopt-rules.ts";
+import { heldOf } from "./model-held.ts";
+import { book, extend, followAnchor, hold, release, settle } from "./model-holds.ts";
+import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
+import { answerRead } from "./model-reads.ts";
+import { boundsOf, isOutside, isUsable, ruled, type Exceptions } from "./model-rules.ts";
+import { callScript, loadModelScript } from "./model-scripts.ts";
+import { type Counter, fits, type ModelState, valueOf } from "./model-state.ts";
+import { throttle } from "./model-throttle.ts";
+import { hasWrongType } from "./model-types.ts";
+import { array, error, type Expected, integer, nil, ok, text, type Value, valueReply } from "./replies.ts";
+import { keysOf, textOf } from "./text.ts";
+
+type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { readonly type: Type }>;
+
+const freeTypes: readonly string[] = [
+  ...["add", "addDecimal", "bound", "persist", "enterWindows", "runScript", "loadScript"],
+  // They check the additions that they make.
+  ...["hold", "settle", "release", "extend", "followAnchor", "book"],
+  ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
+];
+
+/** Adding without an expiry, bounds, and PERSIST are possible for counters that may only grow. */
+function isForbidden(state: ModelState, operation: WriteOperation): boolean {
+  if (freeTypes.includes(operation.type)) return false;
+  if (operation.type === "addWithin" && operation.expiry.type === "keep") return false;
+  const { database } = operation;
+  const exists = (key: Uint8Array): boolean => state.get(database as number, textOf(key)) !== undefined;
+  if (operation.type === "setMany" && operation.ifNoneExists && keysOf(operation).some(exists)) return false;
+  return keysOf(operation).some((key) => ruled(state.rules, database as number, textOf(key), "onlyUp") === true);
+}
+
+export function applyWrite(state: ModelState, operation: WriteOperation): Expected {
+  if (hasWrongType(state, operation)) return error("WRONG_TYPE");
+  if (isForbidden(state, operation)) return error("ONLY_UP");
+  switch (operation.type) {
+    case "add":
+      return add(state, operation);
+    case "addDecimal":
+      return addDecimal(state, operation);
+    case "addWithin":
+      return operation.by.type === "integer"
+        ? addWithinInteger(state, operation, operation.by)
+        : addWithinDecimal(state, operation, operation.by);
+    case "throttle":
+      return throttle(state, operation, (change, old) => refusalOfExpiry(state, change, old));
+    case "append":
+      return append(state, operation);
+    case "set":
+      return set(state, operation);
+    case "setMany":
+      return setMany(state, operation);
+    case "setFields": {
+      const { database, pairs } = operation;
+      const isNew = (key: string): boolean => state.get(database, key) === undefined;
+      const created = new Set(pairs.map(({ key }) => textOf(key)).filter(isNew)).size;
+      const reply = setMany(state, { type: "setMany", database, pairs, ifNoneExists: false });
+      return reply.type === "error" ? reply : integer(created);
+    }
+    case "getAndDelete": {
+      const { database, key } = operation;
+      const found = state.get(database, textOf(key));
+      const refused = state.refusalOfRemoval(found);
+      if (refused !== undefined) return error(refused);
+      state.remove(database, textOf(key));
+      return found === undefined ? nil : valueReply(found.value);
+    }
+    case "getAndExpire":
+      return getAndExpire(state, operation);
+    case "delete": {
+      const keys = operation.keys.map(textOf);
+      const refused = keys.map((key) => state.refusalOfRemoval(state.get(operation.database, key))).find(Boolean);
+      if (refused !== undefined) return error(refused);
+      return integer(keys.filter((key) => state.remove(operation.database, key)).length);
+    }
+    case "deleteIf": {
+      const name = textOf(operation.key);
+      const held = state.get(operation.database, name)?.value.toString();
+      const isMet = held !== undefined && (held === textOf(operation.value)) === operation.isEqual;
+      const refused = isMet ? state.refusalOfRemoval(state.get(operation.database, name)) : undefined;
+      if (refused !== undefined) return error(refused);
+      return integer(isMet && state.remove(operation.database, name) ? 1 : 0);
+    }
+    case "expire":
+      return expire(state, operation);
+    case "persist": {
+      const found = state.get(operation.database, textOf(operation.key));
+      if (found?.expiresAtMs === undefined) return integer(0);
+      state.change(found.database, found.key, { ...found, expiresAtMs: undefined });
+      return integer(1);
+    }
+    case "bound":
+      return bound(state, operation);
+    case "compareAndSet":
+      return compareAndSet(state, operation);
+    case "rename":
+      return rename(state, operation);
+    case "putEntry":
+      return putEntry(state, operation);
+    case "hold":
+      return hold(state, operation);
+    case "settle":
+      return settle(state, operation);
+    case "release":
+      return release(state, operation);
+    case "extend":
+      return extend(state, operation);
+    case "book":
+      return book(state, operation);
+    case "followAnchor":
+      return followAnchor(state, operation);
+    case "lock":
+      return lock(state, operation);
+    case "unlock":
+      return unlock(state, operation);
+    case "renewLock":
+      return renewLock(state, operation);
+    case "awaitLock":
+      return awaitLock(state, operation);
+    case "runScript":
+      return callScript(state, operation, false, (each) =>
+        each.type === "get" ? answerRead(state, each) : applyWrite(state, each as WriteOperation),
+      );
+    case "loadScript":
+      return loadModelScript(state, operation.script);
+    case "flush":
+      state.removeAll(operation.database);
+      return ok;
+    case "enterWindows":
+      return integer(operation.keys.filter((key) => state.get(operation.database, textOf(key)) !== undefined).length);
+    // The model revokes the sessions itself.
+    case "endSessions":
+    case "deliverWarnings":
+      return ok;
+    case "settleWindows":
+      if (operation.version === state.rules.version) state.areWindowsSettled = true;
+      return ok;
+    case "adoptRules":
+      if (operation.list.version <= state.rules.version) return integer(0);
+      if (!isUsable(operation.list)) return error("INVALID_ARGUMENT");
+      return adoptRules(state, operation.list);
+    default:
+      return unreachable(operation);
+  }
+}
+
+/** When a counter expires after a change. */
+function expiryAfter(state: ModelState, change: ExpiryChange, old: Counter | undefined): number | undefined {
+  switch (change.type) {
+    case "clear":
+      return undefined;
+    case "keep":
+      return old?.expiresAtMs;
+    case "in":
+      return (change.ms > 0 ? state.clockMs : state.logTimeMs) + change.ms;
+    case "at":
+      return change.ms;
+    default:
+      return unreachable(change);
+  }
+}
+
+/** A time in the past deletes the counter, which is refused while it is held. */
+function refusalOfExpiry(state: ModelState, change: ExpiryChange, old: Counter | undefined): ErrorCode | undefined {
+  if (change.type === "clear" || change.type === "keep") return undefined;
+  if (old !== undefined && state.windowEndMs(old.database, old.key) !== undefined) return undefined;
+  return (expiryAfter(state, change, old) as number) <= state.logTimeMs ? state.refusalOfRemoval(old) : undefined;
+}
+
+function add(state: ModelState, { database, key, delta }: Variant<"add">): Expected {
+  const name = textOf(key);
+  const old = state.get(database, name);
+  const value = old?.value ?? 0n;
+  if (typeof value === "string") return error("NOT_AN_INTEGER");
+  const next = value + BigInt(delta);
+  const refused = state.refusalOfAdd(database, name, next);
+  if (refused !== undefined) return error(refused);
+  state.put(database, name, next, old?.expiresAtMs);
+  return integer(next);
+}
+
+/** Parses several; a text that is no number at all outweighs one that is infinite. */
+function decimals(...texts: (Value | Uint8Array)[]): ModelDecimal[] | DecimalError {
+  const all = texts.map((text) => parse(text instanceof Uint8Array ? textOf(text) : `${text}`));
+  return (["NOT_A_FLOAT", "NOT_FINITE"] as const).find((code) => all.includes(code)) ?? (all as ModelDecimal[]);
+}
+
+function addDecimal(state: ModelState, { database, key, increment }: Variant<"addDecimal">): Expected {
+  const name = textOf(key);
+  const old = state.get(database, name);
+  const parsed = decimals(old?.value ?? 0n, increment);
+  if (typeof parsed === "string") return error(parsed);
+  const sum = addDecimals(...(parsed as [ModelDecimal, ModelDecimal]));
+  if (typeof sum === "string") return error(sum);
+  const next = valueOf(format(sum));
+  const refused = state.refusal(database, name, next);
+  if (refused !== undefined) return error(refused);
+  state.put(database, name, next, old?.expiresAtMs);
+  return text(next.toString());
+}
+
+function append(state: ModelState, { database, key, value }: Variant<"append">): Expected {
+  const name = textOf(key);
+  const old = state.get(database, name);
+  const whole = `${old?.value ?? ""}${textOf(value)}`;
+  const next = valueOf(whole);
+  const refused = state.refusal(database, name, next);
+  if (refused !== undefined) return error(refused);
+  state.put(database, name, next, old?.expiresAtMs);
+  return integer(BigInt(whole.length));
+}
+
+/** The end of INCREX, both kinds: the new value is settled, unless the counter's own bounds refuse it. */
+function finishAddWithin(state: ModelState, operation: Variant<"addWithin">, next: Value, reply: Expected): Expected {
+  const name = textOf(operation.key);
+  const old = state.get(operation.database, name);
+  const refused = state.refusal(operation.database, name, next);
+  if (refused !== undefined) return error(refused);
+  const leaveExpiry = operation.expiryOnlyIfNone && old?.expiresAtMs !== undefined;
+  const change: ExpiryChange = leaveExpiry ? { type: "keep" } : operation.expiry;
+  const held = refusalOfExpiry(state, change, old);
+  if (held !== undefined) return error(held);
+  state.put(operation.database, name, next, expiryAfter(state, change, old));
+  return reply;
+}
+
+function addWithinInteger(
+  state: ModelState,
+  operation: Variant<"addWithin">,
+  by: Extract<Variant<"addWithin">["by"], { readonly type: "integer" }>,
+): Expected {
+  const old = state.get(operation.database, textOf(operation.key))?.value ?? 0n;
+  if (typeof old === "string") return error("NOT_AN_INTEGER");
+  const lower = by.lower === null ? int64Min : BigInt(by.lower);
+  const upper = by.upper === null ? int64Max : BigInt(by.upper);
+  let next = old + BigInt(by.delta);
+  if (next < lower || next > upper) {
+    if (!operation.saturate) return array(integer(old), integer(0));
+    next = next > upper ? upper : lower;
+  }
+  if (!fits(next - old)) return error("OVERFLOW");
+  return finishAddWithin(state, operation, next, array(integer(next), integer(next - old)));
+}
+
+function addWithinDecimal(
+  state: ModelState,
+  operation: Variant<"addWithin">,
+  by: Extract<Variant<"addWithin">["by"], { readonly type: "decimal" }>,
+): Expected {
+  const old = state.get(operation.database, textOf(operation.key))?.value ?? 0n;
+  const parsed = decimals(old, by.increment, by.lower ?? 0n, by.upper ?? 0n);
+  if (typeof parsed === "string") return error(parsed);
+  const [before, increment, lower, upper] = parsed as [ModelDecimal, ModelDecimal, ModelDecimal, ModelDecimal];
+  const sum = addDecimals(before, increment);
+  if (typeof sum === "string") return error(sum);
+  let next = sum;
+  const above = by.upper !== null && isBelow(upper, sum);
+  const below = by.lower !== null && isBelow(sum, lower);
+  if (above || below) {
+    if (!operation.saturate) return array(text(format(before)), text("0"));
+    next = above ? upper : lower;
+  }
+  const applied = addDecimals(next, negated(before));
+  if (typeof applied === "string") return error(applied);
+  return finishAddWithin(state, operation, valueOf(format(next)), array(text(format(next)), text(format(applied))));
+}
+
+function set(state: ModelState, operation: Variant<"set">): Expected {
+  const name = textOf(operation.key);
+  const old = state.get(operation.database, name);
+  const previous = old === undefined ? nil : valueReply(old.value);
+  const wanted = { always: true, ifAbsent: old === undefined, ifPresent: old !== undefined }[operation.condition];
+  if (!wanted) return operation.returnPrevious ? previous : nil;
+  const value = valueOf(textOf(operation.value));
+  const refused = state.refusal(operation.database, name, value);
+  if (refused !== undefined) return error(refused);
+  const held = refusalOfExpiry(state, operation.expiry, old);
+  if (held !== undefined) return error(held);
+  state.put(operation.database, name, value, expiryAfter(state, operation.expiry, old));
+  return operation.returnPrevious ? previous : ok;
+}
+
+function setMany(state: ModelState, { database, pairs, ifNoneExists }: Variant<"setMany">): Expected {
+  if (ifNoneExists && pairs.some(({ key }) => state.get(database, textOf(key)) !== undefined)) return integer(0);
+  // One step from the values before: where a key comes twice, its last value counts, but no value may be refused.
+  for (const { key, value } of pairs) {
+    const refused = state.refusal(database, textOf(key), valueOf(textOf(value)));
+    if (refused !== undefined) return error(refused);
+  }
+  for (const { key, value } of pairs) state.put(database, textOf(key), valueOf(textOf(value)), undefined);
+  return ifNoneExists ? integer(1) : ok;
+}
+
+function getAndExpire(state: ModelState, { database, key, expiry }: Variant<"getAndExpire">): Expected {
+  const found = state.get(database, textOf(key));
+  if (found === undefined) return nil;
+  const held = refusalOfExpiry(state, expiry, found);
+  if (held !== undefined) return error(held);
+  const changes = expiry.type === "clear" ? found.expiresAtMs !== undefined : expiry.type !== "keep";
+  if (changes) state.change(database, found.key, { ...found, expiresAtMs: expiryAfter(state, expiry, found) });
+  return valueReply(found.value);
+}
+
+function expire(state: ModelState, { database, key, expiry, conditions }: Variant<"expire">): Expected {
+  const found = state.get(database, textOf(key));
+  if (found === undefined) return integer(0);
+  const old = found.expiresAtMs;
+  const next = expiryAfter(state, expiry, found) as number;
+  const refused =
+    (conditions.ifNone && old !== undefined) ||
+    (conditions.ifSome && old === undefined) ||
+    (conditions.ifLater && (old === undefined || next <= old)) ||
+    (conditions.ifEarlier && old !== undefined && next >= old);
+  if (refused) return integer(0);
+  const held = refusalOfExpiry(state, expiry, found);
+  if (held !== undefined) return error(held);
+  state.change(database, found.key, { ...found, expiresAtMs: next });
+  return integer(1);
+}
+
+function bound(state: ModelState, operation: Variant<"bound">): Expected {
+  const { database } = operation;
+  const name = textOf(operation.key);
+  const old = state.get(database, name);
+  const value = old?.value ?? 0n;
+  const end = (property: "minimum" | "maximum"): Counter["minimum"] => {
+    const change = operation[property];
+    if (change === "keep") return old?.[property];
+    if (change === "rule") return undefined;
+    if (change !== "clear") return ownBound(change, property);
+    return boundsOf(state.rules, database, name, undefined)[property] === undefined ? undefined : "none";
+  };
+  const own = { minimum: end("minimum"), maximum: end("maximum") };
+  const bounds = boundsOf(state.rules, database, name, own);
+  const { minimum, maximum } = bounds;
+  if (typeof value === "string") return error("NOT_AN_INTEGER");
+  const asked = {
+    minimum: askedBound(operation.minimum, "minimum"),
+    maximum: askedBound(operation.maximum, "maximum"),
+  };
+  const allowed = ownBoundsAt(state, database, name, asked);
+  if (operation.withinRule === true && (allowed.minimum !== asked.minimum || allowed.maximum !== asked.maximum))
+    return error("NOT_PERMITTED");
+  const { down, up } = heldOf(state, old ?? { database, key: name });
+  // What is held must fit, too.
+  const isExcluded =
+    (minimum !== undefined && value + down < minimum) || (maximum !== undefined && value + up > maximum);
+  const nothingAsked = operation.minimum === "keep" && operation.maximum === "keep";
+  if (!nothingAsked) {
+    if (minimum !== undefined && maximum !== undefined && minimum > maximum) return error("INVALID_ARGUMENT");
+    if (isExcluded && !operation.force) return error("BOUND_EXCLUDES_VALUE");
+    const isException = own.minimum !== undefined || own.maximum !== undefined;
+    if (old !== undefined || isException) {
+      state.change(database, name, { value, ...own, expiresAtMs: old?.expiresAtMs });
+    }
+  }
+  const reply = (at: bigint | undefined): Expected => (at === undefined ? nil : integer(at));
+  return array(reply(minimum), reply(maximum));
+}
+
+function askedBound(change: Variant<"bound">["minimum"], property: "minimum" | "maximum"): Counter["minimum"] {
+  if (change === "keep" || change === "rule") return undefined;
+  return change === "clear" ? "none" : ownBound(change, property);
+}
+
+/** The end of the 64 bits is no bound. */
+function ownBound(bound: Int64, property: "minimum" | "maximum"): bigint | "none" {
+  return BigInt(bound) === { minimum: int64Min, maximum: int64Max }[property] ? "none" : BigInt(bound);
+}
+
+function compareAndSet(state: ModelState, operation: Variant<"compareAndSet">): Expected {
+  const name = textOf(operation.key);
+  const old = state.get(operation.database, name);
+  const expected = operation.expected;
+  const met =
+    expected.type === "absent"
+      ? old === undefined
+      : expected.type === "value"
+        ? old?.value === BigInt(expected.value)
+        : state.version(operation.database, name) === `${expected.version.lsn}-${expected.version.index}`;
+  if (!met) return array(integer(0), old === undefined ? nil : valueReply(old.value));
+  const value = BigInt(operation.value);
+  const refused = state.refusal(operation.database, name, value);
+  if (refused !== undefined) return error(refused);
+  state.put(operation.database, name, value, old?.expiresAtMs);
+  return array(integer(1), integer(value));
+}
+
+function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<"rename">): Expected {
+  const [from, to] = [textOf(key), textOf(target)];
+  const found = state.get(database, from);
+  if (found === undefined) return error("NOT_FOUND");
+  if (ifAbsent && state.get(database, to) !== undefined) return integer(0);
+  if (from === to) return ok;
+  const held = state.refusalOfRemoval(found) ?? state.refusalOfReplacement(database, to);
+  if (held !== undefined) return error(held);
+  const { value, expiresAtMs } = found;
+  const own = ownBoundsAt(state, database, to, found);
+  const refused = refusalOfEntry(state, database, to, { value, ...own });
+  if (refused !== undefined) return error(refused);
+  state.remove(database, from);
+  state.replace(database, to);
+  state.change(database, to, { value, ...own, expiresAtMs });
+  return ifAbsent ? integer(1) : ok;
+}
+
+function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
+  const { database } = operation;
+  const name = textOf(operation.key);
+  const held = state.refusalOfReplacement(database, name);
+  const value = typeof operation.value === "object" ? valueOf(textOf(operation.value)) : BigInt(operation.value);
+  const end = (property: "minimum" | "maximum"): Counter["minimum"] => {
+    const bound = operation[property];
+    return bound === null ? undefined : ownBound(bound, property);
+  };
+  const own = { minimum: end("minimum"), maximum: end("maximum") };
+  const { minimum, maximum } = boundsOf({ version: 0, rules: [] }, database, name, own);
+  if (typeof value === "string" && (minimum !== undefined || maximum !== undefined)) return error("INVALID_ARGUMENT");
+  if (minimum !== undefined && maximum !== undefined && minimum > maximum) return error("INVALID_ARGUMENT");
+  if (held !== undefined) return error(held);
+  const expiresAtMs = operation.expiresAtMs < 0 ? undefined : operation.expiresAtMs;
+  const isInWindow = state.windowEndMs(database, name) !== undefined;
+  if (expiresAtMs !== undefined && expiresAtMs <= state.logTimeMs && !isInWindow) {
+    state.remove(database, name);
+    return ok;
+  }
+  const kept = ownBoundsAt(state, database, name, own);
+  const refused = refusalOfEntry(state, database, name, { value, ...kept });
+  if (refused !== undefined) return error(refused);
+  state.replace(database, name);
+  state.change(database, name, { value, ...kept, expiresAtMs });
+  return ok;
+}
+
+/** An exception that allows more than the rule of the new key does not come along. */
+function ownBoundsAt(state: ModelState, database: number, key: string, own: Exceptions): Exceptions {
+  const rule = boundsOf(state.rules, database, key, undefined);
+  const isPast = (bound: Exceptions["minimum"], end: "minimum" | "maximum"): boolean => {
+    const ruled = rule[end];
+    if (bound === undefined || ruled === undefined) return false;
+    return bound === "none" || (end === "minimum" ? bound < ruled : bound > ruled);
+  };
+  return {
+    minimum: isPast(own.minimum, "minimum") ? undefined : own.minimum,
+    maximum: isPast(own.maximum, "maximum") ? undefined : own.maximum,
+  };
+}
+
+/** The rule of the new key holds at the ends for which the entry has no bound of its own. */
+function refusalOfEntry(
+  state: ModelState,
+  database: number,
+  key: string,
+  entry: Pick<Counter, "value" | "minimum" | "maximum">,
+): ErrorCode | undefined {
+  const rule = boundsOf(state.rules, database, key, undefined);
+  const minimum = entry.minimum === undefined ? rule.minimum : undefined;
+  const maximum = entry.maximum === undefined ? rule.maximum : undefined;
+  if (minimum === undefined && maximum === undefined) return undefined;
+  if (typeof entry.value === "string") return "NOT_AN_INTEGER";
+  return isOutside(entry.value, { minimum, maximum }) ? "OUT_OF_BOUNDS" : undefined;
+}

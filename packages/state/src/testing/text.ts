@@ -1,0 +1,50 @@
+/** Bytes and commands as text. */
+import { hashNameOf } from "../common/field-name.ts";
+import type { Operation, ReadOperation } from "../operations/operations.ts";
+import type { Command } from "../record/command.ts";
+import type { Condition } from "../record/step-commands.ts";
+
+/** Latin-1: one character per byte. */
+export function textOf(bytes: Uint8Array): string {
+  let text = "";
+  for (const byte of bytes) text += String.fromCharCode(byte);
+  return text;
+}
+
+/** The inverse of {@link textOf}. */
+export function bytesOf(text: string): Uint8Array {
+  return Uint8Array.from(text, (character) => character.charCodeAt(0));
+}
+
+/** Equal for equal commands, whatever objects they are made of. `isRequest`: without locks and texts of scripts, as idempotency keys compare them. */
+export function commandText(command: Command | ReadOperation, isRequest: boolean = false): string {
+  return JSON.stringify(command, function (this: object, name, value: unknown) {
+    // An operation has other conditions.
+    if (isRequest && name === "conditions" && Array.isArray(value)) {
+      return (value as readonly Condition[]).map((each) => (each.type === "locked" ? { type: "locked" } : each));
+    }
+    if (isRequest && name === "source" && "keys" in this) return null;
+    // The replica decides this, not the client: the request is the same.
+    if (name === "forgetsRefusals") return undefined;
+    if (value instanceof Uint8Array) return textOf(value);
+    return typeof value === "bigint" ? `${value}` : value;
+  });
+}
+
+/** The hash of a field. The name of a field is the one thing of hashes that the model takes from the state machine. */
+export function hashOf(database: number, key: string): { readonly database: number; readonly key: string } {
+  const name = hashNameOf({ database, key: bytesOf(key) });
+  return { database: name.database, key: textOf(name.key) };
+}
+
+/** The keys that an operation names. */
+export function keysOf(operation: Operation): readonly Uint8Array[] {
+  if (operation.type === "rename") return [operation.key, operation.target];
+  if (operation.type === "hold" || operation.type === "settle") {
+    const counters = operation.type === "settle" ? operation.counters : [];
+    return [operation.key, ...(operation.amounts ?? []).map(({ key }) => key), ...counters];
+  }
+  if ("key" in operation) return [operation.key];
+  if ("keys" in operation) return operation.keys;
+  return "pairs" in operation ? operation.pairs.map((pair) => pair.key) : [];
+}

@@ -1,0 +1,43 @@
+/**
+ * Applies the steps of transactions over shards. Each step looks up what the shard knows of its transaction, and does
+ * what is left to do.
+ */
+import { unreachable } from "@quipu/core";
+import type { TransactionStep } from "../record/step-commands.ts";
+import type { State } from "../tables/state.ts";
+import type { StepAnswer } from "../tables/transactions/answers.ts";
+import { applyDecide, applyResolve } from "./decide.ts";
+import { applyComplete, applyForget, applyFinish } from "./finish.ts";
+import { applyPrepare } from "./prepare.ts";
+import { applyRefuse } from "./replies.ts";
+import type { Stall } from "./stall.ts";
+import { applyAttempt, applyPreCommit } from "./three-phase.ts";
+
+/** Returns a stall if the step has to wait. The answer is valid until the next command is applied. */
+export function applyStep(state: State, step: TransactionStep): StepAnswer | Stall {
+  if ("deadlineMs" in step && step.deadlineMs > state.logTimeMs + state.limits.transactionLifetimeMaxMs) {
+    return { type: "failed", code: "INVALID_ARGUMENT" };
+  }
+  switch (step.type) {
+    case "prepare":
+      return applyPrepare(state, step);
+    case "decide":
+      return applyDecide(state, step);
+    case "refuse":
+      return applyRefuse(state, step);
+    case "resolve":
+      return applyResolve(state, step);
+    case "attempt":
+      return applyAttempt(state, step);
+    case "preCommit":
+      return applyPreCommit(state, step);
+    case "finish":
+      return applyFinish(state, step);
+    case "complete":
+      return applyComplete(state, step);
+    case "forget":
+      return applyForget(state, step);
+    default:
+      return unreachable(step);
+  }
+}

@@ -1,0 +1,70 @@
+/**
+ * The anchor's work and the decision, in one record (the last participant's vote is the decision: Gray, 1978); and what the anchor
+ * says to whoever asks afterwards.
+ */
+import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";
+import type { DecideCommand, ResolveCommand } from "../record/step-commands.ts";
+import type { State } from "../tables/state.ts";
+import type { StepAnswer } from "../tables/transactions/answers.ts";
+import { copied } from "../tables/transactions/codec-entries.ts";
+import type { Decision } from "../tables/transactions/decisions.ts";
+import { needsOfWork } from "./needs.ts";
+import { hasRoom, placedOutcomes, refusalOf, refusedAt } from "./prepare.ts";
+import { replyKnown } from "./replies.ts";
+import { type Stall, stallOf } from "./stall.ts";
+
+export function applyDecide(state: State, step: DecideCommand): StepAnswer | Stall {
+  const { transaction, work, once, deadlineMs, preparedAtMs } = step;
+  const known = state.decisions.get(transaction);
+  if (known !== undefined) return decisionAnswer(known);
+  if (Math.max(state.logTimeMs, preparedAtMs) > deadlineMs) return { type: "late" };
+  state.catchUpWith(preparedAtMs);
+  const reply = once === null ? null : replyKnown(state, transaction, once);
+  if (reply !== null) return reply;
+  const needs = needsOfWork(work);
+  if (needs === undefined) return { type: "failed", code: "INVALID_ARGUMENT" };
+  const stall = stallOf(state, { keys: needs, everything: false });
+  if (stall?.lets(step) === true) return stall;
+  if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
+  const answer = stall === undefined ? commit(state, step) : ({ type: "die" } as const);
+  // Whatever else comes of it is a decision too: the others may have heard of it already.
+  if (answer.type !== "committed") state.decisions.add(transaction, deadlineMs, "aborted");
+  return answer;
+}
+
+function commit(state: State, step: DecideCommand): StepAnswer {
+  const { transaction, deadlineMs, startedAtMs, participants, work } = step;
+  if (state.hasOverdue) removeOverdueOfAll(state, work);
+  const refusal = refusalOf(state, work);
+  if (refusal !== null) return refusal;
+  const { outcomes, failedAt } = runOrUndo(state, work.operations, work.atomicity);
+  if (failedAt >= 0) return refusedAt(outcomes, work.places, failedAt);
+  const decidedAtMs = state.logTimeMs;
+  const placed = placedOutcomes(outcomes, work.places);
+  state.decisions.add(transaction, deadlineMs, {
+    transaction,
+    protocol: "two",
+    startedAtMs,
+    deadlineMs,
+    decidedAtMs,
+    participants,
+    outcomes: placed,
+    once: copied(step.once),
+  });
+  return { type: "committed", outcomes: placed, decidedAtMs };
+}
+
+function decisionAnswer({ state }: Decision): StepAnswer {
+  if (typeof state === "string") return { type: state === "aborted" ? "aborted" : "unknown" };
+  return { type: "committed", outcomes: state.outcomes, decidedAtMs: state.decidedAtMs };
+}
+
+/** Nothing was decided, and nothing can be behind the deadline; before it, it is decided now. */
+export function applyResolve(state: State, { transaction, deadlineMs }: ResolveCommand): StepAnswer {
+  const known = state.decisions.get(transaction);
+  if (known !== undefined) return decisionAnswer(known);
+  if (state.logTimeMs > deadlineMs) return { type: "unknown" };
+  state.line.cancelSteps(transaction);
+  state.decisions.add(transaction, deadlineMs, "aborted");
+  return { type: "aborted" };
+}

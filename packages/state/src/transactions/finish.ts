@@ -1,0 +1,151 @@
+/** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
+import type { Int64 } from "@quipu/core";
+import { presentLock } from "../access/present-lock.ts";
+import { createCounter } from "../access/windows.ts";
+import { afterSteps } from "../common/fold.ts";
+import type { KeyName } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { integer } from "../common/outcomes.ts";
+import type { TransactionId } from "../common/transaction-id.ts";
+import { endHoldIfDue } from "../holds/known-hold.ts";
+import type { CompleteCommand, FinishCommand, ForgetCommand } from "../record/step-commands.ts";
+import type { State } from "../tables/state.ts";
+import type { StepAnswer } from "../tables/transactions/answers.ts";
+import type { Branch, Reservation } from "../tables/transactions/branch.ts";
+import { redoEntries } from "./key-changes.ts";
+import { answerAgain } from "./prepare.ts";
+import { storeReply } from "./replies.ts";
+
+export function applyFinish(state: State, step: FinishCommand): StepAnswer {
+  const { transaction, commit, deadlineMs } = step;
+  const branch = state.branches.get(transaction);
+  if (branch === undefined) {
+    if (commit) return { type: "unknown" };
+    state.line.cancelSteps(transaction);
+    fence(state, transaction, deadlineMs, "aborted");
+    return { type: "aborted" };
+  }
+  if (branch.state !== "prepared") return answerAgain(branch);
+  if (commit) state.catchUpWith(step.decidedAtMs);
+  if (commit && state.mutation === "finish-applied-twice") {
+    for (const reservation of branch.slots.flatMap((slot) => slot.reservations)) become(state, reservation);
+    return { type: "committed", outcomes: branch.outcomes, decidedAtMs: step.decidedAtMs };
+  }
+  const { protocol, remembers } = branch.head;
+  state.branches.beforeChange(branch);
+  branch.state = commit ? "committed" : "aborted";
+  settle(state, branch, commit);
+  branch.decidedAtMs = commit ? step.decidedAtMs : 0;
+  const answer = answerAgain(branch);
+  // A node that takes over a three-phase transaction needs the branch until all have finished.
+  if (commit && (protocol === "three" || remembers)) return answer;
+  state.branches.remove(branch);
+  if (!commit) fence(state, transaction, deadlineMs, "aborted");
+  return answer;
+}
+
+/** Remembers the decision until the deadline, because a late step may still come. */
+function fence(state: State, transaction: TransactionId, deadlineMs: number, decision: "aborted" | "complete"): void {
+  if (state.logTimeMs > deadlineMs || state.decisions.get(transaction) !== undefined) return;
+  state.decisions.add(transaction, deadlineMs, decision);
+}
+
+/** Ends all reservations. If the transaction is committed, they become values. */
+function settle(state: State, branch: Branch, commit: boolean): void {
+  const reservations: Reservation[] = [];
+  for (const slot of branch.slots) for (const reservation of slot.reservations) reservations.push(reservation);
+  if (commit) applyReservations(state, branch, reservations);
+  else state.index += reservations.length;
+  // Only now, because a hash must not expire before its fields have changed.
+  for (const reservation of reservations) {
+    const claim = state.branches.release(branch, reservation);
+    // Other transactions that claim the key rely on it until they are complete; no new one joins them (`isOverdue`).
+    if (!claim.isOwned) expireIfDue(state, reservation);
+    state.line.changed(claim);
+  }
+  for (const slot of branch.slots) slot.reservations = [];
+  state.branches.settled(branch);
+  for (const name of reservations) {
+    endHoldIfDue(state, name);
+    presentLock(state, name);
+  }
+}
+
+/** Each reservation takes an index of the record. */
+function applyReservations(state: State, branch: Branch, reservations: readonly Reservation[]): void {
+  const holds: (KeyName & { readonly hold: Uint8Array })[] = [];
+  for (const each of reservations) {
+    if (each.mode === "write" && each.hold !== null)
+      holds.push({ database: each.database, key: each.key, hold: each.hold });
+  }
+  // Holds take from counters, so they go before the counters change, and come back afterwards.
+  for (const { database, key } of holds) state.holds.drop(database, key);
+  for (const slot of branch.slots) {
+    for (const reservation of slot.reservations) {
+      state.index++;
+      const outcome = become(state, reservation);
+      if (outcome !== undefined && reservation.mode === "add") {
+        state.branches.addOutcome(slot, { place: reservation.place, outcome });
+      }
+    }
+  }
+  for (const { database, key, hold } of holds) state.holds.putImage(database, key, hold);
+}
+
+/** Applies a reservation. Returns the outcome of an addition. */
+function become(state: State, reservation: Reservation): OutcomeValue | undefined {
+  const { counters } = state;
+  const { database, key } = reservation;
+  if (reservation.mode === "add") {
+    const found = counters.lookup(database, key, 0, key.length);
+    const present = found >= 0 && counters.isPresent(found);
+    const id = present ? found : createCounter(state, database, key, 0, key.length, found);
+    // Since the reservation only additions came, and they left room for this one.
+    const value = afterSteps(counters.value(id) as Int64, reservation.delta, 1);
+    counters.write(id, value, state.lsn, state.index);
+    return integer(value);
+  }
+  if (reservation.mode === "write") redoEntries(state, reservation.entries);
+  return undefined;
+}
+
+/** An expired key stays only while it is reserved. */
+function expireIfDue(state: State, { database, key }: Reservation): void {
+  const id = state.counters.find(database, key);
+  if (id < 0) return;
+  const expiresAtMs = state.counters.expiresAt(id);
+  if (expiresAtMs < 0 || expiresAtMs > state.logTimeMs) return;
+  state.counters.remove(id, state.lsn, state.index);
+  state.expiredKeys++;
+}
+
+export function applyComplete(state: State, { transactions }: CompleteCommand): StepAnswer {
+  for (const { transaction, reply } of transactions) {
+    const decision = state.decisions.get(transaction);
+    if (decision !== undefined && typeof decision.state === "object") {
+      const { once } = decision.state;
+      state.decisions.complete(decision, state.logTimeMs);
+      if (reply !== null && once !== null) storeReply(state, transaction, once, reply);
+      continue;
+    }
+    const branch = state.branches.get(transaction);
+    if (branch?.state !== "committed") continue;
+    if (reply !== null && branch.head.once !== null) storeReply(state, transaction, branch.head.once, reply);
+    forget(state, branch);
+  }
+  return { type: "done" };
+}
+
+export function applyForget(state: State, { transactions }: ForgetCommand): StepAnswer {
+  for (const transaction of transactions) {
+    const branch = state.branches.get(transaction);
+    // A branch with reservations is never forgotten.
+    if (branch !== undefined && branch.state !== "prepared") forget(state, branch);
+  }
+  return { type: "done" };
+}
+
+function forget(state: State, branch: Branch): void {
+  state.branches.remove(branch);
+  fence(state, branch.transaction, branch.head.deadlineMs, branch.state === "aborted" ? "aborted" : "complete");
+}

@@ -1,0 +1,89 @@
+/**
+ * The prepared changes of a key that a transaction has claimed exclusively. `prepare` reads them off the undo journal,
+ * and `finish` makes them again. Nobody else changes the key in between, so making them cannot fail.
+ */
+import { putContent } from "../access/put-content.ts";
+import type { CounterContent } from "../common/counter-entry.ts";
+import { firstFieldDatabase, hashNameOf, isFieldDatabase, isLeftoverDatabase } from "../common/field-name.ts";
+import { hashValue } from "../common/hash-value.ts";
+import { type KeyName, keyText } from "../common/keys.ts";
+import type { State } from "../tables/state.ts";
+import type { EntryChange, KeyChanges, ReservedRoom } from "../tables/transactions/branch.ts";
+
+interface Found {
+  readonly entries: EntryChange[];
+  hold: Uint8Array | null;
+  readonly room: { keys: number; bytes: number };
+}
+
+/** Returns the changes under the innermost journal, and the room that they need, by {@link keyText} of their key. */
+export function changesInJournal(state: State): Map<string, KeyChanges & { readonly room: ReservedRoom }> {
+  const { counters, holds, journal } = state;
+  const found = new Map<string, Found>();
+  const under = ({ database, key }: KeyName): Found => {
+    const text = keyText(database, key);
+    const known = found.get(text) ?? { entries: [], hold: null, room: { keys: 0, bytes: 0 } };
+    found.set(text, known);
+    return known;
+  };
+  for (const [id, { before, wasRemoved }] of journal.changedCounters) {
+    const database = counters.database(id);
+    // Removing the hash makes its leftover again.
+    if (isLeftoverDatabase(database)) continue;
+    const name = { database, key: counters.key(id) };
+    const exists = counters.isPresent(id) && !counters.fields.isLeft(id);
+    const content = exists ? counters.content(id) : null;
+    const { entries, room } = under(isFieldDatabase(database) ? hashNameOf(name) : name);
+    entries.push({ database, key: name.key, wasRemoved: wasRemoved || !exists, content });
+    const isNew = exists && before === null;
+    room.keys += Number(isNew);
+    room.bytes += Math.max(0, textBytes(content) - textBytes(before?.content ?? null) + (isNew ? name.key.length : 0));
+  }
+  for (const id of journal.changedHolds.keys()) {
+    // A hold goes only when its time has come, and then it goes without this transaction too.
+    if (holds.isPresent(id)) under({ database: holds.database(id), key: holds.name(id) }).hold = holds.image(id);
+  }
+  return found;
+}
+
+function textBytes(content: CounterContent | null): number {
+  return typeof content?.value === "object" ? content.value.length : 0;
+}
+
+/** Makes the changes of one key at the present position. Holds that change must be dropped before, and put afterwards. */
+export function redoEntries(state: State, entries: readonly EntryChange[]): void {
+  for (const change of entries) if (change.wasRemoved && !isOfField(change)) redoRemoval(state, change);
+  for (const change of entries) if (change.wasRemoved && isOfField(change)) redoRemoval(state, change);
+  // The first field makes its hash, which then gets its expiry.
+  for (const change of entries)
+    if (change.content !== null && isOfField(change)) redoContent(state, change, change.content);
+  for (const change of entries)
+    if (change.content !== null && !isOfField(change)) redoContent(state, change, change.content);
+  state.counters.fields.removeEmptied(state.lsn, state.index);
+}
+
+function isOfField({ database }: KeyName): boolean {
+  return database >= firstFieldDatabase;
+}
+
+function redoRemoval({ counters, lsn, index }: State, { database, key }: KeyName): void {
+  const id = counters.find(database, key);
+  if (id >= 0) counters.remove(id, lsn, index);
+  // The transaction has created and deleted the key. Clients that watch it have to see a change.
+  else if (database < firstFieldDatabase) counters.removals.add({ database, key }, lsn, index);
+}
+
+function redoContent(state: State, { database, key }: KeyName, content: CounterContent): void {
+  const { counters } = state;
+  const { versionLsn, versionIndex } = content;
+  const before = counters.find(database, key);
+  const isSameVersion =
+    before >= 0 && counters.versionLsn(before) === versionLsn && counters.versionIndex(before) === versionIndex;
+  // The change is seen from now on. Under the position of the prepare, readers of events that are past it would miss it.
+  putContent(state, database, key, content);
+  const id = counters.find(database, key);
+  // A hold only marks its counter, which is no new version.
+  if (isSameVersion) counters.setVersion(id, versionLsn, versionIndex);
+  // A hash keeps the birth that it has got here. A counter with open holds was not removed, and still has its mark.
+  if (content.value !== hashValue && counters.held.holdsByMark(id) === 0) counters.setHeldMark(id, content.heldMark);
+}

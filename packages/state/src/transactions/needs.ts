@@ -1,0 +1,123 @@
+/** Finds the keys that a command needs, and how. This decides whether it runs, waits or starts again. */
+import { ByteReader, type Int64 } from "@quipu/core";
+import { firstFieldDatabase, hashNameOf } from "../common/field-name.ts";
+import { type Database, type KeyName, keyText } from "../common/keys.ts";
+import type { LinePlace } from "../common/resumed.ts";
+import { opcodeRun, readRun } from "../common/run-layout.ts";
+import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "../operations/operations.ts";
+import { readCommand } from "../record/codec.ts";
+import { type Command, operationsOf } from "../record/command.ts";
+import type { BranchWork } from "../record/step-commands.ts";
+import type { ClaimMode, ClaimTable, Need, Needs } from "../storage/claims.ts";
+import type { State } from "../tables/state.ts";
+
+/** The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a transaction. */
+export function needsOf(command: Command): Needs {
+  const inner = command.type === "once" ? command.command : command;
+  const keys: Need[] = [];
+  if (inner.type === "transaction") {
+    for (const { database, key } of [...inner.watches, ...inner.conditions]) keys.push({ database, key, mode: "read" });
+  }
+  let everything = false;
+  for (const operation of operationsOf(inner)) {
+    const mode = modeOf(operation);
+    const delta = deltaOf(operation);
+    const take = (database: Database, key: Uint8Array, own: ClaimMode = mode): void =>
+      void keys.push({ database, key, mode: own, delta });
+    // A new script concerns no command that waits.
+    const isLoad = operation.type === "loadScript" && operation.script !== null;
+    if (!eachKey(operation, take) && mode !== "read" && !isLoad) everything = true;
+  }
+  return { keys, everything };
+}
+
+/** The needs of a command that was just read, also of keys that it does not name. */
+export function needsNow(state: State, command: Command): Needs {
+  const implied: KeyName[] = [];
+  for (const operation of operationsOf(command.type === "once" ? command.command : command))
+    eachImpliedKey(state, operation, (database, key) => void implied.push({ database, key }));
+  return implied.length === 0 ? needsOf(command) : { ...needsOf(command), implied };
+}
+
+function deltaOf(operation: Operation): Int64 | undefined {
+  return operation.type === "add" ? operation.delta : undefined;
+}
+
+/** The needs of `count` equal additions: for a field, also its hash. */
+export function needsOfRun(database: Database, key: Uint8Array, delta: Int64, count: number): Needs {
+  const add: Need = { database, key, mode: "add", delta, count };
+  if (database < firstFieldDatabase) return { keys: [add], everything: false };
+  return { keys: [{ ...hashNameOf({ database, key }), mode: "fields" }, add], everything: false };
+}
+
+/** The needs of a waiting command, from its bytes in the record. Without those that it implied when it came. */
+export function needsOfBytes(bytes: Uint8Array): Needs {
+  const reader = new ByteReader();
+  reader.reset(bytes, bytes[0] === opcodeRun ? 1 : 0);
+  if (bytes[0] === opcodeRun) {
+    const { database, start, end, delta, count } = readRun(reader);
+    return needsOfRun(database, bytes.subarray(start, end), delta, count);
+  }
+  const command = readCommand(reader);
+  if (!("work" in command)) return needsOf(command);
+  return { keys: needsOfWork(command.work) ?? [], everything: false };
+}
+
+/**
+ * The needs of a branch, each key once, until the finish. A counter with two additions, or an addition and a read, is
+ * needed exclusively; if it is a field, its hash is. Undefined: an operation cannot be undone, and so not be reserved.
+ */
+export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
+  const add = onlyAddOf(work);
+  if (add !== undefined) return [{ database: add.database, key: add.key, mode: "add", delta: add.delta }];
+  const needs = new Map<string, Need>();
+  const take = (database: Database, key: Uint8Array, mode: ClaimMode, delta?: Int64): Need => {
+    const text = keyText(database, key);
+    const present = needs.get(text);
+    const need = present ?? { database, key, mode, delta };
+    if (present === undefined) needs.set(text, need);
+    else if (mode !== present.mode || mode === "add") need.mode = "write";
+    return need;
+  };
+  const fields: { readonly field: Need; readonly hash: Need }[] = [];
+  const takeEntry = (database: Database, key: Uint8Array, mode: ClaimMode, delta?: Int64): void => {
+    if (database < firstFieldDatabase) return void take(database, key, mode, delta);
+    const name = hashNameOf({ database, key });
+    const hash = take(name.database, name.key, mode === "add" ? "fields" : mode);
+    if (mode !== "add") return;
+    const field = take(database, key, mode, delta);
+    if (field.mode === "write") hash.mode = "write";
+    fields.push({ field, hash });
+  };
+  for (const { database, key } of [...work.watches, ...work.conditions]) takeEntry(database, key, "read");
+  for (const operation of work.operations) {
+    if (!canBeUndone(operation)) return undefined;
+    const mode = modeOf(operation);
+    const isOnFields = (operation.database ?? 0) >= firstFieldDatabase;
+    // Holds are taken exclusively, with all that they name.
+    eachKey(operation, (database, key) => {
+      if (!isOnFields || database >= firstFieldDatabase) takeEntry(database, key, mode, deltaOf(operation));
+    });
+  }
+  for (const { field, hash } of fields) if (hash.mode === "write") needs.delete(keyText(field.database, field.key));
+  return [...needs.values()];
+}
+
+/** The only operation of the branch, if it is an addition to a key. Most branches are like this. */
+export function onlyAddOf({
+  watches,
+  conditions,
+  operations,
+}: BranchWork): Extract<Operation, { readonly type: "add" }> | undefined {
+  const [first] = operations;
+  const isOnly = operations.length === 1 && watches.length === 0 && conditions.length === 0;
+  return isOnly && first?.type === "add" && first.database < firstFieldDatabase ? first : undefined;
+}
+
+/** The last waiting command for each key of the operation, and for everything. */
+export function lineBefore(claims: ClaimTable, operation: Operation): readonly LinePlace[] {
+  if (claims.size === 0) return [];
+  const last = new Set([claims.everything.last?.waiting]);
+  eachKey(operation, (database, key) => void last.add(claims.find(database, key)?.last?.waiting));
+  return [...last].flatMap((waiting) => (waiting === undefined ? [] : [waiting.fields]));
+}

@@ -1,0 +1,184 @@
+/**
+ * Prepares a branch. A yes means that all its operations can be done whatever happens, and are reserved until the
+ * finish.
+ */
+import { invariant } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { refusalOfAdd } from "../access/apply-run.ts";
+import {
+  isMet,
+  isUnchanged,
+  lacksScript,
+  refusalOfCondition,
+  removeOverdueOfAll,
+  runOperations,
+} from "../apply/apply-transaction.ts";
+import { keyText } from "../common/keys.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import type { Add } from "../operations/add.ts";
+import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
+import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
+import type { Need } from "../storage/claims.ts";
+import { entriesOfNew, type State } from "../tables/state.ts";
+import type { PlacedOutcome, StepAnswer } from "../tables/transactions/answers.ts";
+import { Branch, type ReservedRoom } from "../tables/transactions/branch.ts";
+import { copied } from "../tables/transactions/codec-entries.ts";
+import { changesInJournal } from "./key-changes.ts";
+import { needsOfWork, onlyAddOf } from "./needs.ts";
+import { replyKnown } from "./replies.ts";
+import { Stall, stallOf } from "./stall.ts";
+
+export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | Stall {
+  const { transaction, work, once } = step;
+  const known = state.branches.get(transaction);
+  if (known !== undefined) return answerAgain(known);
+  if (state.decisions.get(transaction) !== undefined) return { type: "aborted" };
+  if (state.logTimeMs > step.deadlineMs) return { type: "late" };
+  const reply = once === null ? null : replyKnown(state, transaction, once);
+  if (reply !== null) return reply;
+  const needs = needsOfWork(work);
+  if (needs === undefined || needs.length + work.operations.length === 0)
+    return { type: "failed", code: "INVALID_ARGUMENT" };
+  const stall = stallOf(state, { keys: needs, everything: false });
+  if (stall !== undefined) return stall.lets(step) ? stall : { type: "die" };
+  if (state.hasOverdue) removeOverdueOfAll(state, work);
+  const refusal = refusalOf(state, work);
+  if (refusal !== null) return refusal;
+  // The hold was made after the coordinator had looked at it.
+  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
+  if (!hasRoom(state)) return { type: "failed", code: "OVERLOADED" };
+  const add = onlyAddOf(work);
+  return (add === undefined ? undefined : reserveAdd(state, step, add)) ?? reserve(state, step, needs);
+}
+
+/** True if the operations change nothing but the keys that they name, and claim those for more than one addition. */
+function areAllNamed(state: State, { operations }: BranchWork, needs: readonly Need[]): boolean {
+  let areNamed = true;
+  let written: ReadonlySet<string> | undefined;
+  for (const operation of operations) {
+    eachImpliedKey(state, operation, (database, key) => {
+      written ??= new Set(needs.filter(({ mode }) => mode === "write").map((need) => keyText(need.database, need.key)));
+      areNamed &&= written.has(keyText(database, key));
+    });
+  }
+  return areNamed;
+}
+
+/** Repeats the vote, or answers with the decision if there is one. */
+export function answerAgain(branch: Branch): StepAnswer {
+  if (branch.state === "aborted") return { type: "aborted" };
+  if (branch.state === "prepared") return { type: "prepared", outcomes: branch.outcomes };
+  return { type: "committed", outcomes: branch.outcomes, decidedAtMs: branch.decidedAtMs };
+}
+
+/** Watches first, then conditions, then unknown scripts. */
+export function refusalOf(state: State, work: BranchWork): StepAnswer | null {
+  if (!work.watches.every((watch) => isUnchanged(state, watch))) return { type: "changed" };
+  const failed = work.conditions.findIndex((condition) => !isMet(state, condition));
+  const condition = work.conditions[failed];
+  if (condition === undefined) {
+    return lacksScript(state, work.operations) ? { type: "refused", place: 0, code: "NO_SCRIPT" } : null;
+  }
+  const { code, detail } = refusalOfCondition(condition);
+  return { type: "refused", place: -1 - failed, code, detail };
+}
+
+/** True if the shard may store another transaction. */
+export function hasRoom({ branches, decisions, limits }: State): boolean {
+  return (
+    branches.size + decisions.size < limits.transactionsMax &&
+    branches.byteLength + decisions.byteLength < limits.transactionBytesMax
+  );
+}
+
+/**
+ * Applies the operations with the usual code, looks at the results, and takes everything back. So the commit has
+ * nothing left to compute, and cannot fail.
+ */
+function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
+  const { operations, places, atomicity } = step.work;
+  state.journal.begin();
+  const { outcomes, failedAt } = runOperations(state, operations, atomicity);
+  const changes = changesInJournal(state);
+  state.journal.rollBack();
+  if (failedAt >= 0) return refusedAt(outcomes, places, failedAt);
+
+  const branch = branchOf(step);
+  // In ascending order, because each slot in between would move all later ones.
+  const slots = needs.map(({ key }) => keySlot(key));
+  for (const slot of slots.length > 2 ? Uint16Array.from(slots).sort() : slots) branch.in(slot);
+  /** The keys that only get additions. */
+  const added = new Set<string>();
+  for (const [at, need] of needs.entries()) {
+    const { database, mode } = need;
+    const text = keyText(database, need.key);
+    const changed = changes.get(text);
+    if (mode !== "read") changes.delete(text);
+    if (mode === "add") {
+      added.add(text);
+      continue;
+    }
+    const { reservations } = branch.in(slots[at] as number);
+    const key = need.key.slice();
+    const { entries, hold, room } = changed ?? same;
+    reservations.push(
+      mode === "write" ? { mode, database, key, entries, hold, room } : { mode, database, key, room: noRoom },
+    );
+  }
+  for (const { entries } of changes.values()) invariant(entries.length === 0, "changed a key that is not claimed");
+  for (const [index, operation] of operations.entries()) {
+    const outcome = outcomes[index] as OutcomeValue;
+    const place = places[index] as number;
+    // An addition stays a delta, because others go on meanwhile. So its outcome is known only at the finish.
+    const isDelta = operation.type === "add" && added.has(keyText(operation.database, operation.key));
+    if (isDelta && outcome.type === "integer") addDelta(state, branch, operation, place);
+    else branch.in(slotOf(operation) ?? step.transaction.anchorSlot).outcomes.push({ place, outcome });
+  }
+  state.branches.add(branch);
+  return { type: "prepared", outcomes: branch.outcomes };
+}
+
+function addDelta({ counters }: State, branch: Branch, { database, key, delta }: Add, place: number): void {
+  const entries = counters.find(database, key) < 0 ? entriesOfNew(database) : 0;
+  const room = entries === 0 ? noRoom : { keys: entries, bytes: entries * key.length };
+  branch.in(keySlot(key)).reservations.push({ mode: "add", database, key: key.slice(), room, delta, place });
+}
+
+function branchOf(step: PrepareCommand): Branch {
+  const { transaction, startedAtMs, deadlineMs, protocol, participants, remembers } = step;
+  const once = copied(step.once);
+  return new Branch({ transaction, startedAtMs, deadlineMs, protocol, participants, remembers, once });
+}
+
+/** As {@link reserve}, for a single addition, which does not have to be tried. Undefined: it would be refused. */
+function reserveAdd(state: State, step: PrepareCommand, add: Add): StepAnswer | undefined {
+  const id = state.counters.lookup(add.database, add.key, 0, add.key.length);
+  if (refusalOfAdd(state, id, add) !== null) return undefined;
+  state.index++;
+  const branch = branchOf(step);
+  addDelta(state, branch, add, step.work.places[0] as number);
+  state.branches.add(branch);
+  return { type: "prepared", outcomes: branch.outcomes };
+}
+
+/** The first error refuses the whole branch. */
+export function refusedAt(outcomes: readonly OutcomeValue[], places: readonly number[], failedAt: number): StepAnswer {
+  const outcome = outcomes[failedAt];
+  invariant(outcome?.type === "error", `operation ${failedAt} failed without an error`);
+  return { type: "refused", place: places[failedAt] as number, code: outcome.code, detail: outcome.detail };
+}
+
+export function placedOutcomes(outcomes: readonly OutcomeValue[], places: readonly number[]): readonly PlacedOutcome[] {
+  return outcomes.map((outcome, index) => ({ place: places[index] as number, outcome }));
+}
+
+const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
+/** A key that the transaction claims exclusively, and does not change. */
+const same = { entries: [], hold: null, room: noRoom } as const;
+
+/** The slot under which the outcome is stored. Undefined: a script without keys, which runs on the anchor. */
+function slotOf(operation: Operation): number | undefined {
+  let first: number | undefined;
+  eachKey(operation, (_, key) => void (first ??= keySlot(key)));
+  return first;
+}

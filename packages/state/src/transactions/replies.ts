@@ -1,0 +1,38 @@
+/** The idempotency key of a whole transaction. The anchor stores its reply with those of other commands. */
+import { answerOnce, storeOnce } from "../apply/apply-once.ts";
+import type { OutcomeValue } from "../common/outcome.ts";
+import { failure } from "../common/outcomes.ts";
+import type { TransactionId, TransactionOnce } from "../common/transaction-id.ts";
+import type { RefuseCommand } from "../record/step-commands.ts";
+import type { State } from "../tables/state.ts";
+import type { StepAnswer } from "../tables/transactions/answers.ts";
+
+/** The answer to a request with a known idempotency key. Null: the key is new. */
+export function replyKnown(state: State, { anchorSlot }: TransactionId, once: TransactionOnce): StepAnswer | null {
+  const pending = state.pendingReplies.get(anchorSlot, once.id);
+  if (pending !== undefined) {
+    const { fingerprint } = pending.once;
+    const isSame = fingerprint.low === once.fingerprint.low && fingerprint.high === once.fingerprint.high;
+    if (!isSame) return { type: "replied", reply: failure("IDEMPOTENCY_MISMATCH") };
+    const { transaction, protocol, deadlineMs, participants } = pending;
+    return { type: "pending", transaction, protocol, deadlineMs, participants };
+  }
+  const reply = answerOnce(state, anchorSlot, once);
+  return reply === null ? null : { type: "replied", reply };
+}
+
+export function storeReply(
+  state: State,
+  { anchorSlot }: TransactionId,
+  once: TransactionOnce,
+  reply: OutcomeValue,
+): void {
+  storeOnce(state, anchorSlot, once, reply);
+}
+
+export function applyRefuse(state: State, { transaction, once, reply }: RefuseCommand): StepAnswer {
+  const known = replyKnown(state, transaction, once);
+  if (known !== null) return known;
+  storeOnce(state, transaction.anchorSlot, once, reply, true);
+  return { type: "replied", reply };
+}

@@ -1,0 +1,47 @@
+/**
+ * The participant's side of three-phase commit (E3PC: Keidar and Dolev, 1995): what it has promised and accepted. With
+ * that, a majority can decide a transaction whose coordinator or anchor has failed.
+ */
+import type { TransactionId } from "../common/transaction-id.ts";
+import type { AttemptCommand, PreCommitCommand } from "../record/step-commands.ts";
+import type { State } from "../tables/state.ts";
+import type { StepAnswer } from "../tables/transactions/answers.ts";
+import type { Branch } from "../tables/transactions/branch.ts";
+import { answerAgain } from "./prepare.ts";
+
+/** Only one node gets the promise for an attempt. The others have to use a higher one. */
+export function applyAttempt(state: State, { transaction, deadlineMs, attempt }: AttemptCommand): StepAnswer {
+  const branch = state.branches.get(transaction);
+  if (branch === undefined) return answerUnprepared(state, transaction, deadlineMs);
+  if (branch.state !== "prepared") return answerAgain(branch);
+  if (attempt <= branch.promisedAttempt) return { type: "outbid", attempt: branch.promisedAttempt };
+  state.branches.beforeChange(branch);
+  branch.promisedAttempt = attempt;
+  return promised(branch);
+}
+
+export function applyPreCommit(state: State, step: PreCommitCommand): StepAnswer {
+  const { transaction, deadlineMs, attempt, commit, decidedAtMs } = step;
+  const branch = state.branches.get(transaction);
+  if (branch === undefined) return answerUnprepared(state, transaction, deadlineMs);
+  if (branch.state !== "prepared") return answerAgain(branch);
+  if (attempt < branch.promisedAttempt) return { type: "outbid", attempt: branch.promisedAttempt };
+  state.branches.beforeChange(branch);
+  branch.promisedAttempt = attempt;
+  branch.accepted = { attempt, commit, decidedAtMs };
+  return promised(branch);
+}
+
+function promised({ accepted }: Branch): StepAnswer {
+  return { type: "promised", accepted, isPrepared: true };
+}
+
+/** This participant has not voted, and now never will. So the transaction cannot be committed. */
+function answerUnprepared(state: State, transaction: TransactionId, deadlineMs: number): StepAnswer {
+  const known = state.decisions.get(transaction);
+  if (known?.state === "aborted") return { type: "aborted" };
+  if (known !== undefined || state.logTimeMs > deadlineMs) return { type: "unknown" };
+  state.line.cancelSteps(transaction);
+  state.decisions.add(transaction, deadlineMs, "aborted");
+  return { type: "aborted" };
+}

@@ -1,0 +1,57 @@
+/** Lists the transactions in progress that a shard knows, for nodes that complete them and for operators. */
+import type { CommitProtocol, TransactionId } from "../common/transaction-id.ts";
+import type { State } from "../tables/state.ts";
+
+export interface TransactionInProgress {
+  readonly transaction: TransactionId;
+  /** The anchor of a three-phase transaction is listed as a participant. */
+  readonly role: "anchor" | "participant";
+  /**
+   * Participants: "prepared" until the finish, then "finished" until `forget`. The anchor: "committed" until
+   * `complete`. Aborted transactions are not listed.
+   */
+  readonly state: "prepared" | "committed" | "finished";
+  readonly protocol: CommitProtocol;
+  readonly startedAtMs: number;
+  /** Log time after which other nodes may complete it. */
+  readonly deadlineMs: number;
+  /** Log time of the commit; 0 while it is prepared. */
+  readonly decidedAtMs: number;
+  readonly participants: readonly number[];
+  /** A slot by which this shard is found. */
+  readonly slot: number;
+}
+
+export function* transactionsInProgress({ branches, decisions }: State): Generator<TransactionInProgress, void> {
+  for (const { head, state, slots, decidedAtMs } of branches.all()) {
+    const { transaction, protocol, startedAtMs, deadlineMs, participants } = head;
+    const shown = state === "prepared" ? "prepared" : "finished";
+    const slot = slots[0]?.slot ?? transaction.anchorSlot;
+    yield {
+      transaction,
+      role: "participant",
+      state: shown,
+      protocol,
+      startedAtMs,
+      deadlineMs,
+      decidedAtMs,
+      participants,
+      slot,
+    };
+  }
+  for (const commitment of decisions.commitments.values()) {
+    const { transaction, protocol, startedAtMs, deadlineMs, decidedAtMs, participants } = commitment;
+    const slot = transaction.anchorSlot;
+    yield {
+      transaction,
+      role: "anchor",
+      state: "committed",
+      protocol,
+      startedAtMs,
+      deadlineMs,
+      decidedAtMs,
+      participants,
+      slot,
+    };
+  }
+}

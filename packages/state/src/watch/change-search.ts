@@ -1,0 +1,50 @@
+/** Finds the keys that have changed after a position, in slices: for readers of events that were away (decision 0052). */
+import type { Lsn } from "@quipu/core";
+import { systemDatabase } from "../common/codec-fields.ts";
+import type { Position } from "../common/keys.ts";
+import type { State } from "../tables/state.ts";
+import { type WatchedChange, watchedValue } from "./key-watch.ts";
+
+export interface FoundChange extends WatchedChange {
+  /** The last change of the key. */
+  readonly position: Position;
+}
+
+export interface ChangeSearchOptions {
+  readonly after: number;
+  readonly wants: (database: number, key: Uint8Array) => boolean;
+  /** In no order. */
+  readonly found: (change: FoundChange) => void;
+}
+
+/** Entries in one slice: about a millisecond, because most have not changed. */
+const sliceEntries = 50_000;
+/** Of changed entries, as many take a millisecond. */
+const sliceChanges = 2_000;
+
+export class ChangeSearch {
+  readonly #options: ChangeSearchOptions;
+  #id = 0;
+
+  constructor(options: ChangeSearchOptions) {
+    this.#options = options;
+  }
+
+  /** Looks at the next slice. False: it has seen all keys. */
+  look({ counters }: State): boolean {
+    const { after, wants, found } = this.#options;
+    const end = Math.min(this.#id + sliceEntries, counters.idLimit);
+    for (let changed = 0; this.#id < end && changed < sliceChanges; this.#id++) {
+      const id = this.#id;
+      if (!counters.isPresent(id) || counters.versionLsn(id) <= after) continue;
+      const database = counters.database(id);
+      if (database >= systemDatabase) continue;
+      changed++;
+      const key = counters.key(id);
+      if (!wants(database, key)) continue;
+      const position = { lsn: counters.versionLsn(id) as Lsn, index: counters.versionIndex(id) };
+      found({ database, key, value: watchedValue(counters, id), position });
+    }
+    return this.#id < counters.idLimit;
+  }
+}

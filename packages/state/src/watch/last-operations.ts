@@ -1,0 +1,66 @@
+/** What has changed the keys of a record: the last operation on each. For readers of events who want to know. */
+import { ByteReader, DecodeError } from "@quipu/core";
+import { systemDatabase } from "../common/codec-fields.ts";
+import { featureLevelMax } from "../common/feature-level.ts";
+import { clientDatabaseOf, clientKeyOf } from "../common/field-name.ts";
+import { type KeyName, keyText } from "../common/keys.ts";
+import { RecordHeader } from "../common/record-header.ts";
+import { eachKey, isRead, type Operation } from "../operations/operations.ts";
+import { readCommand } from "../record/codec.ts";
+import { operationsOf } from "../record/command.ts";
+import { isStep } from "../record/opcodes.ts";
+
+/**
+ * "end": nothing in the record names the key, so a time has come. "unknown": a transaction over shards, or an operation on all keys.
+ * "setWithEnd": a value and its expiry in one command.
+ */
+export type ChangedBy = Operation["type"] | "setWithEnd" | "end" | "unknown";
+
+/** Calls `tell` for each key that the operation names, with what it does to it. False: it is on no key of its own. */
+export function eachChange(operation: Operation, tell: (name: string, changedBy: ChangedBy) => void): boolean {
+  const changedBy = changeOf(operation);
+  return eachKey(operation, (database, key) => {
+    if (database === systemDatabase) return;
+    tell(keyText(clientDatabaseOf(database), clientKeyOf(database, key)), changedBy);
+  });
+}
+
+function changeOf(operation: Operation): ChangedBy {
+  const { type } = operation;
+  if (type !== "set" && type !== "getAndExpire") return type;
+  const setsEnd = operation.expiry.type === "in" || operation.expiry.type === "at";
+  if (type === "set") return setsEnd ? "setWithEnd" : type;
+  return setsEnd ? type : "persist";
+}
+
+/** Returns a function that gives the last operation on a key. `byScripts`: what scripts did to it, which the record does not say. */
+export function lastOperations(
+  record: Uint8Array,
+  byScripts: ReadonlyMap<string, ChangedBy>,
+): (name: KeyName) => ChangedBy {
+  const found = new Map<string, ChangedBy>();
+  let others: ChangedBy = "end";
+  const reader = new ByteReader();
+  reader.reset(record);
+  const header = new RecordHeader();
+  if (!header.read(reader, featureLevelMax)) return () => "unknown";
+  try {
+    for (let left = header.commandCount; left > 0; left--) {
+      const command = readCommand(reader);
+      // Later steps of a transaction do not name its keys.
+      if (isStep(command)) others = "unknown";
+      for (const operation of operationsOf(command)) {
+        if (isRead(operation)) continue;
+        const isOnKeys = eachChange(operation, (name, changedBy) => {
+          const change = operation.type === "runScript" ? byScripts.get(name) : changedBy;
+          if (change !== undefined) found.set(name, change);
+        });
+        if (!isOnKeys) others = "unknown";
+      }
+    }
+  } catch (error) {
+    if (!(error instanceof DecodeError)) throw error;
+    others = "unknown";
+  }
+  return ({ database, key }) => found.get(keyText(database, key)) ?? others;
+}

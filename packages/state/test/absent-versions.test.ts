@@ -1,0 +1,89 @@
+/** A watch of a key that is not there: every removal of this key breaks it, that of another one hardly ever. */
+import { lsn } from "@quipu/core";
+import { describe, expect, test } from "vitest";
+import type { Position } from "../src/common/keys.ts";
+import type { Operation } from "../src/operations/operations.ts";
+import type { TransactionCommand } from "../src/record/command.ts";
+import { removalPlace } from "../src/tables/counters/removals.ts";
+import { Bench, bytes } from "./bench.ts";
+import { restoreFrom } from "./support/memory-store.ts";
+
+const watched = "{u}:lock";
+
+const set = (key: string, database = 0): Operation => ({
+  type: "set",
+  ...{ database, key: bytes(key), value: bytes("1"), condition: "always", returnPrevious: false },
+  expiry: { type: "clear" },
+});
+const remove = (key: string, database = 0): Operation => ({ type: "delete", database, keys: [bytes(key)] });
+
+class WatchBench extends Bench {
+  /** What WATCH reads. */
+  version(): Position {
+    const text = this.read({ type: "versionOf", database: 0, key: bytes(watched) }) as string;
+    const [position = 0, index = 0] = text.split("-").map(Number);
+    return { lsn: lsn(position), index };
+  }
+
+  /** EXEC behind that WATCH. */
+  execute(version: Position): "done" | "refused" {
+    const watches = [{ database: 0, key: bytes(watched), version }];
+    const command: TransactionCommand = {
+      ...{ type: "transaction", watches, conditions: [], atomicity: "each" },
+      operations: [set(watched)],
+    };
+    return this.run(command) === null ? "refused" : "done";
+  }
+}
+
+describe("the watch of an absent key holds", () => {
+  const others: Readonly<Record<string, readonly Operation[]>> = {
+    "another key of its hash tag is deleted": [set("{u}:other"), remove("{u}:other")],
+    "the same name is deleted in another database": [set(watched, 3), remove(watched, 3)],
+    "everything is flushed": [set("{u}:other"), { type: "flush", database: null }],
+    "it is deleted, which changes nothing": [remove(watched)],
+  };
+  test.each(Object.entries(others))("while %s", (_, operations) => {
+    const bench = new WatchBench();
+    bench.run(set(watched));
+    bench.run(remove(watched));
+    const version = bench.version();
+    for (const operation of operations) bench.run(operation);
+    expect(bench.execute(version)).toBe("done");
+  });
+});
+
+describe("the watch of an absent key is broken", () => {
+  const changes: Readonly<Record<string, readonly Operation[]>> = {
+    "by its creation": [set(watched)],
+    "by its creation and deletion": [set(watched), remove(watched)],
+    "by its creation and a flush": [set(watched), { type: "flush", database: null }],
+  };
+  test.each(Object.entries(changes))("%s", (_, operations) => {
+    const bench = new WatchBench();
+    const version = bench.version();
+    for (const operation of operations) bench.run(operation);
+    expect(bench.execute(version)).toBe("refused");
+  });
+
+  test("by a creation and deletion that a replica knows from a snapshot only", () => {
+    const bench = new WatchBench();
+    const version = bench.version();
+    bench.run(set(watched));
+    bench.run(remove(watched));
+    const restored = Object.assign(new WatchBench(), {
+      machine: restoreFrom([...bench.machine.snapshot()]),
+      ...{ lsn: bench.lsn, number: bench.number },
+    });
+    expect(restored.machine.stateHash()).toBe(bench.machine.stateHash());
+    expect(restored.execute(version)).toBe("refused");
+  });
+});
+
+test("a deletion disturbs watches of one key in 16,384", () => {
+  const place = removalPlace({ database: 0, key: bytes(watched) });
+  let sharing = 0;
+  for (let i = 0; i < 163_840; i++) if (removalPlace({ database: 0, key: bytes(`{u}:${i}`) }) === place) sharing++;
+  expect(sharing).toBeGreaterThan(0);
+  expect(sharing).toBeLessThan(25); // 10 are expected.
+});

@@ -1,0 +1,88 @@
+/** An exception in apply names its command, leaves a machine that stores nothing, and is passed by voiding the command. */
+import { lsn } from "@quipu/core";
+import { replyText } from "@quipu/state/testing";
+import { expect, test } from "vitest";
+import { ApplyFailure } from "../src/apply/apply-failure.ts";
+import { withVoided } from "../src/common/record-header.ts";
+import type { KeyChange } from "../src/history/key-change.ts";
+import { KeyHistory } from "../src/history/key-history.ts";
+import { CounterMachine } from "../src/machine/machine.ts";
+import { type Command, operationsOf } from "../src/record/command.ts";
+import { bytesOf } from "./support/arbitraries.ts";
+import { applyRecord, buildRecord } from "./support/harness.ts";
+import { finish, prepare, set } from "./transactions/shard-bench.ts";
+
+const poison = 13;
+const add = (key: string, delta: number) => ({ type: "add", database: 0, key: bytesOf(key), delta }) as const;
+const once = (command: ReturnType<typeof add>): Command => {
+  return { type: "once", id: bytesOf("id"), retentionMs: 1_000, bornAtMs: null, command };
+};
+
+function failpoint(command: Command): void {
+  if (operationsOf(command).some((each) => each.type === "add" && each.delta === poison)) throw new Error("a bug");
+}
+
+const recordOf = (number: number, ...commands: Command[]): Uint8Array =>
+  buildRecord(commands, { number, stampMs: 1_000, clockMs: 1_001 }).record;
+const valueOf = (machine: CounterMachine, key: string): string =>
+  replyText(machine.read({ type: "get", database: 0, key: bytesOf(key) }));
+
+function failureOf(records: readonly Uint8Array[], machine = new CounterMachine({ failpoint })): ApplyFailure {
+  expect(() => records.forEach((record, at) => machine.apply(lsn(at + 1), record))).toThrow(ApplyFailure);
+  return machine.failure as ApplyFailure;
+}
+
+test("the failure names position and command, and the machine neither applies nor stores anything after it", () => {
+  const machine = new CounterMachine({ failpoint });
+  const failure = failureOf([recordOf(1, add("a", 1), once(add("b", poison)))], machine);
+  expect(failure).toMatchObject({ position: 1, place: { lsn: 1, command: 1 }, key: bytesOf("b") });
+  expect(failure.what).toBe("command 1/1 (once: add)");
+  expect(() => machine.freezeChanges()).toThrow("inside a record");
+  expect(() => machine.snapshot()).toThrow("inside a record");
+  expect(() => machine.apply(lsn(2), recordOf(2))).toThrow("inside another");
+});
+
+test.each([
+  ["a run", [add("b", poison), add("b", poison)], ["e:INTERNAL", "e:INTERNAL"]],
+  ["an idempotency key", [once(add("b", poison))], ["e:INTERNAL"]],
+])("a voided command with %s does nothing, also for a history, and its neighbours are applied", (_, bad, replies) => {
+  const record = recordOf(1, add("a", 1), ...bad, add("b", 2));
+  const { place } = failureOf([record]);
+  const marked = withVoided(record, place === undefined ? [] : [place]);
+  const outcomes = applyRecord(new CounterMachine({ failpoint }), lsn(1), marked);
+  expect(typeof outcomes === "string" ? outcomes : outcomes.map(replyText)).toEqual(["i:1", ...replies, "i:2"]);
+  const changes: KeyChange[] = [];
+  const name = { database: 0, key: bytesOf("b") };
+  const history = new KeyHistory(new CounterMachine(), { name, isWhole: false, take: (each) => changes.push(each) });
+  history.finishLoad();
+  history.apply(lsn(1), marked);
+  expect(history.value).toBe(2);
+  expect(changes).toHaveLength(1);
+});
+
+test("a command that has waited for a transaction is voided in the record that lets it run", () => {
+  const records = [
+    recordOf(1, prepare(1, [set("a", "5")])),
+    recordOf(2, add("a", poison), add("a", 1)),
+    recordOf(3, finish(1, true)),
+  ];
+  const place = { lsn: lsn(2), command: 0 };
+  expect(failureOf(records)).toMatchObject({ position: 3, place });
+  const machine = new CounterMachine({ failpoint });
+  records.forEach((record, at) => machine.apply(lsn(at + 1), at === 2 ? withVoided(record, [place]) : record));
+  expect(valueOf(machine, "a")).toBe("i:6");
+  expect(machine.claimedKeys).toBe(0);
+});
+
+test("a transaction that names a key one byte above the limit throws nothing", () => {
+  const machine = new CounterMachine();
+  const get = { type: "get", database: 0, key: new Uint8Array(65_536) } as const;
+  machine.apply(lsn(1), recordOf(1, prepare(1, [get, add("a", 1)])));
+  expect(machine.failure).toBeUndefined();
+});
+
+test("a step of a transaction cannot be voided", () => {
+  const failure = failureOf([recordOf(1, prepare(1, [add("a", poison)]))]);
+  expect(failure.place).toBeUndefined();
+  expect(failure.what).toBe('command 1/0 (step "prepare" of a transaction: add)');
+});

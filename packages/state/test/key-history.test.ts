@@ -1,0 +1,184 @@
+/** The history of one key: from commands that matter for its slot only, against a machine that has applied everything. */
+import fc from "fast-check";
+import { type Lsn, lsn } from "@quipu/core";
+import { isFullEffort } from "@quipu/processes/testing";
+import { expect, test } from "vitest";
+import { versionAt } from "../src/access/version.ts";
+import { type KeyChange } from "../src/history/key-change.ts";
+import { KeyHistory } from "../src/history/key-history.ts";
+import { CounterMachine } from "../src/machine/machine.ts";
+import { notedKeysMax } from "../src/operations/flush.ts";
+import type { Command } from "../src/record/command.ts";
+import { modelScripts } from "../src/testing/model-scripts.ts";
+import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
+import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
+import { holdOperation } from "./support/hold-operations.ts";
+import { stamped } from "./support/views.ts";
+
+interface Logged {
+  readonly position: Lsn;
+  readonly record: Uint8Array;
+}
+
+function historyOf(key: string, isWhole: boolean, changes: KeyChange[] = []): KeyHistory {
+  const machine = new CounterMachine({ idempotencyRefusalRetentionMs: refusalRetentionMs });
+  const name = { database: 0, key: bytesOf(key) };
+  return new KeyHistory(machine, { name, isWhole, take: (change) => changes.push(change) });
+}
+
+/** Applies the commands, and returns their records. */
+function logged(feed: Feed, commands: readonly Command[], stampMs: number): Logged {
+  const { record } = buildRecord(commands, { number: ++feed.number, stampMs, epoch: feed.machine.epoch });
+  feed.applyBuilt(record);
+  return { position: feed.position, record };
+}
+
+const shown = (value: unknown): string => (value instanceof Uint8Array ? `b:${textOf(value)}` : String(value));
+
+test.each([
+  ["all commands", tameCommand, 20, 0.02],
+  ["sessions and idempotency keys", fc.oneof(tameOnce, tameSession), 20, 0.02],
+  ["holds", holdOperation, 20, 0],
+])("%s: the values are those of a replica", (_, command, count, leastPart) => {
+  let [parts, all] = [0, 0];
+  fc.assert(
+    fc.property(schedule(command), fc.nat(7), (steps, from) => {
+      const feed = new Feed();
+      const log: Logged[] = [];
+      let snapshot: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[] = [];
+      for (const [at, { stampMs, commands }] of stamped(steps).entries()) {
+        if (at === from) snapshot = feed.machine.snapshot();
+        const entry = logged(feed, commands, stampMs);
+        if (at >= from || from >= steps.length) log.push(entry);
+      }
+      for (const key of keyNames) {
+        for (const isWhole of key === keyNames[0] ? [true, false] : [false]) {
+          const changes: KeyChange[] = [];
+          const history = historyOf(key, isWhole, changes);
+          for (const entry of snapshot) history.loadEntry(entry.key, entry.value);
+          history.finishLoad();
+          const first = shown(history.value);
+          for (const { position, record } of log) history.apply(position, record);
+          if (!isWhole) all++;
+          if (history.isTied) {
+            expect(isWhole).toBe(false);
+            continue;
+          }
+          if (!isWhole) parts++;
+          const read = feed.machine.read({ type: "get", database: 0, key: bytesOf(key) });
+          const value = read.type === "integer" || read.type === "bytes" ? read.value : null;
+          expect(shown(history.value)).toBe(shown(value));
+          expect(history.held).toBe(feed.machine.heldOf({ database: 0, key: bytesOf(key) }));
+          const values = [first, ...changes.map(({ after }) => shown(after))];
+          expect(changes.map(({ before }) => shown(before))).toEqual(values.slice(0, -1));
+          expect(values.at(-1)).toBe(shown(value));
+        }
+      }
+    }),
+    runs(count),
+  );
+  // Otherwise the test would say nothing about commands that are left out.
+  if (isFullEffort()) expect(parts / all).toBeGreaterThan(leastPart);
+});
+
+test("a script that was loaded before is known", () => {
+  const script = modelScripts[0] as (typeof modelScripts)[number];
+  const load: Command = { type: "loadScript", database: null, script };
+  const call: Command = { type: "runScript", database: 0, keys: [bytesOf("b")], args: [], ...script, source: null };
+  const feed = new Feed();
+  const history = historyOf("b", false);
+  history.finishLoad();
+  for (const command of [load, call]) {
+    const { position, record } = logged(feed, [command], 1_000_000);
+    history.apply(position, record);
+  }
+  expect(feed.machine.read({ type: "get", database: 0, key: bytesOf("b") })).toEqual({ type: "integer", value: 1 });
+  expect(history.value).toBe(1);
+});
+
+const add = (key: string, delta: number): Command => ({ type: "add", database: 0, key: bytesOf(key), delta });
+
+/** One line for each change. */
+function told(changes: readonly KeyChange[]): string[] {
+  return changes.map(({ cause, requests, before, after, held }) => {
+    const { type, request, session, holds } = cause;
+    const who = [
+      ...(request === null ? [] : [`request ${textOf(request)}`]),
+      ...(session === null ? [] : [`session ${textOf(session.session)} ${session.number}`]),
+      ...holds.map(({ id, owner }) => `hold ${textOf(id)} of ${owner === null ? "-" : textOf(owner)}`),
+    ];
+    return [`${type} ${shown(before)} -> ${shown(after)}`, `held ${held}`, `${requests}`, ...who].join(", ");
+  });
+}
+
+test("says by how much, by how many requests, by which request, session and hold", () => {
+  const feed = new Feed();
+  const changes: KeyChange[] = [];
+  const history = historyOf("{s}tock", false, changes);
+  const key = bytesOf("{s}tock");
+  const apply = (stampMs: number, ...commands: readonly Command[]): void => {
+    const { position, record } = logged(feed, commands, stampMs);
+    history.apply(position, record);
+  };
+  const once = { type: "once", id: bytesOf("order-1"), retentionMs: 1_000, bornAtMs: null } as const;
+  const order: Command = { ...once, command: { type: "add", database: 0, key, delta: -1 } };
+  const hold = (id: string): Command => ({
+    ...{ type: "hold", database: 0, key: bytesOf(id), lifetimeMs: 50, owner: bytesOf("ann"), upTo: false },
+    ...{ amounts: [{ key, delta: -3 }], spread: null },
+  });
+  apply(10, ...Array.from({ length: 50 }, () => add("{s}tock", 1)), add("other", 5));
+  apply(11, add("{s}tock", 2), add("{s}tock", 3), add("{s}tock", -1));
+  apply(12, order, order);
+  apply(13, hold("{s}1"), hold("{s}2"));
+  const settled = { key: bytesOf("{s}1"), amounts: null, counters: [], places: [], parts: 0 } as const;
+  apply(14, { type: "settle", database: 0, ...settled });
+  apply(100, add("other", 1));
+  const session = { type: "session", session: bytesOf("app"), expiresAtMs: 9_000, number: 4, lowestOpen: 1 } as const;
+  apply(101, { ...session, operations: [{ type: "delete", database: 0, keys: [key] }] });
+  expect(told(changes)).toEqual([
+    "add null -> 50, held 0, 50",
+    "add 50 -> 55, held 0, 2",
+    "add 55 -> 54, held 0, 1",
+    "add 54 -> 53, held 0, 1, request order-1",
+    "hold 53 -> 53, held 3, 1, hold {s}1 of ann",
+    "hold 53 -> 53, held 6, 1, hold {s}2 of ann",
+    "settle 53 -> 50, held 3, 1, hold {s}1 of ann",
+    "end 50 -> 50, held 0, 1, hold {s}2 of ann",
+    "delete 50 -> null, held 0, 1, session app 4",
+  ]);
+});
+
+test("a late copy of a batch that the client gave up is not applied, though the batch after it had other keys", () => {
+  const feed = new Feed();
+  const history = historyOf("a", false);
+  const batch = (number: number, lowestOpen: number, key: string): Command => ({
+    ...{ type: "session", session: bytesOf("app"), expiresAtMs: 9_000, number, lowestOpen },
+    operations: [{ type: "add", database: 0, key: bytesOf(key), delta: 1 }],
+  });
+  for (const command of [batch(1, 1, "a"), batch(3, 3, "b"), batch(2, 1, "a")]) {
+    const { position, record } = logged(feed, [command], 10);
+    history.apply(position, record);
+  }
+  expect(history.value).toBe(1);
+});
+
+test("a transaction that watches an absent key needs the whole shard, because removals in other slots give it its version", () => {
+  const feed = new Feed();
+  const others = Array.from({ length: notedKeysMax + 1 }, (_, index) => add(`{other}${index}`, 1));
+  const log = [logged(feed, others, 10), logged(feed, [{ type: "flush", database: 0 }], 11)];
+  const name = { database: 0, key: bytesOf("a") };
+  const watches = [{ ...name, version: versionAt(feed.machine["state"], name) }];
+  const operations = [{ type: "add", ...name, delta: 7 }] as const;
+  log.push(logged(feed, [{ type: "transaction", watches, conditions: [], atomicity: "each", operations }], 12));
+  const [part, whole] = [historyOf("a", false), historyOf("a", true)];
+  for (const history of [part, whole]) for (const { position, record } of log) history.apply(position, record);
+  expect((part.isTied ? whole : part).value).toBe(7);
+});
+
+test("records that are void or come twice change nothing", () => {
+  const changes: KeyChange[] = [];
+  const history = historyOf("a", false, changes);
+  const record = (number: number): Uint8Array => buildRecord([add("a", 1)], { number, stampMs: 10 }).record;
+  for (const [at, number] of [1, 1, 3, 2].entries()) history.apply(lsn(at + 1), record(number));
+  expect(changes.map(({ position }) => position)).toEqual([1, 4]);
+});

@@ -1,0 +1,104 @@
+/** Operations around holds for fast-check, with so few ids and counters that they always meet. */
+import fc from "fast-check";
+import { type Int64, int64Max, int64Min } from "@quipu/core";
+import type { Operation } from "../../src/operations/operations.ts";
+import { bytesOf, ofUser, tameHolds, tameOperation } from "./arbitraries.ts";
+
+const database = fc.constant(0);
+const stock = fc.constantFrom("a", "a", "a", "b").map(bytesOf);
+const on = { database, key: stock };
+const ofHold = { database, key: fc.constantFrom("h1", "h1", "h2", "h3").map(bytesOf) };
+const lifetimeMs = fc.constantFrom(5, 40, 3_000, 3_000);
+
+const amount = fc.record({ key: stock, delta: fc.constantFrom(-1, -2, -3, 1) });
+const amounts = fc.oneof(
+  { weight: 3, arbitrary: fc.tuple(amount) },
+  { weight: 1, arbitrary: fc.uniqueArray(amount, { maxLength: 2, selector: ({ key }) => key[0] }) },
+);
+
+const hold: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("hold" as const),
+  ...ofHold,
+  lifetimeMs,
+  owner: fc.constantFrom(null, null, bytesOf("web")),
+  upTo: fc.constantFrom(false, false, true),
+  amounts,
+  spread: fc.constant(null),
+});
+
+const settle: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("settle" as const),
+  ...ofHold,
+  amounts: fc.oneof({ weight: 2, arbitrary: fc.constant(null) }, { weight: 1, arbitrary: amounts }),
+  counters: fc.constant([]),
+  places: fc.constant([]),
+  parts: fc.constant(0),
+});
+
+/** A bound that leaves little. */
+const bound: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("bound" as const),
+  ...on,
+  minimum: fc.constantFrom("keep" as const, 0, 0, 2),
+  maximum: fc.constantFrom("keep" as const, 9, 5),
+  force: fc.boolean(),
+});
+
+const expire: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("expire" as const),
+  ...on,
+  expiry: fc.record({ type: fc.constant("in" as const), ms: fc.constantFrom(0, 5, 5) }),
+  conditions: fc.constant({ ifNone: false, ifSome: false, ifLater: false, ifEarlier: false }),
+});
+
+/** Many holds on few counters, and what can happen to those meanwhile. */
+export const holdOperation: fc.Arbitrary<Operation> = fc.oneof<fc.WeightedArbitrary<Operation>[]>(
+  { weight: 10, arbitrary: hold },
+  { weight: 7, arbitrary: settle },
+  {
+    weight: 6,
+    arbitrary: fc.record({ type: fc.constant("add" as const), ...on, delta: fc.constantFrom(-3, -2, -1, 1, 4) }),
+  },
+  {
+    weight: 2,
+    arbitrary: ofUser(fc.record({ type: fc.constant("release" as const), ...ofHold, parts: fc.constant(0) })),
+  },
+  { weight: 2, arbitrary: fc.record({ type: fc.constant("extend" as const), ...ofHold, lifetimeMs }) },
+  { weight: 3, arbitrary: bound },
+  { weight: 3, arbitrary: expire },
+  {
+    weight: 1,
+    arbitrary: fc.record({ type: fc.constant("delete" as const), database, keys: fc.tuple(stock) }),
+  },
+  { weight: 3, arbitrary: tameHolds.map((drawn): Operation => ({ ...drawn, database: 0 }) as Operation) },
+  { weight: 1, arbitrary: tameOperation },
+);
+
+const setToEnd: fc.Arbitrary<Operation> = fc.record({
+  type: fc.constant("set" as const),
+  ...on,
+  value: fc.constantFrom(int64Min, int64Max).map((value) => bytesOf(value.toString())),
+  condition: fc.constant("always" as const),
+  returnPrevious: fc.constant(false),
+  expiry: fc.constant({ type: "clear" as const }),
+});
+
+/** With a counter at one end of the range, two of these together have more than 64 bits. */
+const hugeAmount = fc.record({
+  key: stock,
+  delta: fc.constantFrom<Int64[]>(int64Max, -int64Max, Number.MAX_SAFE_INTEGER, 3, -3),
+});
+
+/** Holds whose sums leave 64 bits, and everything that answers with such a sum. */
+export const hugeHoldOperation: fc.Arbitrary<Operation> = fc.oneof<fc.WeightedArbitrary<Operation>[]>(
+  {
+    weight: 6,
+    arbitrary: fc.tuple(hold, hugeAmount).map(([drawn, one]): Operation => ({ ...drawn, amounts: [one] }) as Operation),
+  },
+  { weight: 3, arbitrary: setToEnd },
+  { weight: 2, arbitrary: fc.record({ type: fc.constant("info" as const), ...on }) },
+  { weight: 1, arbitrary: fc.record({ type: fc.constant("available" as const), database, keys: fc.tuple(stock) }) },
+  { weight: 1, arbitrary: settle },
+  { weight: 1, arbitrary: fc.record({ type: fc.constant("release" as const), ...ofHold, parts: fc.constant(0) }) },
+  { weight: 1, arbitrary: bound },
+);

@@ -1,0 +1,41 @@
+/** What property tests look at: schedules in absolute time, everything a client can see, and comparisons that explain. */
+import { agrees, type Expected, type Model, replyText } from "@quipu/state/testing";
+import { expect } from "vitest";
+import type { OutcomeValue } from "../../src/common/outcome.ts";
+import type { CounterMachine } from "../../src/machine/machine.ts";
+import type { ReadOperation } from "../../src/operations/operations.ts";
+import type { Command } from "../../src/record/command.ts";
+import { epochMs } from "./arbitraries.ts";
+import { everyRead, readsOfKeys, type Step } from "./harness.ts";
+
+/** Absolute stamps of a schedule. */
+export function stamped(steps: readonly Step[]): { readonly stampMs: number; readonly commands: readonly Command[] }[] {
+  let stampMs = epochMs;
+  return steps.map(({ afterMs, commands }) => ({ stampMs: (stampMs += afterMs), commands }));
+}
+
+export const showAll = (outcomes: readonly Expected[]): string[] => outcomes.map(replyText);
+
+/** Everything that a client can see. */
+export const view = (machine: CounterMachine): string[] => everyRead.map((read) => replyText(machine.read(read)));
+
+export const showReads = (machine: CounterMachine): string[] =>
+  readsOfKeys.map((read) => replyText(machine.read(read)));
+
+/** The same without positions, which tell how operations were batched. */
+export const withoutPositions = (lines: readonly string[]): string[] =>
+  lines.map((line) => line.replace(/b:\d+-\d+/g, "POSITION"));
+
+export function compare(what: unknown, expected: Expected, actual: OutcomeValue): void {
+  if (!agrees(expected, actual))
+    expect.fail(`${shown(what)}: model ${replyText(expected)}, machine ${replyText(actual)}`);
+}
+
+export function compareReads(model: Model, machine: CounterMachine, reads: readonly ReadOperation[] = everyRead): void {
+  for (const read of reads) compare(read, model.read(read), machine.read(read));
+}
+
+export const shown = (value: unknown): string =>
+  JSON.stringify(value, (_, item: unknown) =>
+    typeof item === "bigint" ? `${item}n` : item instanceof Uint8Array ? String.fromCharCode(...item) : item,
+  );

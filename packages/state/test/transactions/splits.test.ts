@@ -1,0 +1,145 @@
+/** Transactions over shards, one of which is split meanwhile. */
+import type { Lsn } from "@quipu/core";
+import { keySlot, type Slots, SlotSet, slotCount } from "@quipu/routing";
+import { expect, test } from "vitest";
+import type { SplitCommand } from "../../src/common/split-command.ts";
+import { bytes, type Plain } from "../bench.ts";
+import { hold, release, settle } from "../support/hold-commands.ts";
+import { add, decide, finish, get, id, prepare, set, ShardBench, workOf } from "./shard-bench.ts";
+
+const slotOf = (key: string): number => keySlot(bytes(key));
+const everySlot = SlotSet.of([[0, slotCount - 1]]);
+const base = 2 ** 30;
+
+function splitOf(keys: readonly string[], epoch = 2): SplitCommand {
+  const leaving = SlotSet.of(keys.map((key): Slots => [slotOf(key), slotOf(key)]));
+  return { type: "split", child: 1, epoch, base, leaving, staying: everySlot.without(leaving) };
+}
+
+/** Splits the shard. The slots of `keys` go to the one that is returned. */
+function split(shard: ShardBench, ...keys: string[]): ShardBench {
+  expect(shard.run(splitOf(keys))).toBe("OK");
+  const { division } = shard.machine;
+  while (division?.next(2) === true);
+  const child = new ShardBench({}, division?.child);
+  child.lsn = base;
+  child.timeMs = shard.timeMs;
+  for (const each of [shard, child]) {
+    expect(each.restored().machine.stateHash()).toBe(each.machine.stateHash());
+  }
+  return child;
+}
+
+test("a prepared branch is in both halves, and each has to finish its own", () => {
+  const shard = new ShardBench();
+  shard.run(set("a", "1"));
+  shard.step(prepare(1, [add("a", 2), set("b", "7"), get("c")]));
+  const child = split(shard, "b", "c");
+  expect([shard.machine.claimedKeys, child.machine.claimedKeys]).toEqual([1, 2]);
+  expect(child.run(add("b", 1))).toBe("waits");
+  expect(shard.run(add("b", 1))).toBe("1"); // Never sent here in practice. Nothing of the transaction is left.
+  expect(shard.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ place: 0 }] });
+  expect(child.step(finish(1, true))).toMatchObject({ type: "committed", outcomes: [{ place: 1 }, { place: 2 }] });
+  expect([shard.get("a"), child.get("b")]).toEqual(["3", "8"]);
+  for (const { machine } of [shard, child]) expect([machine.claimedKeys, machine.hasTransactions]).toEqual([0, false]);
+});
+
+test("a branch whose first slot leaves still has its deadline", () => {
+  const [low, high] = [slotOf("a"), slotOf("b")].sort((left, right) => left - right);
+  const first = slotOf("a") === low ? "a" : "b";
+  expect(high).toBeGreaterThan(low as number);
+  const shard = new ShardBench();
+  shard.step(prepare(1, [add("a", 1), add("b", 1)]));
+  const due = shard.machine.nextDueMs;
+  const child = split(shard, first);
+  expect([shard.machine.nextDueMs, child.machine.nextDueMs]).toEqual([due, due]);
+});
+
+test("a commitment is with its anchor; an abort is known to both halves", () => {
+  const shard = new ShardBench();
+  const once = {
+    id: bytes("once"),
+    retentionMs: 60_000,
+    bornAtMs: null,
+    first: { database: 0, key: bytes("a") },
+    fingerprint: { low: 1, high: 2 },
+  };
+  const work = workOf([add("a", 1), add("b", 1)]);
+  shard.step(decide(1, [], { work, once }));
+  shard.step({ ...finish(2, false) });
+  const child = split(shard, "a");
+  const committed = (each: ShardBench): number => [...each.machine.transactions].length;
+  expect([committed(shard), committed(child)]).toEqual([0, 1]);
+  for (const each of [shard, child]) expect(each.step(prepare(2, [add("b", 1)]))).toEqual({ type: "aborted" });
+  // The idempotency key is taken where the anchor is.
+  expect(child.step(prepare(3, [add("a", 1)], { once }))).toMatchObject({ type: "pending", transaction: id(1) });
+  child.step({ type: "complete", transactions: [{ transaction: id(1), reply: { type: "ok" } }] });
+  expect(child.step(prepare(3, [add("a", 1)], { once }))).toEqual({ type: "replied", reply: { type: "ok" } });
+});
+
+test("commands that wait are returned in their order, and steps make their transactions start again", () => {
+  const shard = new ShardBench();
+  shard.step(prepare(5, [set("a", "5")]));
+  const first = shard.lsn + 1;
+  expect(shard.run(add("a", 1))).toBe("waits");
+  expect(shard.step(prepare(1, [set("a", "6")]))).toBe("waits");
+  expect(shard.run({ type: "delete", database: 0, keys: [bytes("a"), bytes("b")] })).toBe("waits");
+  const child = split(shard, "b");
+  const resumed: [number, Plain][] = shard.takeResumed();
+  expect(resumed.map(([lsn]) => lsn)).toEqual([first, first + 1, first + 2]);
+  expect(resumed.map(([, outcome]) => outcome)).toEqual(["returned", ["4"], "returned"]);
+  shard.step(finish(5, true));
+  expect([shard.get("a"), shard.takeResumed(), child.machine.claimedKeys]).toEqual(["5", [], 0]);
+});
+
+test("a hold whose counters are divided gets the parts that the coordinator would have made", () => {
+  const shard = new ShardBench();
+  for (const key of ["a", "b"]) shard.run(set(key, "5"));
+  shard.run(hold("cart", 10_000, { a: -2, b: -1, c: 3 }));
+  const child = split(shard, "b");
+  const head = shard.read({ type: "holdHead", database: 0, key: bytes("cart") }) as readonly Plain[];
+  const parts = head[4] as readonly (readonly Plain[])[];
+  expect(parts.map(([, counters, places]) => [counters, places])).toEqual([
+    [["a"], ["0"]],
+    [["b"], ["1"]],
+    [["c"], ["2"]],
+  ]);
+  const part = bytes(parts[1]?.[0] as string);
+  expect(shard.run(release("cart"))).toBe("CONFLICT"); // Not without its parts.
+  expect(child.run({ ...settle("x"), key: part, places: [1] })).toEqual(["SETTLED", "1", "4"]);
+  expect([child.get("b"), shard.get("b")]).toEqual(["4", null]);
+  shard.tick(10_000);
+  expect([...shard.machine.overdueHoldParts]).toHaveLength(2);
+});
+
+test("a shard is not split while a transaction changes a hold that would get parts", () => {
+  const shard = new ShardBench();
+  for (const key of ["a", "b"]) shard.run(set(key, "5"));
+  shard.run(hold("cart", 10_000, { a: -2, b: -1 }));
+  shard.step(prepare(1, [settle("cart", ["a", "b"])]));
+  expect(shard.run(splitOf(["b"]))).toBe("CONFLICT");
+  expect(shard.run(splitOf(["z"]))).toBe("OK"); // This one leaves the hold whole.
+  while (shard.machine.division?.next(9) === true);
+  shard.step(finish(1, true));
+  expect([shard.get("a"), shard.get("b")]).toEqual(["3", "4"]);
+  expect(shard.machine.appliedLsn).toBe(shard.lsn as Lsn);
+});
+
+test("the participants are stored once, however many slots a branch has, and both halves keep them", () => {
+  const keys = Array.from({ length: 300 }, (_, index) => `k${index}`).sort(
+    (left, right) => slotOf(left) - slotOf(right),
+  );
+  const participants = keys.map(slotOf);
+  for (const leaving of [keys.slice(0, 100), keys.slice(100, 200)]) {
+    const shard = new ShardBench();
+    const additions = keys.map((key) => add(key, 1));
+    shard.step(prepare(1, additions, { participants }));
+    expect(shard.machine.snapshot().reduce((sum, { value }) => sum + value.length, 0)).toBeLessThan(60 * keys.length);
+    // An entry that gets the participants has another hash.
+    shard.machine.stateHash();
+    const child = split(shard, ...leaving);
+    for (const half of [shard, child]) {
+      expect([...half.restored().machine.transactions]).toMatchObject([{ participants }]);
+    }
+  }
+});

@@ -1,0 +1,340 @@
+/** Windows: quotas that begin anew at midnight, on the 17th, every 90 seconds. */
+import fc from "fast-check";
+import { type Expected, Model, replyText } from "@quipu/state/testing";
+import { describe, expect, test } from "vitest";
+import type { OutcomeValue } from "../src/common/outcome.ts";
+import type { Operation } from "../src/operations/operations.ts";
+import type { Command } from "../src/record/command.ts";
+import { WindowSearch } from "../src/searches/window-search.ts";
+import { dateOf, dayNumber } from "../src/tables/rules/calendar.ts";
+import type { Rule, RuleList } from "../src/tables/rules/rule.ts";
+import { type Window, WindowTimes } from "../src/tables/rules/window.ts";
+import { Bench, bytes } from "./bench.ts";
+import { epochMs, tameCommand } from "./support/arbitraries.ts";
+import {
+  buildRecord,
+  Feed,
+  readsOfKeys,
+  refusalRetentionMs,
+  runs,
+  schedule,
+  withPresentVersions,
+} from "./support/harness.ts";
+import { settle as settleHold } from "./support/hold-commands.ts";
+import { compare, shown, stamped, withoutPositions } from "./support/views.ts";
+import { add, set } from "./transactions/shard-bench.ts";
+
+const hourMs = 3_600_000;
+const dayMs = 24 * hourMs;
+const utc = { zone: "UTC", offsets: [{ fromMs: 0, offsetMs: 0 }], knownUntilMs: 0 } as const;
+const time = (text: string): number => Date.parse(text);
+
+/** Central Europe from 2026 to 2028. */
+const berlin = {
+  zone: "Europe/Berlin",
+  offsets: [
+    { fromMs: time("2025-10-26T01:00Z"), offsetMs: hourMs },
+    { fromMs: time("2026-03-29T01:00Z"), offsetMs: 2 * hourMs },
+    { fromMs: time("2026-10-25T01:00Z"), offsetMs: hourMs },
+    { fromMs: time("2027-03-28T01:00Z"), offsetMs: 2 * hourMs },
+    { fromMs: time("2027-10-31T01:00Z"), offsetMs: hourMs },
+  ],
+  knownUntilMs: time("2028-01-01T00:00Z"),
+} as const;
+
+const local = (text: string): number => time(`${text}Z`);
+
+/** When the window ends in which `at` lies. */
+function endOf(window: Window, at: string): string {
+  return new Date(new WindowTimes(window).at(time(at)).endMs).toISOString().replace(":00.000Z", "Z");
+}
+
+test("dates are those of Date, also before 1970", () => {
+  fc.assert(
+    fc.property(fc.integer({ min: -800_000, max: 3_000_000 }), (number) => {
+      const date = new Date(number * dayMs);
+      const { year, month, day } = dateOf(number);
+      expect([year, month, day]).toEqual([date.getUTCFullYear(), date.getUTCMonth(), date.getUTCDate()]);
+      expect(dayNumber(year, month, day)).toBe(number);
+    }),
+    { numRuns: 1_000 },
+  );
+});
+
+describe("the calendar", () => {
+  const day: Window = { unit: "day", count: 1, anchorMs: 0, ...berlin };
+  const month = (anchor: string, count = 1): Window => ({ unit: "month", count, anchorMs: local(anchor), ...berlin });
+
+  test("a day has 23 hours when clocks are set forward, and 25 when they are set back", () => {
+    const length = (at: string): number => {
+      const { startMs, endMs } = new WindowTimes(day).at(time(at));
+      return (endMs - startMs) / hourMs;
+    };
+    expect([length("2026-03-28T12:00Z"), length("2026-03-29T12:00Z"), length("2026-10-25T12:00Z")]).toEqual([
+      24, 23, 25,
+    ]);
+    expect(endOf(day, "2026-07-01T21:59Z")).toBe("2026-07-01T22:00Z");
+    expect(endOf(day, "2026-07-01T22:00Z")).toBe("2026-07-02T22:00Z");
+  });
+
+  test("a month from the 17th, and from the 31st where there is none", () => {
+    expect(endOf(month("2026-01-17T00:00"), "2026-03-16T22:59Z")).toBe("2026-03-16T23:00Z");
+    expect(endOf(month("2026-01-17T00:00"), "2026-03-16T23:00Z")).toBe("2026-04-16T22:00Z");
+    const from31 = month("2026-01-31T00:00");
+    expect(endOf(from31, "2026-02-10T00:00Z")).toBe("2026-02-27T23:00Z");
+    expect(endOf(from31, "2026-02-28T00:00Z")).toBe("2026-03-30T22:00Z");
+    expect(endOf(from31, "2028-02-10T00:00Z")).toBe("2028-02-28T23:00Z");
+  });
+
+  test("a year from February 29, and times before the anchor", () => {
+    expect(endOf(month("2028-02-29T00:00", 12), "2027-01-01T00:00Z")).toBe("2027-02-27T23:00Z");
+    expect(endOf({ unit: "day", count: 7, anchorMs: 4 * dayMs, ...berlin }, "2026-12-20T12:00Z")).toBe(
+      "2026-12-20T23:00Z",
+    );
+  });
+
+  test("a midnight that clocks skip or show twice", () => {
+    const cairo = {
+      ...day,
+      offsets: [
+        { fromMs: 0, offsetMs: 0 },
+        { fromMs: 10 * dayMs, offsetMs: hourMs },
+      ],
+    };
+    expect(new WindowTimes(cairo).at(10 * dayMs - 1).endMs).toBe(10 * dayMs);
+    const havana = {
+      ...day,
+      offsets: [
+        { fromMs: 0, offsetMs: 0 },
+        { fromMs: 10 * dayMs + hourMs, offsetMs: -hourMs },
+      ],
+    };
+    expect(new WindowTimes(havana).at(10 * dayMs).endMs).toBe(11 * dayMs + hourMs);
+  });
+
+  test("windows follow each other without gaps, whatever is asked in whatever order", () => {
+    const units = fc.constantFrom("ms" as const, "day" as const, "month" as const);
+    const near = fc.integer({ min: time("2020-01-01T00:00Z"), max: time("2035-01-01T00:00Z") });
+    fc.assert(
+      fc.property(
+        units,
+        fc.integer({ min: 1, max: 40 }),
+        near,
+        fc.array(near, { minLength: 1 }),
+        (unit, number, anchorMs, times) => {
+          const count = unit === "ms" ? number * 1_000 : number;
+          const window: Window = { unit, count, anchorMs, ...berlin };
+          const cached = new WindowTimes(window);
+          for (const at of times) {
+            const { startMs, endMs } = cached.at(at);
+            expect(startMs <= at && at < endMs).toBe(true);
+            expect(new WindowTimes(window).at(endMs).startMs).toBe(endMs);
+            expect(new WindowTimes(window).at(startMs - 1).endMs).toBe(startMs);
+          }
+        },
+      ),
+      { numRuns: 200 },
+    );
+  });
+});
+
+const every = (ms: number): Window => ({ unit: "ms", count: ms, anchorMs: 0, ...utc });
+const adopt = (version: number, prefix: string, rule: Omit<Rule, "database" | "prefix">): Operation => ({
+  type: "adoptRules",
+  database: null,
+  list: { version, rules: [{ database: 0, prefix: bytes(prefix), ...rule }] },
+});
+
+describe("a counter", () => {
+  test("under a quota begins anew in each window, and commands do not change its end", () => {
+    const bench = new Bench(); // Its time is 1,000 ms.
+    bench.run(adopt(1, "api:", { maximum: 2, window: every(1_000) }));
+    bench.tick(400);
+    expect([1, 1, 1].map((delta) => bench.run(add("api:1", delta)))).toEqual(["1", "2", "OUT_OF_BOUNDS"]);
+    bench.run(set("api:1", "2", 5_000));
+    bench.run({ type: "persist", database: 0, key: bytes("api:1") });
+    bench.tick(599);
+    expect(bench.run(add("api:1", 1))).toBe("OUT_OF_BOUNDS");
+    bench.tick(1);
+    expect(bench.run(add("api:1", 1))).toBe("1");
+  });
+
+  test("that is older than the rule keeps its value until the end of the window in which the rule came", () => {
+    const bench = new Bench();
+    for (const key of ["a", "b", "c"]) bench.run(set(key, "5", key === "c" ? 300 : undefined));
+    bench.run(adopt(1, "", { window: every(1_000) }));
+    const left = (key: string): unknown =>
+      bench.read({ type: "timeToLive", database: 0, key: bytes(key), unit: "ms", absolute: false });
+    expect([left("a"), left("c")]).toEqual(["1000", "1000"]);
+    bench.tick(500);
+    expect([bench.run(add("a", 1)), bench.get("c")]).toEqual(["6", "5"]);
+    bench.tick(500);
+    // Nobody has named b since.
+    expect([bench.get("a"), bench.get("b"), bench.run(add("b", 1))]).toEqual([null, null, "1"]);
+  });
+
+  test("keeps the end of its window when the rule is deleted", () => {
+    const bench = new Bench();
+    bench.run(adopt(1, "", { window: every(1_000) }));
+    bench.run(add("a", 1));
+    const without: Operation = { type: "adoptRules", database: null, list: { version: 2, rules: [] } };
+    // Counters from before might miss the first windows.
+    expect(bench.run(without)).toBe("OVERLOADED");
+    bench.run({ type: "settleWindows", database: null, version: 1 });
+    expect(bench.run(without)).toBe("1");
+    bench.tick(1_000);
+    expect(bench.get("a")).toBe(null);
+    bench.run(add("a", 1));
+    bench.tick(1_000);
+    expect(bench.get("a")).toBe("1");
+  });
+});
+
+test("a counter that may only grow does not start again when its rule loses its windows", () => {
+  const window = every(1_000);
+  const list = (version: number, invoices: Omit<Rule, "database" | "prefix">): Operation => ({
+    ...{ type: "adoptRules", database: null },
+    list: { version, rules: [{ database: 0, prefix: bytes("inv:"), ...invoices }] },
+  });
+  const bench = new Bench({ expiriesPerRecordMax: 1 });
+  const keys = ["inv:1", "inv:2", "inv:3", "inv:4"];
+  const settle = (version: number): void => {
+    bench.run({ type: "enterWindows", database: 0, keys: keys.map(bytes) });
+    bench.run({ type: "settleWindows", database: null, version });
+  };
+  bench.run(list(1, { onlyUp: true, window }));
+  settle(1);
+  for (const key of keys) bench.run(add(key, 100));
+  bench.run(list(2, { onlyUp: true, window: null }));
+  bench.run({ type: "enterWindows", database: 0, keys: [bytes("inv:2")] });
+  bench.tick(1_000);
+  expect([bench.run(add("inv:1", 1)), bench.run(add("inv:2", 1)), bench.get("inv:3")]).toEqual(["101", "101", "100"]);
+  settle(2);
+  expect(bench.run(add("inv:4", 1))).toBe("101");
+  // What had ended before the change stays away.
+  bench.run(list(3, { onlyUp: true, window }));
+  settle(3);
+  bench.tick(1_000);
+  bench.run(list(4, { onlyUp: true, window: null }));
+  expect(keys.map((key) => bench.run(add(key, 1)))).toEqual(["1", "1", "1", "1"]);
+});
+
+describe("a counter that may only grow", () => {
+  const onlyUp = { onlyUp: true } as const;
+  const always = { ifNone: false, ifSome: false, ifLater: false, ifEarlier: false };
+  const expiring = (): Bench => {
+    const bench = new Bench();
+    bench.run(add("inv", 100));
+    bench.run({ type: "expire", database: 0, key: bytes("inv"), expiry: { type: "in", ms: 500 }, conditions: always });
+    return bench;
+  };
+
+  test("loses the expiry from before its rule, also if no windows change", () => {
+    for (const isNamed of [true, false]) {
+      const bench = expiring();
+      bench.run(adopt(1, "inv", onlyUp));
+      if (isNamed) {
+        bench.run({ type: "enterWindows", database: 0, keys: [bytes("inv")] });
+        bench.run({ type: "settleWindows", database: null, version: 1 });
+      }
+      bench.tick(1_000);
+      expect(bench.run(add("inv", 1))).toBe("101");
+    }
+  });
+
+  test("keeps its rule until it has lost its expiry", () => {
+    const bench = expiring();
+    bench.run(adopt(1, "inv", onlyUp));
+    // The old expiry would come back.
+    expect(bench.run(adopt(2, "inv", { onlyUp: false }))).toBe("OVERLOADED");
+    expect(bench.run(adopt(2, "inv", { ...onlyUp, maximum: 200 }))).toBe("1");
+    bench.run({ type: "enterWindows", database: 0, keys: [bytes("inv")] });
+    bench.run({ type: "settleWindows", database: null, version: 2 });
+    expect(bench.run(adopt(3, "inv", { onlyUp: false }))).toBe("1");
+    bench.tick(1_000);
+    expect(bench.get("inv")).toBe("100");
+  });
+});
+
+test("a counter whose old window ends with a later one of the new rule ends with its own", () => {
+  const bench = new Bench(); // Its time is 1,000 ms.
+  bench.run(adopt(1, "", { window: every(4_000) }));
+  bench.run({ type: "settleWindows", database: null, version: 1 });
+  for (const key of ["a", "b"]) bench.run(add(key, 5));
+  bench.tick(1_500);
+  // Now the windows end at 3,000 and 4,000, and the old one at 4,000.
+  bench.run(adopt(2, "", { window: every(1_000) }));
+  bench.tick(600);
+  expect([bench.get("a"), bench.run(add("a", 1)), bench.run(add("a", 1)), bench.get("b")]).toEqual([
+    ...[null, "1", "2"],
+    null,
+  ]);
+  const amounts = [{ key: bytes("new"), delta: 1 }];
+  const hold = { type: "hold", database: 0, key: bytes("h"), lifetimeMs: 100, owner: null, upTo: false } as const;
+  expect([bench.run({ ...hold, amounts, spread: null }), bench.get("new")]).toEqual([["1"], null]);
+  expect([bench.run(settleHold("h")), bench.get("new")]).toEqual([["SETTLED", "1"], "1"]);
+});
+
+/** A node's part: it names the counters that lack a window, and then says that there are none. */
+function settling(feed: Feed): readonly Command[] {
+  const search = new WindowSearch();
+  while (feed.machine.search(search));
+  const found = search.take();
+  return [
+    ...found.map(({ database, key }): Command => ({ type: "enterWindows", database, keys: [key] })),
+    { type: "settleWindows", database: null, version: feed.machine.rules.list.version },
+  ];
+}
+
+/**
+ * A key that has ended is removed when it is named, so only then its watchers see a change (overdue.ts). The version of this removal is also
+ * that of a counter that a hold creates next. So versions are not compared.
+ */
+const reads = readsOfKeys.filter(({ type }) => type !== "versionOf");
+
+function compareButVersions(what: unknown, expected: Expected, actual: OutcomeValue): void {
+  const [wanted, seen] = withoutPositions([replyText(expected), replyText(actual)]);
+  if (wanted !== seen) compare(what, expected, actual);
+}
+
+test("replies and reads are the model's, whenever a node gives older counters their windows", () => {
+  const rule = fc.record({
+    database: fc.constant(0),
+    prefix: fc.constantFrom("", "a", "{a}").map(bytes),
+    // Some of them end together.
+    window: fc.option(fc.constantFrom(7, 10, 20, 40, 900).map(every), { nil: null, freq: 5 }),
+    onlyUp: fc.integer({ max: 3, min: 0 }).map((drawn) => drawn === 0),
+  });
+  const list: fc.Arbitrary<RuleList> = fc.record({
+    version: fc.integer({ min: 1, max: 20 }),
+    rules: fc.uniqueArray(rule, { selector: ({ prefix }) => prefix.join(), maxLength: 3 }),
+  });
+  const command = fc.oneof(
+    { weight: 12, arbitrary: tameCommand.filter((one) => !/"(adoptRules|version|versionOf)"/.test(shown(one))) },
+    { weight: 1, arbitrary: list.map((drawn): Command => ({ type: "adoptRules", database: null, list: drawn })) },
+  );
+  fc.assert(
+    fc.property(schedule(command), fc.array(fc.boolean(), { minLength: 8, maxLength: 8 }), (steps, settles) => {
+      const feed = new Feed();
+      const model = new Model(refusalRetentionMs);
+      const follow = (commands: readonly Command[], stampMs: number): void => {
+        const built = buildRecord(withPresentVersions(commands, feed.machine), { number: ++feed.number, stampMs });
+        const outcomes = feed.applyBuilt(built.record);
+        const inOrder = built.order.map((one) => one.command);
+        const expected = model.applyRecord({ lsn: feed.position, stampMs }, inOrder);
+        for (const [at, outcome] of outcomes.entries()) {
+          // Keys that have ended and that no command has named are still counted, also by the steps of a scan.
+          if (!/"(databaseSize|scan)"/.test(shown(inOrder[at])))
+            compareButVersions(inOrder[at], expected[at] as Expected, outcome);
+        }
+        for (const read of reads) compareButVersions(read, model.read(read), feed.machine.read(read));
+      };
+      for (const [at, { stampMs, commands }] of stamped(steps).entries()) {
+        follow(commands, stampMs);
+        if (settles[at] === true) follow(settling(feed), stampMs);
+      }
+      expect(feed.machine.logTimeMs).toBeGreaterThanOrEqual(epochMs - 100);
+    }),
+    runs(120),
+  );
+});
