@@ -12,7 +12,7 @@ if (!process.env["TEST_SEED"]) console.log(`TEST_SEED=${(process.env["TEST_SEED"
 
 const slow = "packages/*/test/**/*.slow.test.ts";
 const deep = "packages/*/test/**/*.deep.test.ts";
-const simulations = "packages/{client,cluster,consensus,log,simulator,state}/test/**/*.deep.test.ts";
+const simulations = "packages/{backup,client,cluster,consensus,log,shard,simulator,state}/test/**/*.deep.test.ts";
 
 /** Each of these gets a process of its own. Three replace the global timers; tracing slows every later promise down. */
 const isolated = ["packages/page/test/gather.test.ts", "packages/server/test/{open-stream,ports,traces}.test.ts"];

@@ -1,9 +1,8 @@
 /** Running replicas compare their states, and the members raise the feature level together. */
+import type { DivergenceReport } from "@quipu/shard";
+import { RecordingCaller, text } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import type { DivergenceReport } from "../src/mod.ts";
-import { text } from "./busy-machine.ts";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 const allFine = (cell: TestCell): void => {
   for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);

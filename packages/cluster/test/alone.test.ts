@@ -5,11 +5,11 @@
 import { SeededRandom } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import { stride } from "@quipu/processes/testing";
+import { RecordingCaller } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
-import { storeFront } from "../src/front/directory.ts";
+import { storeFront } from "../src/backends/service-directory.ts";
 import { CellNode, prepareAlone } from "../src/mod.ts";
 import { type FoundingHost, FoundingWorld } from "./founding-world.ts";
-import { RecordingCaller } from "./recording-caller.ts";
 
 /** Small files, because a simulated disk copies them at each power failure. */
 const wal = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, groupsMax: 16, hardStateBytesMax: 128 };

@@ -1,9 +1,9 @@
 /** The metadata store of a cell, on a log in memory. */
 import { SeededRandom } from "@quipu/core";
 import { type Loglet, memoryEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
+import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
-import { CellMetadata } from "../src/cell/metadata/cell-metadata.ts";
-import { ManualClock } from "./manual-clock.ts";
+import { CellMetadata } from "../src/metadata/cell-metadata.ts";
 
 const value = (text: string): Uint8Array => new TextEncoder().encode(text);
 

@@ -2,9 +2,9 @@
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 const allFine = (cell: TestCell): void => {
   for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);

@@ -2,9 +2,10 @@
 import { SeededRandom } from "@quipu/core";
 import { type GroupWrite, WriteAheadLog } from "@quipu/log";
 import { groupStateBytesMax } from "@quipu/protocol";
+import { putLogStart } from "@quipu/shard";
+import { TestCell, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { cellWalDirectory, putLogStart } from "../src/mod.ts";
-import { TestCell, type TestHost } from "./test-cell.ts";
+import { cellWalDirectory } from "../src/mod.ts";
 
 const limits = {
   segmentBytes: 256 * 1024,

@@ -1,8 +1,8 @@
 /** Logs in an external service or on one node only: what happens to the cell if something is wrong with them. */
 import { QuipuError } from "@quipu/core";
 import { type LogletEngine, memoryEngine } from "@quipu/log";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { TestCell } from "./test-cell.ts";
 
 const isAside = (cell: TestCell, number: number): boolean =>
   cell

@@ -1,10 +1,10 @@
 /** Nodes that leave a cell for good: nothing depends on them any more when their departure is reported as done. */
 import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
+import { PlacedCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { place } from "../src/cell/placement.ts";
 import { Departures, MemberChanges, ShardMoves } from "../src/mod.ts";
-import { PlacedCell } from "./placed-cell.ts";
+import { place } from "../src/placement/placement.ts";
 
 interface Operator {
   readonly departures: Departures;

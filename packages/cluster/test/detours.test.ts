@@ -1,8 +1,8 @@
 /**
  * Some nodes cannot reach each other, but others reach both: every node must continue to serve as if the network were intact.
  */
+import { TestCell } from "@quipu/simulator/testing";
 import { afterEach, expect, test } from "vitest";
-import { TestCell } from "./test-cell.ts";
 
 /** Time for an election, and for repeating lost messages. */
 const serviceMsMax = 2_000;

@@ -2,17 +2,11 @@
 import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
+import { type EventReader, KeyEvents, parsePositions, type WatchedShards } from "@quipu/shard";
+import { PlacedCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { requestSplit } from "../src/cell/shard-splits.ts";
-import {
-  type CellNode,
-  type EventReader,
-  KeyEvents,
-  parsePositions,
-  watchedShards,
-  type WatchedShards,
-} from "../src/mod.ts";
-import { PlacedCell } from "./placed-cell.ts";
+import { requestSplit } from "../src/admin/shard-splits.ts";
+import { type CellNode, watchedShards } from "../src/mod.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 

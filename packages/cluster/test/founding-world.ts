@@ -3,10 +3,10 @@
  * and delays messages.
  */
 import { type Clock, type Random, SeededRandom } from "@quipu/core";
+import type { FoundingMutation } from "@quipu/shard";
+import { ManualClock } from "@quipu/shard/testing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { type CellMembership, type FoundingLink, FoundingResponder, prepareCell } from "../src/mod.ts";
-import type { FoundingMutation } from "../src/mutation.ts";
-import { ManualClock } from "./manual-clock.ts";
 
 const complete = (action: () => void): void => queueMicrotask(action);
 

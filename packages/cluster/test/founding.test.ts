@@ -1,7 +1,7 @@
 /** Founding and joining: seeded combinations of crashes, lost disks and a bad network; and the messages for operators. */
+import type { FoundingMutation } from "@quipu/shard";
 import { describe, expect, test } from "vitest";
-import type { FoundingMutation } from "../src/mutation.ts";
-import { parseFoundingMessage } from "../src/cell/founding/messages.ts";
+import { parseFoundingMessage } from "../src/metadata/founding-messages.ts";
 import { FoundingWorld } from "./founding-world.ts";
 
 const three = ["n1", "n2", "n3"];

@@ -1,10 +1,11 @@
 /** Nodes in front of a model service, in real turns of the event loop: time goes on only by timers, one after another. */
 import { type Clock, type Int64, type QuipuError, SeededRandom } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/state";
 import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
+import type { Caller } from "@quipu/shard";
+import { text } from "@quipu/shard/testing";
 import { ModelCluster, SimulatedKeyValueStore } from "@quipu/simulator";
-import { type Caller, CellNode, type CellNodeSettings } from "../src/mod.ts";
-import { text } from "./busy-machine.ts";
+import type { OutcomeValue } from "@quipu/state";
+import { CellNode, type CellNodeSettings } from "../src/mod.ts";
 
 export class TimerClock implements Clock {
   #nowMs = 1_000;

@@ -1,7 +1,7 @@
 /** The number below which a node must not create groups again. */
 import { type MetadataStore, memoryMetadataStore } from "@quipu/log";
 import { expect, test } from "vitest";
-import { GroupFloors } from "../src/cell/group-numbers.ts";
+import { GroupFloors } from "../src/metadata/group-numbers.ts";
 
 test("simultaneous increases are all durable when they resolve, in any order", async () => {
   const inner = memoryMetadataStore();

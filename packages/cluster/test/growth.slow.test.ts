@@ -1,8 +1,8 @@
 /**
  * A single server grows into a cell. Nothing may be lost or counted twice if the power of the first node fails at any moment.
  */
+import { TestCell } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { TestCell } from "./test-cell.ts";
 
 const isServing = (cell: TestCell, number: number): boolean => cell.host(number).node?.isServing === true;
 const allServe = (cell: TestCell): boolean => cell.hosts.every(({ number }) => isServing(cell, number));

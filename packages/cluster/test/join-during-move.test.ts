@@ -1,8 +1,8 @@
 /** A node that joins waits for the data of every shard. A shard that is placed elsewhere meanwhile must not hold it up for ever. */
 import { decodePeerFrame } from "@quipu/protocol";
+import { TestCell } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { place } from "../src/cell/placement.ts";
-import { TestCell } from "./test-cell.ts";
+import { place } from "../src/placement/placement.ts";
 
 /** Groups of shard 1 have the numbers from here on. */
 const firstGroup = 2 ** 21;

@@ -3,6 +3,7 @@
  * fails at any moment. Each gets one number, and the roster has no node too many.
  */
 import { SeededRandom } from "@quipu/core";
+import { ManualClock } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
 import {
   FoundingResponder,
@@ -14,7 +15,6 @@ import {
   readKnownDirectory,
 } from "../src/mod.ts";
 import { FoundingHost } from "./founding-world.ts";
-import { ManualClock } from "./manual-clock.ts";
 
 type Handler = (from: string, message: unknown) => void;
 

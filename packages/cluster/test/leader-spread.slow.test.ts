@@ -1,8 +1,8 @@
 /** Which node leads which shard, and which node takes over. */
 import { memberOf } from "@quipu/consensus";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { preferenceOf } from "../src/cell/leader-spread.ts";
-import { TestCell } from "./test-cell.ts";
+import { preferenceOf } from "../src/controllers/leader-spread.ts";
 
 const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
 

@@ -1,6 +1,6 @@
 /** Counts the messages of an idle cell of many real nodes in memory, by type. */
 import { decodePeerFrame } from "@quipu/protocol";
-import { TestCell } from "./test-cell.ts";
+import { TestCell } from "@quipu/simulator/testing";
 
 export interface IdleTraffic {
   readonly nodes: number;

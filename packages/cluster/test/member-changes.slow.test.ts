@@ -2,9 +2,9 @@
 import { nodeOf } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { shardsMax } from "@quipu/routing";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { MemberChanges } from "../src/mod.ts";
-import { TestCell } from "./test-cell.ts";
 
 /** Runs the change on the leader of the cell. */
 function changesOf(cell: TestCell): MemberChanges {

@@ -1,7 +1,7 @@
 /** The errors that clients get while a cell has no majority: NOQUORUM, and whether the change may have been made. */
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 const key = new TextEncoder().encode("key");
 const add = { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 } as const;

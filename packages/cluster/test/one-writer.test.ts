@@ -3,9 +3,9 @@ import { memberId, type MemberId } from "@quipu/consensus";
 import { lsn, SeededRandom } from "@quipu/core";
 import { type Loglet, memoryEngine, type PeerHub } from "@quipu/log";
 import type { PeerMessage } from "@quipu/protocol";
+import { ManualClock } from "@quipu/shard/testing";
 import { beforeEach, describe, expect, test } from "vitest";
-import { OneWriter } from "../src/cell/one-writer.ts";
-import { ManualClock } from "./manual-clock.ts";
+import { OneWriter } from "../src/logs/one-writer.ts";
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
 

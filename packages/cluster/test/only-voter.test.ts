@@ -1,9 +1,9 @@
 /** If only one node of a cell has the data, its damaged log is not moved aside. */
 import { memberId } from "@quipu/consensus";
 import { fileMetadataStore } from "@quipu/log";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { mayRefetch } from "../src/mod.ts";
-import { TestCell } from "./test-cell.ts";
 
 function damageLog(cell: TestCell, number: number): void {
   const { disk } = cell.host(number);

@@ -1,7 +1,7 @@
 /** A known bug of other implementations: maintenance that a crash interrupted. Here it is the installation of a snapshot. */
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { addMany, allFine, Power, settings, startAgain, storedPosition, trimAll } from "./power-failures.ts";
-import { TestCell } from "./test-cell.ts";
 
 describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or went back", () => {
   test.each(["all", "none"] as const)(

@@ -3,12 +3,11 @@
  * clocks, expired sessions, members that stay behind.
  */
 import { type Clock, SeededRandom } from "@quipu/core";
+import { RecordingCaller, text } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import type { CellMutations } from "../src/mod.ts";
-import { text } from "./busy-machine.ts";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 const hourMs = 3_600_000;
 

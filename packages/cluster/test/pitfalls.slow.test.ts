@@ -5,10 +5,10 @@
  */
 import type { QuipuError } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import type { CellNodeOptions } from "../src/mod.ts";
 import { addMany, allFine, Power, settings, startAgain, storedPosition } from "./power-failures.ts";
-import { TestCell } from "./test-cell.ts";
 
 /** State hashes at each position, of all nodes and all their runs. */
 class HashLedger {

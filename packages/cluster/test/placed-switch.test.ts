@@ -1,7 +1,7 @@
 /** The log of a shard that is on some nodes only moves to other engines, also if a node without a replica is asked. */
 import { memoryEngine } from "@quipu/log";
+import { PlacedCell } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { PlacedCell } from "./placed-cell.ts";
 
 test("any node begins a switch, and one with a replica completes it", async () => {
   const cell = new PlacedCell(4, { engines: { service: memoryEngine() } });

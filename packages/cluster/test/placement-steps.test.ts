@@ -2,10 +2,17 @@
 import fc from "fast-check";
 import type { MemberId } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import { drainPlan } from "../src/cell/drain-plan.ts";
-import { nextFounders } from "../src/cell/placed-members.ts";
-import { nextPlacement } from "../src/cell/placement-keeper.ts";
-import { decodePlacement, drain, encodePlacement, isMoving, type Placement, place } from "../src/cell/placement.ts";
+import { nextPlacement } from "../src/controllers/placement-keeper.ts";
+import { nextFounders } from "../src/logs/placed-members.ts";
+import { drainPlan } from "../src/placement/drain-plan.ts";
+import {
+  decodePlacement,
+  drain,
+  encodePlacement,
+  isMoving,
+  place,
+  type Placement,
+} from "../src/placement/placement.ts";
 
 const request = { cellNodes: [1, 2, 3], reason: "a test", nowMs: 7 };
 const nodes = fc.uniqueArray(fc.integer({ min: 1, max: 1_023 }), { minLength: 1, maxLength: 7 });

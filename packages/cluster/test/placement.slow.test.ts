@@ -1,7 +1,7 @@
 /** Replicas on some nodes of a cell, which move while clients write. */
+import { PlacedCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { isMoving } from "../src/cell/placement.ts";
-import { PlacedCell } from "./placed-cell.ts";
+import { isMoving } from "../src/placement/placement.ts";
 
 describe.each(["raft", "multi-paxos"])("on %s", (initialEngine) => {
   test("a shard moves to other nodes and back, and nothing of it stays behind", async () => {

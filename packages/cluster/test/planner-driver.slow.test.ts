@@ -1,10 +1,10 @@
 /** The planner at work in a cell of real nodes: each node would carry its steps out, and the one that leads the cell does. */
 import { SeededRandom } from "@quipu/core";
+import { PlacedCell } from "@quipu/simulator/testing";
 import { afterEach, describe, expect, test } from "vitest";
-import { PlannerDriver, type SeenCell } from "../src/cell/planner-driver.ts";
+import { PlannerDriver, type SeenCell } from "../src/controllers/planner-driver.ts";
 import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
 import type { PlannerStep } from "../src/planner/steps.ts";
-import { PlacedCell } from "./placed-cell.ts";
 
 const lostMs = 20_000;
 

@@ -1,10 +1,10 @@
 /** What the tests of power failures share: a cell whose logs are trimmed at once, and a node whose power fails when the test says so. */
 import type { Clock, KeyValueBatch, KeyValueStore } from "@quipu/core";
-import { CounterMachine } from "@quipu/state";
 import type { ConsensusGroup } from "@quipu/log";
+import { loadMachine } from "@quipu/shard";
+import type { TestCell, TestHost } from "@quipu/simulator/testing";
+import { CounterMachine } from "@quipu/state";
 import { expect } from "vitest";
-import { loadMachine } from "../src/mod.ts";
-import type { TestCell, TestHost } from "./test-cell.ts";
 
 /** The log keeps nothing for followers that lag, snapshots have many chunks, and checkpoints happen when the test says so. */
 export const settings = {

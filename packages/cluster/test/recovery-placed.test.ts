@@ -1,9 +1,8 @@
 /** A majority is lost for good in a cell whose shards are on some nodes only: no remaining node has them all, but two together do. */
 import { SeededRandom } from "@quipu/core";
+import { PlacedCell, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { recoverCell, type RecoveryReport } from "../src/mod.ts";
-import { PlacedCell } from "./placed-cell.ts";
-import type { TestHost } from "./test-cell.ts";
 
 const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
 

@@ -7,11 +7,11 @@ import { SeededRandom } from "@quipu/core";
 import { fileMetadataStore, memoryEngine } from "@quipu/log";
 import { isFullEffort, stride } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
+import { RecordingCaller } from "@quipu/shard/testing";
 import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { type CellNode, type LeftShard, prepareCell, recoverCell, type RecoveryReport } from "../src/mod.ts";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

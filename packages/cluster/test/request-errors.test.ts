@@ -1,10 +1,11 @@
 /** An exception before the log, or after it, ends only the request that caused it. */
 import { SeededRandom } from "@quipu/core";
+import type { CounterDoor, DoorRequest } from "@quipu/shard";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import type { Command, ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
-import { CellDoor, type CounterDoor, type DoorRequest } from "../src/mod.ts";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
+import { CellDoor } from "../src/mod.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string) => ({ type: "add", database: 0, key: bytes(key), delta: 1 }) as const;

@@ -2,8 +2,8 @@
 import { nodeOf } from "@quipu/consensus";
 import { memoryEngine } from "@quipu/log";
 import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { TestCell } from "./test-cell.ts";
 
 interface Image {
   readonly disk: SimulatedDisk;

@@ -2,9 +2,9 @@
 import { nodeOf } from "@quipu/consensus";
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 const shardCount = 4;
 /** Segments have space for two groups of each shard, and a snapshot has many chunks. */

@@ -1,14 +1,15 @@
 /** Shards of a cell are split while clients write. */
 import { lsn, SeededRandom } from "@quipu/core";
-import type { CounterMachine } from "@quipu/state";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
+import type { CounterDoor } from "@quipu/shard";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { PlacedCell } from "@quipu/simulator/testing";
+import type { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import type { NodeShards } from "../src/cell/node-shards.ts";
-import { requestSplit } from "../src/cell/shard-splits.ts";
-import { CellDoor, type CounterDoor, recoverCell, type RecoveryReport } from "../src/mod.ts";
-import { PlacedCell } from "./placed-cell.ts";
-import { RecordingCaller } from "./recording-caller.ts";
+import { requestSplit } from "../src/admin/shard-splits.ts";
+import { CellDoor, recoverCell, type RecoveryReport } from "../src/mod.ts";
+import type { NodeShards } from "../src/shards/node-shards.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 

@@ -1,7 +1,7 @@
 /** A graceful stop ends within seconds, whatever the other nodes do, also if no node answers. */
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
 
 /** Requests in progress have 5 s; the rest is for this node's own disk. */
 const stopMsMax = 7_000;

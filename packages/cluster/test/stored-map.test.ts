@@ -1,6 +1,6 @@
 import { ShardMap, SlotSet } from "@quipu/routing";
 import { expect, test } from "vitest";
-import { fromStoredMap, type StoredMap, toStoredMap } from "../src/cell/stored-map.ts";
+import { fromStoredMap, type StoredMap, toStoredMap } from "../src/metadata/stored-map.ts";
 
 test("a map comes back from its bytes with its epochs, its announced splits and the next number", () => {
   const founded = ShardMap.even(3);

@@ -1,11 +1,11 @@
 /** Clocks that stay wrong on some nodes of a cell: log time follows most of the voters, and runs at the normal speed. */
 import { foundingConfiguration, type MemberId, memberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
+import { LogClock } from "@quipu/shard";
+import { ManualClock } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { WallClocks } from "../src/cell/wall-clocks.ts";
-import { LogClock } from "../src/mod.ts";
-import { ManualClock } from "./manual-clock.ts";
-import { TestCell } from "./test-cell.ts";
+import { WallClocks } from "../src/controllers/wall-clocks.ts";
 
 const secondMs = 1_000;
 const minuteMs = 60 * secondMs;

@@ -1,10 +1,11 @@
 /** After another cell has taken over, clients change nothing here, on whatever way. */
 import { QuipuError, SeededRandom } from "@quipu/core";
+import { WriteGate } from "@quipu/shard";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
 import { type Command, type Operation, systemDatabase } from "@quipu/state";
 import { expect, test } from "vitest";
-import { CellDoor, WriteGate } from "../src/mod.ts";
-import { RecordingCaller } from "./recording-caller.ts";
-import { TestCell } from "./test-cell.ts";
+import { CellDoor } from "../src/mod.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string, database = 0): Operation => ({ type: "add", database, key: bytes(key), delta: 1 });

@@ -1,10 +1,10 @@
 /**
  * What a core needs to start, the door that refuses requests until it is ready, and a promise for the code that opens the node.
  */
-import { type CounterDoor, type ReplicaLimits, ShardDoor, type WriteGate, type WriteTimes } from "@quipu/cluster";
 import { lsn, QuipuError } from "@quipu/core";
-import { CounterMachine } from "@quipu/state";
 import type { TornTail } from "@quipu/log";
+import { type CounterDoor, type ReplicaLimits, ShardDoor, type WriteGate, type WriteTimes } from "@quipu/shard";
+import { CounterMachine } from "@quipu/state";
 import { formatCount } from "./cli/terminal/table.ts";
 import type { Closers } from "./closers.ts";
 import type { Configuration } from "./config/settings.ts";

@@ -11,6 +11,7 @@
  *     restoring  there while `quipu restore` fills the directory
  *     lock       describes the process that uses the directory, for error messages; not a lock itself
  */
+import path from "node:path";
 import {
   closeSync,
   existsSync,
@@ -25,10 +26,10 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import path from "node:path";
-import { hasStateHash, loadFront, mayRefetch } from "@quipu/cluster";
+import { loadFront, mayRefetch } from "@quipu/cluster";
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
+import { hasStateHash } from "@quipu/shard";
 import { fileProblem } from "./file-problem.ts";
 import type { Log } from "./log.ts";
 import { undefinedIfMissing } from "./ports/known-files.ts";

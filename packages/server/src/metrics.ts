@@ -2,8 +2,8 @@
  * Metrics for Prometheus. Names contain the unit. No label grows with the number of keys, clients or paths, because each
  * value of a label creates a new time series. Most metrics are read when Prometheus asks for them, and cost nothing in between.
  */
-import { WriteTimes } from "@quipu/cluster";
 import { DurationHistogram, type ErrorCode } from "@quipu/core";
+import { WriteTimes } from "@quipu/shard";
 import { Counter, Histogram, Registry, collectDefaultMetrics } from "prom-client";
 import { type ArchiveFigures, archiveMetrics } from "./metrics/archive-metrics.ts";
 import { cellMetrics } from "./metrics/cell-metrics.ts";

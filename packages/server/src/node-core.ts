@@ -1,5 +1,6 @@
 /** What stands below the doors: the engine room of a node. */
-import type { CounterDoor, NodeBackupSource, WatchedShards } from "@quipu/cluster";
+import type { NodeBackupSource } from "@quipu/backup";
+import type { CounterDoor, WatchedShards } from "@quipu/shard";
 import type { CellAnswer, CellRequest } from "./cell/cell-requests.ts";
 import type { OpenTransactions } from "./cell/transaction-requests.ts";
 import type { NodeEndpoints, NodeStatus } from "./node-status.ts";

@@ -1,21 +1,21 @@
 /** A node: a core and its ports for clients. Opens the lower layers first, and closes them last. */
-import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/cluster";
 import { DiskError, QuipuError } from "@quipu/core";
+import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
 import { Archive } from "./backup/archive-logs.ts";
 import { openCellCore } from "./cell/cell-core.ts";
 import { possibleClients, shareClients, type SharedClients } from "./clients/shared-clients.ts";
 import { Closers } from "./closers.ts";
 import { isLoopback } from "./config/loopback.ts";
-import { DirectoryWatch } from "./directory-watch.ts";
 import type { Configuration } from "./config/settings.ts";
+import { type CoreOptions, gatherMsMax } from "./core-start.ts";
+import { DirectoryWatch } from "./directory-watch.ts";
 import { HeldPort } from "./http/held-port.ts";
 import type { HttpDoorOptions } from "./http/http-door.ts";
 import type { Log } from "./log.ts";
+import { Metrics } from "./metrics.ts";
 import type { ClientFigures } from "./metrics/client-metrics.ts";
 import { DiskUsage } from "./metrics/disk-usage.ts";
-import { Metrics } from "./metrics.ts";
-import { type CoreOptions, gatherMsMax } from "./core-start.ts";
 import type { NodeCore } from "./node-core.ts";
 import type { ListenAddress, NodeEndpoints, NodeStatus } from "./node-status.ts";
 import { CryptoRandom } from "./ports/crypto-random.ts";

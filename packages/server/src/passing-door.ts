@@ -1,4 +1,5 @@
 /** A door that passes everything on to another one. Doors that change requests extend it. */
+import type { Lsn } from "@quipu/core";
 import {
   type Caller,
   type CounterDoor,
@@ -10,8 +11,7 @@ import {
   type ShardSearch,
   type ShardSummary,
   summariesOf,
-} from "@quipu/cluster";
-import type { Lsn } from "@quipu/core";
+} from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 
 export class PassingDoor implements CounterDoor {

@@ -1,6 +1,6 @@
 /** Submits a request and returns a promise of its outcome and log position. */
 import { type Int64, type Lsn, QuipuError } from "@quipu/core";
-import type { Caller, CounterDoor } from "@quipu/cluster";
+import type { Caller, CounterDoor } from "@quipu/shard";
 import type { Command, OutcomeValue, ReadOperation } from "@quipu/state";
 
 export interface Answer {

@@ -1,7 +1,7 @@
 /** The two RESP ports of a node: one for all clients, and one for Redis Cluster clients. */
-import type { CounterDoor, KeyEvents } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
+import type { CounterDoor, KeyEvents } from "@quipu/shard";
 import type { SharedClients } from "./clients/shared-clients.ts";
 import type { Configuration } from "./config/settings.ts";
 import type { HistoryReader } from "./history/history-reader.ts";

@@ -1,7 +1,7 @@
 /** The part of a node's status that describes one shard. */
-import type { Checkpointer, Replica } from "@quipu/cluster";
-import type { CounterMachine } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
+import type { Checkpointer, Replica } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
 import type { ChainLink, ShardStatus } from "./node-status.ts";
 
 export interface ShardParts {

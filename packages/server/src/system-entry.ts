@@ -2,8 +2,8 @@
  * A document of the cell itself (which nodes it has, which users), as one entry of the replicated state, in the system database.
  * Changes use compare-and-set on its version. Like all other state, it is in snapshots and checkpoints, and on every node.
  */
-import type { CounterDoor } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import {
   type CounterMachine,
   type KeyName,

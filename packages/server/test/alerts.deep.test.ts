@@ -2,12 +2,12 @@
  * The alerts of deploy/prometheus, on a real Prometheus that watches real servers: each fault raises its alert. Only the times are
  * shorter than in the file.
  */
+import path from "node:path";
 import { execFileSync, spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
-import path from "node:path";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { type Alert, Prometheus, prometheusMissing } from "@quipu/processes";
-import { loadMachine } from "@quipu/cluster";
+import { loadMachine } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
 import { ChaosCell, ChildServer, type LocalNode, NodeClock, RawConnection } from "quipudb/testing";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";

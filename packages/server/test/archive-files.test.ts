@@ -1,7 +1,7 @@
 /** What a restore takes of an archive: pieces that overlap, gaps, and the moment up to which all shards are complete. */
-import { randomBytes } from "node:crypto";
 import path from "node:path";
-import { type ArchiveReach, type BackupDescription, ChunkBuilder, recordsOf, type StoredBackup } from "@quipu/cluster";
+import { randomBytes } from "node:crypto";
+import { type ArchiveReach, type BackupDescription, ChunkBuilder, recordsOf, type StoredBackup } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { isFullEffort } from "@quipu/processes/testing";

@@ -1,5 +1,5 @@
 /** `quipu backup create` while a shard is split. */
-import type { BackupSource } from "@quipu/cluster";
+import type { BackupSource } from "@quipu/backup";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";

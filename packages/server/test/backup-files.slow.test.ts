@@ -1,9 +1,9 @@
 /** The files of backups: every damage is found and named, and encrypted ones need their key. */
+import path from "node:path";
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import path from "node:path";
-import type { BackupDescription } from "@quipu/cluster";
+import type { BackupDescription } from "@quipu/backup";
 import type { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { describe, expect, test } from "vitest";

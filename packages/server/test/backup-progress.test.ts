@@ -1,6 +1,6 @@
 /** The commands for backups show how many percent are done: as a bar on a terminal, as lines in a log. */
 import path from "node:path";
-import { type BackupSource, ChunkBuilder, createBackup } from "@quipu/cluster";
+import { type BackupSource, ChunkBuilder, createBackup } from "@quipu/backup";
 import { expect, test, vi } from "vitest";
 import { CreateProgress } from "../src/cli/backup-progress.ts";
 import { runVerify } from "../src/cli/run-backup.ts";

@@ -1,6 +1,6 @@
 /** Backup over HTTP and restore, of a node in this process; what the commands add is in backup.deep.test.ts. */
 import path from "node:path";
-import { createBackup, restoreBackup, type RestoreReport } from "@quipu/cluster";
+import { createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";

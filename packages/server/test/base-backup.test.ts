@@ -1,7 +1,7 @@
 /** When a server with --archive makes a backup by itself, and that no failure of the place ends it. */
-import { rmSync } from "node:fs";
 import path from "node:path";
-import { type BackupSource, ChunkBuilder } from "@quipu/cluster";
+import { rmSync } from "node:fs";
+import { type BackupSource, ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { expect, onTestFinished, test, vi } from "vitest";

@@ -1,5 +1,5 @@
 /** The real replica with some members replaced, also getters. */
-import type { ReplicaDoor } from "@quipu/cluster";
+import type { ReplicaDoor } from "@quipu/shard";
 
 export function changedReplica(replica: ReplicaDoor, changes: Partial<ReplicaDoor>): ReplicaDoor {
   return new Proxy(replica, {

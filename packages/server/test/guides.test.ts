@@ -1,8 +1,8 @@
 /** The conversations in docs/guides happen as they are written, also for a user with prefixes on several shards. Times differ, but have the same form. */
-import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import type { CounterDoor } from "@quipu/cluster";
+import { readdirSync, readFileSync } from "node:fs";
 import { type ReplyValue, ReplyError, RespReplyParser } from "@quipu/protocol";
+import type { CounterDoor } from "@quipu/shard";
 import { stop, transform } from "esbuild";
 import { type Client, connect } from "quipudb-client";
 import { afterAll, describe, expect, test } from "vitest";

@@ -1,10 +1,10 @@
 /**
  * The real replica on the memory engine. A test can hold back appends and tails, and so decides what is pending at any time.
  */
-import { Replica, type ReplicaLimits } from "@quipu/cluster";
 import { type Clock, lsn } from "@quipu/core";
-import { CounterMachine } from "@quipu/state";
 import { memoryEngine, type VirtualLog } from "@quipu/log";
+import { Replica, type ReplicaLimits } from "@quipu/shard";
+import { CounterMachine } from "@quipu/state";
 import { NodeClock } from "../src/ports/node-clock.ts";
 
 class Gate {

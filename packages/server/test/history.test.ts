@@ -1,9 +1,9 @@
 /** Histories from backups and archived logs: where they begin, gaps, splits, other cells. */
 import path from "node:path";
-import type { BackupDescription, FoundHistory } from "@quipu/cluster";
+import type { BackupDescription, FoundHistory } from "@quipu/backup";
 import { ByteWriter, lsn } from "@quipu/core";
-import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/state";
 import { keySlot, SlotSet, slotCount } from "@quipu/routing";
+import { type Command, CounterMachine, fieldName, RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";

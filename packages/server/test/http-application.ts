@@ -1,13 +1,13 @@
 /** The HTTP server for tests, without a port: requests are injected. */
-import type { CounterDoor } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { Users } from "../src/users/users.ts";
+import type { CounterDoor } from "@quipu/shard";
 import type { HttpApplication } from "../src/http/application.ts";
 import { createHttpApplication } from "../src/http/http-door.ts";
 import { silentLog } from "../src/log.ts";
 import { Metrics } from "../src/metrics.ts";
 import type { NodeStatus } from "../src/node-status.ts";
 import type { RespDoor } from "../src/resp/door.ts";
+import { Users } from "../src/users/users.ts";
 
 export interface HttpReply {
   readonly status: number;

@@ -1,6 +1,6 @@
 /** An exception in an HTTP request ends it with status 500 and the right outcome. */
-import type { CounterDoor } from "@quipu/cluster";
 import { InternalError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import { expect, test } from "vitest";
 import { testApplication } from "./http-application.ts";
 

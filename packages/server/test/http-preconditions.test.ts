@@ -1,5 +1,5 @@
 /** If-Match and If-None-Match, also as modified by proxies; and content types of requests without a body. */
-import type { Replica } from "@quipu/cluster";
+import type { Replica } from "@quipu/shard";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { type HttpReply, testApplication, type TestApplication } from "./http-application.ts";
 import { memoryReplica } from "./memory-replica.ts";

@@ -1,17 +1,17 @@
 /** The HTTP server on a real state machine: injected requests, and some through a real socket. */
-import { QuipuError } from "@quipu/core";
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
-import type { ListedTransaction, Replica } from "@quipu/cluster";
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { Users } from "../src/users/users.ts";
+import { QuipuError } from "@quipu/core";
+import type { ListedTransaction, Replica } from "@quipu/shard";
 import type { LightMyRequestResponse } from "fastify";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
 import { HeldPort } from "../src/http/held-port.ts";
 import { createHttpApplication, type HttpDoorOptions, startHttpDoor } from "../src/http/http-door.ts";
 import { silentLog } from "../src/log.ts";
 import { Metrics } from "../src/metrics.ts";
 import type { NodeStatus } from "../src/node-status.ts";
+import { Users } from "../src/users/users.ts";
 import { memoryReplica } from "./memory-replica.ts";
 import { knownUsers } from "./resp-door.ts";
 

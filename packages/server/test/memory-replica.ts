@@ -1,8 +1,8 @@
 /** A replica on the memory engine, with the real state machine and without a disk. */
-import { Replica } from "@quipu/cluster";
 import { type Clock, lsn } from "@quipu/core";
-import { CounterMachine } from "@quipu/state";
 import { memoryEngine, type VirtualLog } from "@quipu/log";
+import { Replica } from "@quipu/shard";
+import { CounterMachine } from "@quipu/state";
 import { NodeClock } from "../src/ports/node-clock.ts";
 
 export async function memoryReplica(clock: Clock = new NodeClock()): Promise<Replica> {

@@ -1,6 +1,6 @@
 /** What `quipu status`, `/readyz` and `/metrics` report about a cell that lost nodes: a sentence, a code, an exit code. */
+import type { Replica } from "@quipu/shard";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import type { Replica } from "@quipu/cluster";
 import { runCommandLine } from "../src/cli/command-line.ts";
 import { Metrics } from "../src/metrics.ts";
 import { healthOf } from "../src/node-health.ts";

@@ -1,5 +1,5 @@
 /** What a node remembers for its page: curves in bounded memory, and events. */
-import { type Replica, type WatchedShards, WriteTimes } from "@quipu/cluster";
+import { type Replica, type WatchedShards, WriteTimes } from "@quipu/shard";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";

@@ -1,10 +1,10 @@
 /** What the page costs the node, and that it shows nothing old. */
-import { WriteTimes } from "@quipu/cluster";
-import type { CounterMachine, Operation } from "@quipu/state";
 import { cellEngines, type Overview } from "@quipu/page";
+import { WriteTimes } from "@quipu/shard";
+import type { CounterMachine, Operation } from "@quipu/state";
 import { expect, test, vi } from "vitest";
-import { engineNames } from "../src/engines/engine-names.ts";
 import type { OpenTransactions } from "../src/cell/transaction-requests.ts";
+import { engineNames } from "../src/engines/engine-names.ts";
 import type { NodeStatus } from "../src/node-status.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";
 import { submit } from "../src/promise-caller.ts";

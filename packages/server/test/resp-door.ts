@@ -1,12 +1,12 @@
 /** Opens RESP ports for tests, and closes them with everything that they opened. */
-import { type CounterDoor, KeyEvents, type ReplicaDoor } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { ShardMap } from "@quipu/routing";
+import { type CounterDoor, KeyEvents, type ReplicaDoor } from "@quipu/shard";
 import { onTestFinished } from "vitest";
-import { Users } from "../src/users/users.ts";
 import { silentLog } from "../src/log.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { type RespDoor, type RespDoorOptions, startRespDoor } from "../src/resp/door.ts";
+import { Users } from "../src/users/users.ts";
 import { heldReplica, type HeldReplica } from "./held-replica.ts";
 import { RawClient } from "./resp-client.ts";
 

@@ -1,5 +1,5 @@
 /** An exception in a RESP connection ends that connection, is counted, and disturbs no other client. */
-import type { Caller, ReplicaDoor } from "@quipu/cluster";
+import type { Caller, ReplicaDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { expect, test } from "vitest";
 import { openTestDoor } from "./resp-door.ts";

@@ -1,5 +1,5 @@
 /** Everything is bounded (P9): slow readers, half-open clients, malformed input, queues, keys, an overloaded replica. */
-import type { ReplicaDoor } from "@quipu/cluster";
+import type { ReplicaDoor } from "@quipu/shard";
 import { describe, expect, test } from "vitest";
 import { ClientSlots } from "../src/clients/client-slots.ts";
 import { changedReplica } from "./changed-replica.ts";

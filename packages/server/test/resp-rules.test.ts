@@ -1,11 +1,11 @@
 /** `Q.RULE` over the Redis protocol, on one shard and on several. */
-import type { CounterDoor } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { submit } from "../src/promise-caller.ts";
 import { silentLog } from "../src/log.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";
+import { submit } from "../src/promise-caller.ts";
 import { startRespDoor } from "../src/resp/door.ts";
 import { keepRules } from "../src/rules/keep-rules.ts";
 import { memoryReplica } from "./memory-replica.ts";

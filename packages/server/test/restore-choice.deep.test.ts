@@ -1,7 +1,7 @@
 /** Restores from places in which something is missing or damaged: nothing is given up silently, and everything before the damage can be restored. */
-import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { createBackup } from "@quipu/cluster";
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createBackup } from "@quipu/backup";
 import { connect } from "quipudb-client";
 import { beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";

@@ -1,6 +1,6 @@
 /** What a restore takes if a place has several backups, also of several cells or with wrong dates. */
 import path from "node:path";
-import { ChunkBuilder } from "@quipu/cluster";
+import { ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";

@@ -1,6 +1,6 @@
 /** A node reads from the archive up to when its cell can be restored, whichever node has archived it. */
 import path from "node:path";
-import { ChunkBuilder } from "@quipu/cluster";
+import { ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";

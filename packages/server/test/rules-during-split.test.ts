@@ -1,8 +1,8 @@
 /** A rule is set while the shard is split: counters that leave it before they are searched are found too. */
-import { Coordinator, type DoorRequest, Router, type ShardSet } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
-import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
 import { ShardMap, SlotSet } from "@quipu/routing";
+import { Coordinator, type DoorRequest, Router, type ShardSet } from "@quipu/shard";
+import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
 import { expect, onTestFinished, test } from "vitest";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { readNow, submit } from "../src/promise-caller.ts";

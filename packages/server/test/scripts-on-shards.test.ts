@@ -1,6 +1,6 @@
 /** EVALSHA and SCRIPT give the same replies on one shard and on several. */
 import { createHash } from "node:crypto";
-import type { Caller, CounterDoor, DoorRequest } from "@quipu/cluster";
+import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
 import { describe, expect, test } from "vitest";
 import { PassingDoor } from "../src/passing-door.ts";
 import type { RawClient } from "./resp-client.ts";

@@ -1,9 +1,9 @@
 /** Which addresses the engines etcd and zookeeper use, and what callers see if no server answers. */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { defaultReplicaLimits } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
 import { externalEngineSettings } from "@quipu/log";
+import { defaultReplicaLimits } from "@quipu/shard";
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { EngineName } from "../src/engines/engine-names.ts";
 import { ServiceEngines } from "../src/engines/service-engines.ts";

@@ -1,8 +1,8 @@
 /** The replicas of a cell with several shards, in memory, behind one router. */
-import { Coordinator, KeyEvents, type Replica, Router, type ShardSet, type TransactionRunner } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
-import { type CommitProtocol, featureLevelMax } from "@quipu/state";
 import { ShardMap } from "@quipu/routing";
+import { Coordinator, KeyEvents, type Replica, Router, type ShardSet, type TransactionRunner } from "@quipu/shard";
+import { type CommitProtocol, featureLevelMax } from "@quipu/state";
 import { NodeClock } from "../src/ports/node-clock.ts";
 import { memoryReplica } from "./memory-replica.ts";
 

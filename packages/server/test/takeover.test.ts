@@ -1,6 +1,6 @@
 /** When a replica takes the first cell for lost, and what it keeps of its files if a renewal fails. */
 import path from "node:path";
-import type { BackupSource } from "@quipu/cluster";
+import type { BackupSource } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import { expect, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";

@@ -1,9 +1,9 @@
 /** Transactions over several counters: Q.TRANSACTION, the SDK and its retries, on the real state machine. */
 import path from "node:path";
+import { SeededRandom } from "@quipu/core";
+import type { Caller } from "@quipu/shard";
 import { type Client, connect, QuipuError } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
-import type { Caller } from "@quipu/cluster";
-import { SeededRandom } from "@quipu/core";
 import { ChildServer } from "quipudb/testing";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { changedReplica } from "./changed-replica.ts";

@@ -1,4 +1,7 @@
 /** Limits and usage of users on a node that has a replica of the first shard only, and the list of users itself. */
+import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
+import { ShardMap } from "@quipu/routing";
 import {
   Coordinator,
   type CounterDoor,
@@ -8,11 +11,8 @@ import {
   searchShard,
   ShardDoor,
   type ShardSearch,
-} from "@quipu/cluster";
-import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+} from "@quipu/shard";
 import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
-import { encodeUtf8 } from "@quipu/protocol";
-import { ShardMap } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { silentLog } from "../src/log.ts";
 import { NodeClock } from "../src/ports/node-clock.ts";

@@ -1,5 +1,5 @@
 /** A cell of one shard without a server: a test writes its records, at the log times that it names, and stores its backups and its archive. */
-import { ChunkBuilder, stateName } from "@quipu/cluster";
+import { ChunkBuilder, stateName } from "@quipu/backup";
 import { lsn } from "@quipu/core";
 import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { vi } from "vitest";

@@ -2,8 +2,8 @@
  * A client: pipelines requests into the replica's door, remembers what it does not know the outcome of, asks again
  * under the same idempotency key or session number, and now and then sends something old once more.
  */
-import type { ReplicaDoor, Caller } from "@quipu/cluster";
 import { type Int64, InternalError, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
+import type { Caller, ReplicaDoor } from "@quipu/shard";
 import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
 import { check } from "./failure.ts";
 import type { History } from "./history.ts";
@@ -11,8 +11,8 @@ import type { Ledger } from "./ledger.ts";
 import type { Place } from "./naive-model.ts";
 import { ReplyChecker } from "./reply-checker.ts";
 import { type Repeatable, Requests } from "./requests.ts";
-import type { Trace } from "./trace.ts";
 import { commandText, outcomeText } from "./text.ts";
+import type { Trace } from "./trace.ts";
 import { Workload } from "./workload.ts";
 
 export interface ClientOptions {

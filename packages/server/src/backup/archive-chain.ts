@@ -8,7 +8,7 @@ import {
   logPieces,
   recordsOf,
   type StoredBackup,
-} from "@quipu/cluster";
+} from "@quipu/backup";
 import { readRecordId } from "@quipu/state";
 
 export interface StoredPiece extends ArchivedPiece {

@@ -4,7 +4,7 @@
  *     log/CELL/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
  *     log/CELL/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
  */
-import type { ArchiveReach, Chunks, RecordTag, SharedArchive, StoredBackup } from "@quipu/cluster";
+import type { ArchiveReach, Chunks, RecordTag, SharedArchive, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";

@@ -1,5 +1,5 @@
 /** `quipu start --archive`: what a server does for it. */
-import type { BackupSource, LogArchiver } from "@quipu/cluster";
+import type { BackupSource, LogArchiver } from "@quipu/backup";
 import type { Clock } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import type { ArchiveSettings } from "../config/settings.ts";

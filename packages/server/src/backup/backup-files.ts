@@ -7,7 +7,8 @@
  * An id begins with the date of the machine that made the backup. That is for people: the order of backups is that of their log positions.
  */
 import { randomBytes } from "node:crypto";
-import { type BackupDescription, type BackupSink, type Chunks, isStoredMap, type StoredBackup } from "@quipu/cluster";
+import type { BackupDescription, BackupSink, Chunks, StoredBackup } from "@quipu/backup";
+import { isStoredMap } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { z } from "zod";

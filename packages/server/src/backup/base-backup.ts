@@ -2,7 +2,7 @@
  * An archive is of no use without a backup of the same cell to begin with. So a server with --archive makes one if there is none: for a new
  * cell, a restored one, a replica that has taken over, and after a gap.
  */
-import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/cluster";
+import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { Log } from "../log.ts";
 import { version } from "../version.ts";

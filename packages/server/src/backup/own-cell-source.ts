@@ -1,5 +1,5 @@
 /** What a server reads for a backup of its own cell: from itself, and from other nodes only the shards that it does not have. */
-import type { BackupSource, Chunks, NodeBackupSource, OpenedState } from "@quipu/cluster";
+import type { BackupSource, Chunks, NodeBackupSource, OpenedState } from "@quipu/backup";
 import type { Configuration } from "../config/settings.ts";
 import { RemoteSource } from "./remote-source.ts";
 

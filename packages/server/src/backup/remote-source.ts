@@ -1,5 +1,5 @@
 /** A cell as a source of backups, over HTTP. Each shard is read from a node that has a replica, if possible not from its leader. */
-import type { Chunks, FollowedCell, OpenedState } from "@quipu/cluster";
+import type { Chunks, FollowedCell, OpenedState } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../cli/endpoint.ts";
 import type { NodeStatus } from "../node-status.ts";

@@ -2,7 +2,7 @@
  * Chooses what a restore reads: a backup, and what was archived after it. If that turns out to be damaged, it chooses again without the damaged
  * files. It never gives up changes without being told: then the operator has to name the moment or the backup.
  */
-import type { LaterBackup, StoredBackup } from "@quipu/cluster";
+import type { LaterBackup, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { ArchiveFiles, plainFileNotes } from "./archive-files.ts";
 import {

@@ -1,5 +1,5 @@
 /** Restores a backup into an empty data directory. */
-import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/cluster";
+import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
 import type { CounterMachine } from "@quipu/state";
 import { rosterName } from "../cell/roster.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory.ts";

@@ -2,7 +2,7 @@
  * Reads from the place of the archive up to which moment a cell can be restored, again and again. A node knows only what it has archived
  * itself; the place also shows what other nodes have left out.
  */
-import type { StoredBackup } from "@quipu/cluster";
+import type { StoredBackup } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions } from "./backup-files.ts";

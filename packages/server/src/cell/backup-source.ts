@@ -1,6 +1,8 @@
 /** What a node that serves gives to backups, and to readers of events. */
-import { type CellNode, NodeBackupSource, watchedShards, type WatchedShards } from "@quipu/cluster";
+import { NodeBackupSource } from "@quipu/backup";
+import { type CellNode, watchedShards } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
+import type { WatchedShards } from "@quipu/shard";
 import { cellText } from "../peers/handshake.ts";
 
 /** Nodes in front of a service are no cell. In backups, their id is this and the id of their log. */

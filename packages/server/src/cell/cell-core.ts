@@ -7,15 +7,15 @@
 import {
   CellDoor,
   type CellMember,
-  CellNode,
   type CellMembership,
-  type CounterDoor,
+  CellNode,
   type NodeOptions,
   type ServiceMember,
 } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
 import { type Disk, DiskError, QuipuError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
+import type { CounterDoor } from "@quipu/shard";
 import { clockLimitsOf, type CoreOptions, CoreStart, loadingText, sharedLimitsOf } from "../core-start.ts";
 import {
   type DataDirectory,
@@ -38,8 +38,8 @@ import { admittedNodes } from "./admitted-nodes.ts";
 import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
 import { cellCluster } from "./cell-cluster.ts";
 import { CellOperations, operateAlone } from "./cell-operations.ts";
-import { leadershipOf } from "./cell-shards.ts";
 import type { CellAnswer, CellRequest, LeaderRequest } from "./cell-requests.ts";
+import { leadershipOf } from "./cell-shards.ts";
 import { cellStatus } from "./cell-status.ts";
 import { clusterDoor } from "./cluster-door.ts";
 import { leaderlessText } from "./log-texts.ts";

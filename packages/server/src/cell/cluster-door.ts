@@ -1,5 +1,6 @@
 /** The door for clients that know clusters. */
-import { type CellNode, type CounterDoor, Router, ShardDoor } from "@quipu/cluster";
+import type { CellNode } from "@quipu/cluster";
+import { type CounterDoor, Router, ShardDoor } from "@quipu/shard";
 import type { CoreStart } from "../core-start.ts";
 import { ClusterRoles, type ClusterView } from "../resp/cluster/cluster-view.ts";
 

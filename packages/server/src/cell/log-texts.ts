@@ -1,6 +1,7 @@
 /** Texts for the log, and for what a node is waiting for. */
-import type { CellNode, DivergenceReport } from "@quipu/cluster";
+import type { CellNode } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
+import type { DivergenceReport } from "@quipu/shard";
 import type { NodeReport } from "./node-report.ts";
 
 /** In a sentence. */

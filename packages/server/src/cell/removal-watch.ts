@@ -1,7 +1,8 @@
 /** Whether this node was taken out of its cell. Just after it has joined, the others may not know that yet, so only what lasts counts. */
-import type { CellNode, WriteGate } from "@quipu/cluster";
+import type { CellNode } from "@quipu/cluster";
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
+import type { WriteGate } from "@quipu/shard";
 import { removalText } from "./log-texts.ts";
 import type { NodeReport } from "./node-report.ts";
 

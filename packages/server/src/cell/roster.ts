@@ -5,9 +5,9 @@
  * Who votes is not said here but by the log's configuration. The roster says who may come at all, under which
  * number, and where it is. A number is never given out twice.
  */
-import type { ReplicaDoor } from "@quipu/cluster";
-import type { CounterMachine, KeyName } from "@quipu/state";
 import { nodeNumberMax } from "@quipu/consensus";
+import type { ReplicaDoor } from "@quipu/shard";
+import type { CounterMachine, KeyName } from "@quipu/state";
 import { z } from "zod";
 import type { PeerAddress } from "../peers/peer-transport.ts";
 import { SystemEntry } from "../system-entry.ts";

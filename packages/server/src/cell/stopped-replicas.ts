@@ -1,9 +1,10 @@
 /** Reports replicas that have stopped on a record, and voids the command if none can apply it (decision 0064). */
-import { type CellNode, storeVoided } from "@quipu/cluster";
+import type { CellNode } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError } from "@quipu/core";
-import { linePlaceText } from "@quipu/state";
 import type { MetadataStore } from "@quipu/log";
+import { storeVoided } from "@quipu/shard";
+import { linePlaceText } from "@quipu/state";
 import type { StoppedReplica } from "../node-status.ts";
 import type { CellAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "./cell-requests.ts";
 

@@ -1,5 +1,5 @@
 /** The requests of operators about transactions over several shards, and their answers. */
-import type { ListedTransaction } from "@quipu/cluster";
+import type { ListedTransaction } from "@quipu/shard";
 
 /** What the node's coordinator offers to operators. */
 export interface OpenTransactions {

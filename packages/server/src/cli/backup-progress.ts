@@ -1,5 +1,5 @@
 /** How far `quipu backup create`, `quipu backup verify` and `quipu restore` are. */
-import { type BackupSource, entriesOf, type OpenedState, type StoredBackup } from "@quipu/cluster";
+import { type BackupSource, entriesOf, type OpenedState, type StoredBackup } from "@quipu/backup";
 import type { OnRead } from "../backup/part-format.ts";
 import { Progress, type ProgressOptions } from "./terminal/progress.ts";
 

@@ -1,6 +1,6 @@
 /** `quipu backup`: what the commands do. */
 import { setTimeout as pause } from "node:timers/promises";
-import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/cluster";
+import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles, plainFileNotes } from "../backup/archive-files.ts";
 import {

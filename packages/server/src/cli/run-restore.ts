@@ -1,7 +1,7 @@
 /** `quipu restore`: what the command does. */
-import { existsSync, readdirSync, rmSync } from "node:fs";
 import path from "node:path";
-import { lastSystemState, type RestoreReport, type Skipped } from "@quipu/cluster";
+import { existsSync, readdirSync, rmSync } from "node:fs";
+import { lastSystemState, type RestoreReport, type Skipped } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { openPlace, readKey } from "../backup/place.ts";
 import { type Chosen, RestoreChoice, type RestoreWish } from "../backup/restore-choice.ts";

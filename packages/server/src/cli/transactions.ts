@@ -1,6 +1,6 @@
 /** `quipu transactions`: those over several shards that are in progress, and how one is brought to its end by hand. */
+import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
-import type { ListedTransaction } from "@quipu/cluster";
 import { fetchTransactions, resolveTransaction } from "./endpoint.ts";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
 import { formatTable } from "./terminal/table.ts";

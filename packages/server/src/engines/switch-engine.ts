@@ -2,12 +2,12 @@
  * `quipu engine switch`, on the node that performs it: moves the log to another engine while clients write. A probe writes
  * all the time, and measures the longest time without a successful write.
  */
-import type { CounterDoor } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import { systemDatabase } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
-import { submit } from "../promise-caller.ts";
+import type { CounterDoor } from "@quipu/shard";
+import { systemDatabase } from "@quipu/state";
 import type { CellAnswer } from "../cell/cell-requests.ts";
+import { submit } from "../promise-caller.ts";
 import { isServiceEngine } from "./engine-names.ts";
 import type { EngineRequest } from "./service-engines.ts";
 

@@ -2,9 +2,9 @@
  * The nodes behind a gateway. The gateway finds them through the cell's status, asks each whether it is ready, and chooses
  * one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is ready.
  */
-import { Recurring } from "@quipu/cluster";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
+import { Recurring } from "@quipu/shard";
 import { fetchStatus } from "../cli/endpoint.ts";
 import type { Log } from "../log.ts";
 import { type NodeAddresses, nodesIn, urlOf } from "./discovery.ts";

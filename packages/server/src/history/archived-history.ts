@@ -1,5 +1,5 @@
 /** Reads the history of a counter from a place with backups and archived logs. */
-import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "@quipu/cluster";
+import { findHistory, type FoundHistory, type HistoryQuery, type HistorySource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";

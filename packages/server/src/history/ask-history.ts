@@ -1,6 +1,6 @@
 /** What each port does before a client gets a history: the client must have the right to read the counter, and the node an archive. */
-import type { CounterDoor } from "@quipu/cluster";
 import { errorCatalogue, QuipuError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import { readNow } from "../promise-caller.ts";
 import type { HistoryDocument } from "./history-document.ts";
 import { archivedName, wrongName } from "./history-name.ts";

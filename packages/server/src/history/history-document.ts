@@ -1,5 +1,5 @@
 /** The history of a counter as JSON, which is the same over HTTP and on the command line, and as a table for people. */
-import type { FoundHistory } from "@quipu/cluster";
+import type { FoundHistory } from "@quipu/backup";
 import type { Int64 } from "@quipu/core";
 import type { ChangeCause, KeyChange } from "@quipu/state";
 import { z } from "zod";

@@ -1,6 +1,6 @@
 /** /v1/backup: what `quipu backup create` reads of a node (docs/protocols/backup.md). */
 import { Readable } from "node:stream";
-import type { NodeBackupSource } from "@quipu/cluster";
+import type { NodeBackupSource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import type { FastifyReply } from "fastify";

@@ -1,12 +1,12 @@
 /** `GET /v1/counters/{key}/available`: how much can be taken of a counter, how much is held, and which rules say so. */
-import type { CounterDoor } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
+import { integerText, itemsOf, textOf } from "../outcome-values.ts";
 import { readNow } from "../promise-caller.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
-import { integerText, itemsOf, textOf } from "../outcome-values.ts";
 import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import { type CounterReply, counterReply, databaseQuery, keyParameters } from "./schemas.ts";

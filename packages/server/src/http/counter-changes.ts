@@ -2,19 +2,19 @@
  * /v1/counters/{key}:… for everything that is not just a new value: adding within limits, bounds, expiry, renaming. Each is a command of
  * the Redis protocol, so a retry may come through either door.
  */
-import type { CounterDoor } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf } from "../outcome-error.ts";
+import { integerText } from "../outcome-values.ts";
+import { type Answer, submit } from "../promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { type Changed, counterName, expiryWords, makeChange, planCommand } from "./counter-commands.ts";
-import { integerText } from "../outcome-values.ts";
 import { type IntegerOutcome, markReplay, sendChanged } from "./counters.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
 import { problems } from "./problem.ts";
-import { type Answer, submit } from "../promise-caller.ts";
 import { doorOf } from "./request-user.ts";
 import {
   addedWithinReply,

@@ -4,8 +4,8 @@
  * A change also asks for a description, so that the reply has value, version, bounds and expiry right after the change.
  * Preconditions are checked where the change is applied.
  */
-import type { CounterDoor } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import {
   type Condition,
   fieldName,
@@ -17,15 +17,15 @@ import {
 } from "@quipu/state";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf, unexpected } from "../outcome-error.ts";
+import { integerText } from "../outcome-values.ts";
+import { type Answer, submit } from "../promise-caller.ts";
 import { planOperation } from "../resp/operation-words.ts";
 import type { Plan } from "../resp/plan.ts";
 import { Refusal } from "../resp/refusal.ts";
 import { encodeText, parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
 import { type Precondition, preconditionOf } from "./preconditions.ts";
-import { type Answer, submit } from "../promise-caller.ts";
 import type { ChangedReply, ChangeHeaders, CounterReply, ExpiryBody } from "./schemas.ts";
-import { integerText } from "../outcome-values.ts";
 
 export interface CounterName {
   readonly database: number;

@@ -1,5 +1,5 @@
 /** `GET /v1/counters/{key}/history`: why a counter has its value. */
-import type { CounterDoor } from "@quipu/cluster";
+import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
 import { askHistory } from "../history/ask-history.ts";
 import { historyReply } from "../history/history-document.ts";

@@ -1,16 +1,16 @@
 /** Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones. */
-import type { CounterDoor } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import type { OutcomeValue } from "@quipu/state";
 import { prefixPattern } from "@quipu/protocol";
-import { scanCountMax } from "../resp/limits.ts";
+import type { CounterDoor } from "@quipu/shard";
+import type { OutcomeValue } from "@quipu/state";
 import { errorOf, unexpected } from "../outcome-error.ts";
+import { integerText } from "../outcome-values.ts";
+import { readNow } from "../promise-caller.ts";
+import { scanCountMax } from "../resp/limits.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
-import { integerText } from "../outcome-values.ts";
 import { encodeText } from "./encoding.ts";
 import { problems } from "./problem.ts";
-import { readNow } from "../promise-caller.ts";
 import { doorOf } from "./request-user.ts";
 import {
   type CounterReply,

@@ -1,9 +1,11 @@
 /** /v1/counters: read, add, set, delete. */
-import type { CounterDoor } from "@quipu/cluster";
 import { int64Format } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
+import { readNow } from "../promise-caller.ts";
+import type { HttpApplication } from "./application.ts";
 import { registerCounterAmounts } from "./counter-amounts.ts";
 import {
   type Changed,
@@ -18,9 +20,8 @@ import {
   versionText,
 } from "./counter-commands.ts";
 import { isKnown } from "./preconditions.ts";
-import { doorOf } from "./request-user.ts";
-import { readNow } from "../promise-caller.ts";
 import { problems } from "./problem.ts";
+import { doorOf } from "./request-user.ts";
 import {
   addBody,
   changedReply,
@@ -33,7 +34,6 @@ import {
   readHeaders,
   setBody,
 } from "./schemas.ts";
-import type { HttpApplication } from "./application.ts";
 
 const changeReplies = { 200: changedReply, ...problems } as const;
 const tags: readonly string[] = ["counters"];

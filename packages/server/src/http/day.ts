@@ -1,5 +1,5 @@
 /** `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: what the node remembers of the last day, for charts. */
-import type { CounterDoor } from "@quipu/cluster";
+import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
 import type { Point } from "../page/curve.ts";
 import type { Day } from "../page/day.ts";

@@ -1,7 +1,7 @@
 /** `GET /v1/events`: changes of a counter, or of all whose keys begin with a prefix, as server-sent events (docs/http.md). */
 import type { Readable } from "node:stream";
-import { type EventReader, type KeyEvents, parsePositions, type ReadEvent } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import { type EventReader, type KeyEvents, parsePositions, type ReadEvent } from "@quipu/shard";
 import type { WatchedValue } from "@quipu/state";
 import { z } from "zod";
 import type { Users } from "../users/users.ts";

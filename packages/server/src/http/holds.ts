@@ -1,8 +1,10 @@
 /** /v1/holds: takes amounts of counters for a while. Each request is one command of the Redis protocol. */
-import type { CounterDoor } from "@quipu/cluster";
+import type { CounterDoor } from "@quipu/shard";
+import { listedHold } from "../listed-hold.ts";
+import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
+import { readNow } from "../promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
-import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
 import {
   type AmountBody,
   extendBody,
@@ -16,9 +18,7 @@ import {
   settleBody,
   settledReply,
 } from "./hold-schemas.ts";
-import { listedHold } from "../listed-hold.ts";
 import { problems } from "./problem.ts";
-import { readNow } from "../promise-caller.ts";
 import { doorOf } from "./request-user.ts";
 import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader } from "./schemas.ts";

@@ -1,8 +1,11 @@
 /** The HTTP front door: counters, status and metrics on one port. */
 import type { AddressInfo } from "node:net";
-import type { CounterDoor, KeyEvents, NodeBackupSource, WatchedShards } from "@quipu/cluster";
+import type { NodeBackupSource } from "@quipu/backup";
+import type { CounterDoor, KeyEvents, WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
 import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
+import type { OpenTransactions } from "../cell/transaction-requests.ts";
+import { clientsMaxDefault } from "../clients/client-slots.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import { listenFailure } from "../listen-failure.ts";
 import type { Metrics } from "../metrics.ts";
@@ -17,23 +20,21 @@ import { registerCounterChanges } from "./counter-changes.ts";
 import { registerCounterHistory } from "./counter-history.ts";
 import { registerCounterLists } from "./counter-lists.ts";
 import { registerCounters } from "./counters.ts";
-import { registerHolds } from "./holds.ts";
 import { registerDay } from "./day.ts";
 import { registerEvents } from "./events.ts";
 import type { HeldPort } from "./held-port.ts";
-import { registerOpenTransactions } from "./open-transactions.ts";
-import type { OpenTransactions } from "../cell/transaction-requests.ts";
-import { codeOf } from "./problem.ts";
+import { registerHolds } from "./holds.ts";
 import { registerLocks } from "./locks.ts";
+import { registerOpenTransactions } from "./open-transactions.ts";
 import { registerOverview } from "./overview.ts";
 import { registerPage } from "./page.ts";
-import { registerTransactions } from "./transactions.ts";
+import { codeOf } from "./problem.ts";
 import { registerRules } from "./rules.ts";
 import { registerStatus } from "./status.ts";
 import { registerThrottle } from "./throttle.ts";
 import { beginTrace, endTrace } from "./traces.ts";
+import { registerTransactions } from "./transactions.ts";
 import { registerUpstash } from "./upstash.ts";
-import { clientsMaxDefault } from "../clients/client-slots.ts";
 import { registerUsers } from "./users.ts";
 
 export interface HttpDoorOptions extends ApplicationOptions {

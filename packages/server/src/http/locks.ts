@@ -1,15 +1,15 @@
 /** /v1/locks: one client at a time. Each request is one command of the Redis protocol. */
-import type { CounterDoor } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
+import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
 import { readNow } from "../promise-caller.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { planCommand } from "./counter-commands.ts";
-import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
 import { encodeText } from "./encoding.ts";
 import {
   type ListedLock,

@@ -1,7 +1,7 @@
 /** Which user sent a request, and what the user may ask of this port. Rights on keys are checked by the user's door. */
 import type { Socket } from "node:net";
-import type { CounterDoor } from "@quipu/cluster";
 import { invariant, QuipuError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { guardedDoor } from "../users/guarded-door.ts";
 import { namedDoor } from "../users/named-door.ts";

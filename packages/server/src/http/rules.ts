@@ -1,15 +1,15 @@
 /** /v1/rules: what holds for all counters with a prefix. Everyone reads the rules of their keys; admins change them. */
-import type { CounterDoor } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import { decodeRules } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
+import type { CounterDoor } from "@quipu/shard";
+import { decodeRules } from "@quipu/state";
 import { z } from "zod";
+import { errorOf, unexpected } from "../outcome-error.ts";
+import { readNow } from "../promise-caller.ts";
 import { applyRules, type RuleDifference } from "../rules/apply-rules.ts";
 import { documentOf, type RuleDocument, ruleSchema } from "../rules/rule-document.ts";
-import { errorOf, unexpected } from "../outcome-error.ts";
 import type { HttpApplication } from "./application.ts";
 import { problems } from "./problem.ts";
-import { readNow } from "../promise-caller.ts";
 import { doorOf } from "./request-user.ts";
 import { databaseQuery } from "./schemas.ts";
 

@@ -1,5 +1,5 @@
 /** Requests that are one command of the Redis protocol, such as those on holds and locks. */
-import type { CounterDoor } from "@quipu/cluster";
+import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";

@@ -2,11 +2,11 @@
  * /v1/counters/{key}:throttle: CL.THROTTLE of the Redis protocol. Its reply has the headers with which a service tells its clients about
  * their limit, so that they can be passed on (draft-ietf-httpapi-ratelimit-headers-10).
  */
-import type { CounterDoor } from "@quipu/cluster";
+import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
+import { integerText, itemsOf } from "../outcome-values.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, makeChange, planCommand } from "./counter-commands.ts";
-import { integerText, itemsOf } from "../outcome-values.ts";
 import { markReplay } from "./counters.ts";
 import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";

@@ -4,8 +4,8 @@
  * `traceparent` or an SDK nothing is made. The stages cost nothing more, because the replica takes their times in any case.
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
-import type { Caller, CounterDoor, DoorRequest, RecordTimes, WriteStage } from "@quipu/cluster";
 import type { Int64, QuipuError } from "@quipu/core";
+import type { Caller, CounterDoor, DoorRequest, RecordTimes, WriteStage } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { PassingDoor } from "../passing-door.ts";

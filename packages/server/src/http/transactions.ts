@@ -1,7 +1,8 @@
 /** /v1/transactions: changes several counters, all or none. */
 import { createHash } from "node:crypto";
-import type { CounterDoor } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
+import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
+import type { CounterDoor } from "@quipu/shard";
 import {
   type Condition,
   fingerprintOf,
@@ -11,9 +12,9 @@ import {
   type TransactionCommand,
   ownedId,
 } from "@quipu/state";
-import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
 import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
 import { errorOf, unexpected } from "../outcome-error.ts";
+import { submit } from "../promise-caller.ts";
 import type { Plan } from "../resp/plan.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/planned-reply.ts";
 import { namedDoor } from "../users/named-door.ts";
@@ -23,7 +24,6 @@ import { counterName, planAdd, planCommand, planDelete, planSet } from "./counte
 import { parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
 import { problems } from "./problem.ts";
-import { submit } from "../promise-caller.ts";
 import { doorOf, userOf } from "./request-user.ts";
 import { keyHeader } from "./schemas.ts";
 import {

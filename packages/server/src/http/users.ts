@@ -1,13 +1,12 @@
 /** /v1/users: who may do what, and how much each user has. For admins. */
-import type { KeyEvents } from "@quipu/cluster";
+import type { KeyEvents } from "@quipu/shard";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
 import type { RulesPort } from "../rules/finish-rules.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { type Resource, resources, type UserLimits, userLimitsSchema } from "../users/limits.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
-import type { ListedUser, Users } from "../users/users.ts";
-import { prefixesMax } from "../users/users.ts";
+import { type ListedUser, prefixesMax, type Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { problems } from "./problem.ts";
 

@@ -4,8 +4,8 @@
  * The place in line is part of the replicated state (decision 0049). The record that frees the lock brings the answer, so nobody polls. If a
  * node or a shard fails meanwhile, the same place is asked for again.
  */
-import type { CounterDoor } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
 import { errorOf } from "../outcome-error.ts";
 import { submit } from "../promise-caller.ts";

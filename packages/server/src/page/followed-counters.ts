@@ -2,10 +2,10 @@
  * The values of some counters in the last day: of the busiest, of those that run out next, and of those whose page was opened. When somebody
  * opens a page, the values from before the node followed the counter come from the archive, if there is one.
  */
-import type { WatchedShards } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
-import type { KeyName } from "@quipu/state";
 import { keySlot } from "@quipu/routing";
+import type { WatchedShards } from "@quipu/shard";
+import type { KeyName } from "@quipu/state";
 import type { HistoryReader } from "../history/history-reader.ts";
 import { archivedCurve, dayMs, type KnownCurve } from "./archived-curve.ts";
 import { Curve, type Point } from "./curve.ts";

@@ -1,6 +1,6 @@
 /** Finds the counters that run out next, also while no page is open: rarely, a little at a time, and only if something has changed. */
-import { type CounterDoor, machinesOf } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
+import { type CounterDoor, machinesOf } from "@quipu/shard";
 import { type KeyName, LeastLeftSearch } from "@quipu/state";
 import { SearchRound } from "./search-round.ts";
 

@@ -1,12 +1,12 @@
 /** Looks at the counters and holds of a node for its page: a little at a time, and only while somebody looks. */
-import { type BusyKey, type CounterDoor, machinesOf, summariesOf, type WatchedShards } from "@quipu/cluster";
 import { type Clock, int64Format } from "@quipu/core";
-import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/state";
-import { keySlot } from "@quipu/routing";
-import { integerText } from "../outcome-values.ts";
-import { listedHold } from "../listed-hold.ts";
-import type { User } from "../users/rights.ts";
 import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounter } from "@quipu/page";
+import { keySlot } from "@quipu/routing";
+import { type BusyKey, type CounterDoor, machinesOf, summariesOf, type WatchedShards } from "@quipu/shard";
+import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/state";
+import { listedHold } from "../listed-hold.ts";
+import { integerText } from "../outcome-values.ts";
+import type { User } from "../users/rights.ts";
 import { SearchRound } from "./search-round.ts";
 
 /** Rows that people read. */

@@ -2,22 +2,23 @@
  * The core of a server that follows another cell (decision 0048), until it takes over. Then it opens the core of a cell, on what it has
  * stored, and passes everything on. Clients stay connected.
  */
-import { CellFollower, type CounterDoor, mayAnswerLater, Recurring, type StoredBackup } from "@quipu/cluster";
+import { CellFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import type { ClientEnvironment } from "../cli/endpoint.ts";
-import type { Configuration } from "../config/settings.ts";
+import { type CounterDoor, Recurring } from "@quipu/shard";
 import { RemoteSource } from "../backup/remote-source.ts";
-import { serviceIdPrefix } from "../cell/backup-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
-import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
+import { serviceIdPrefix } from "../cell/backup-source.ts";
 import { openCellCore } from "../cell/cell-core.ts";
+import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
+import type { ClientEnvironment } from "../cli/endpoint.ts";
 import { Closers } from "../closers.ts";
+import type { Configuration } from "../config/settings.ts";
 import { type CoreOptions, CoreStart } from "../core-start.ts";
 import { takeDataDirectory, type TakenDirectory } from "../data-directory.ts";
 import type { CoreStatus, NodeCore } from "../node-core.ts";
 import type { NodeEndpoints } from "../node-status.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
 import type { PeerStatus } from "../peers/peer-status.ts";
+import { CryptoRandom } from "../ports/crypto-random.ts";
 import type { ClusterView } from "../resp/cluster/cluster-view.ts";
 import type { DoorAddress } from "../resp/connection-face.ts";
 import { shardStatus } from "../shard-status.ts";

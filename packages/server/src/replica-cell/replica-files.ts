@@ -6,10 +6,10 @@
  *     replica/taking-over                           this cell takes over, or was interrupted when it did
  *     took-over                                     it has taken over, and is a cell of its own since
  */
+import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import { readFile, rename, rm } from "node:fs/promises";
-import path from "node:path";
 import {
   type ArchiveSink,
   type BackupDescription,
@@ -20,13 +20,12 @@ import {
   logPieces,
   stateName,
   type StoredBackup,
-} from "@quipu/cluster";
+} from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles } from "../backup/backup-files.ts";
 import { DirectoryStore } from "../backup/directory-store.ts";
-import { metadataDirectory } from "../data-directory.ts";
-import { volumeEntries } from "../data-directory.ts";
+import { metadataDirectory, volumeEntries } from "../data-directory.ts";
 import { version } from "../version.ts";
 
 const replicaDirectory = "replica";

@@ -2,8 +2,8 @@
  * A cell from which another one has taken over accepts no changes any more (decision 0048). The other one says so; then it is in the replicated
  * state, so that each node knows it, also after a start.
  */
-import { machinesOf, type WriteGate } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import { machinesOf, type WriteGate } from "@quipu/shard";
 import { z } from "zod";
 import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
 import type { Closers } from "../closers.ts";

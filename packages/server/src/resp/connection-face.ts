@@ -1,29 +1,29 @@
 /** What commands see of their connection, and of the door behind it. */
-import type { CommandArguments } from "./command-arguments.ts";
-import type { CommandOf } from "./command.ts";
 import type { Clock, Lsn, Random } from "@quipu/core";
-import type { CounterDoor, KeyEvents, ShardPositions } from "@quipu/cluster";
-import type { Command } from "@quipu/state";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
+import type { CounterDoor, KeyEvents, ShardPositions } from "@quipu/shard";
+import type { Command } from "@quipu/state";
 import type { ClientMemory } from "../clients/client-memory.ts";
 import type { ClientSlots } from "../clients/client-slots.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
-import type { ClusterPort } from "./cluster/cluster-port.ts";
-import type { Plan, ReplyContext } from "./plan.ts";
 import type { RareWarning } from "../rare-warning.ts";
-import type { CommandRow } from "./command-statistics.ts";
-import type { ConnectionScripts } from "./connection-scripts.ts";
-import type { LatencyEvents } from "./latency-events.ts";
-import type { RespDoorLimits } from "./limits.ts";
-import type { DoorSettings } from "./door-settings.ts";
-import type { SlowLog } from "./slow-log.ts";
-import type { DoorStatistics } from "./statistics.ts";
-import type { ReplyFormat } from "./reply-format.ts";
-import type { TransactionState } from "./transaction-state.ts";
-import type { ScriptLine } from "./script-line.ts";
-import type { Turns } from "./turns.ts";
 import type { User } from "../users/rights.ts";
 import type { Users } from "../users/users.ts";
+import type { ClusterPort } from "./cluster/cluster-port.ts";
+import type { CommandArguments } from "./command-arguments.ts";
+import type { CommandRow } from "./command-statistics.ts";
+import type { CommandOf } from "./command.ts";
+import type { ConnectionScripts } from "./connection-scripts.ts";
+import type { DoorSettings } from "./door-settings.ts";
+import type { LatencyEvents } from "./latency-events.ts";
+import type { RespDoorLimits } from "./limits.ts";
+import type { Plan, ReplyContext } from "./plan.ts";
+import type { ReplyFormat } from "./reply-format.ts";
+import type { ScriptLine } from "./script-line.ts";
+import type { SlowLog } from "./slow-log.ts";
+import type { DoorStatistics } from "./statistics.ts";
+import type { TransactionState } from "./transaction-state.ts";
+import type { Turns } from "./turns.ts";
 
 /** Buffers of one connection, in bytes. */
 export interface ClientBuffers {

@@ -4,7 +4,7 @@
  * EVAL asks all shards to store the script, without waiting for them. Until all have confirmed that, each EVALSHA of the connection carries
  * the text, as if it were an EVAL. If the shards have no room, it always does.
  */
-import { type Caller, type CounterDoor, machinesOf } from "@quipu/cluster";
+import { type Caller, type CounterDoor, machinesOf } from "@quipu/shard";
 import { scriptName } from "@quipu/state";
 import { connectionScriptBytesMax, connectionScriptsMax } from "./limits.ts";
 

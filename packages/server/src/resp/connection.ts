@@ -3,35 +3,35 @@
  * of replies because of three rules: after pending writes, everything goes through the replica's batches; a
  * linearizable read only has reads before it; a command that would overtake a waiting read waits, and pauses the socket.
  */
-import { type ClientStream, onLeave } from "../clients/client-stream.ts";
-import type { Caller, CounterDoor } from "@quipu/cluster";
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
-import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
+import type { Caller, CounterDoor } from "@quipu/shard";
+import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import type { MemoryHolder } from "../clients/client-memory.ts";
+import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
+import { guardedDoor } from "../users/guarded-door.ts";
+import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./client-description.ts";
-import type { ClientState, DoorServices, ReplyMode, RespConnection } from "./connection-face.ts";
-import { ConnectionScripts } from "./connection-scripts.ts";
 import { type CommandArguments, copyWords } from "./command-arguments.ts";
 import type { CommandRow } from "./command-statistics.ts";
-import type { Plan, ReplyContext } from "./plan.ts";
+import type { ClientState, DoorServices, ReplyMode, RespConnection } from "./connection-face.ts";
+import { ConnectionScripts } from "./connection-scripts.ts";
 import { dispatch } from "./dispatch.ts";
 import { Fifo } from "./fifo.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
 import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "./limits.ts";
 import { newClient } from "./new-client.ts";
+import type { Plan, ReplyContext } from "./plan.ts";
+import { contextOf } from "./planned-reply.ts";
 import { Reading } from "./reading.ts";
 import { evictedText, failureText } from "./refusal.ts";
 import { Replies } from "./replies.ts";
 import { commandTag, formatByContext, formatInteger, replyMask, type ReplyFormat, silentFlag } from "./reply-format.ts";
-import { contextOf } from "./planned-reply.ts";
 import type { Turn } from "./script-line.ts";
 import { StepWindow } from "./step-window.ts";
 import { heldBytesOf, TransactionState } from "./transaction-state.ts";
 import type { TurnTaker } from "./turns.ts";
-import { guardedDoor } from "../users/guarded-door.ts";
-import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 
 /** What a connection needs of its door. */
 export interface ConnectionOwner extends DoorServices {

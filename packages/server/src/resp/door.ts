@@ -1,31 +1,31 @@
 /** The RESP front door. It listens, has the connections, and offers them what they need. */
 import type { Server } from "node:net";
-import { type CounterDoor, type KeyEvents, machinesOf } from "@quipu/cluster";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import type { Log } from "../log.ts";
+import { type CounterDoor, type KeyEvents, machinesOf } from "@quipu/shard";
 import { ClientMemory } from "../clients/client-memory.ts";
 import { ClientSlots, clientsMaxDefault } from "../clients/client-slots.ts";
-import { ClusterPort } from "./cluster/cluster-port.ts";
-import type { ClusterView } from "./cluster/cluster-view.ts";
-import type { HistoryReader } from "../history/history-reader.ts";
-import type { DoorAddress } from "./connection-face.ts";
 import type { ClientStream } from "../clients/client-stream.ts";
-import { Connection, type ConnectionOwner } from "./connection.ts";
-import { crossProtocolWarning } from "./cross-protocol.ts";
-import { LatencyEvents } from "./latency-events.ts";
-import type { SharedClients } from "../clients/shared-clients.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
-import { connectionBacklog, idempotencyRetentionMsDefault, type RespDoorLimits, respDoorLimits } from "./limits.ts";
-import { DoorSettings } from "./door-settings.ts";
-import { SlowLog } from "./slow-log.ts";
-import { DoorStatistics } from "./statistics.ts";
-import { ScriptLine } from "./script-line.ts";
-import { Turns } from "./turns.ts";
+import type { SharedClients } from "../clients/shared-clients.ts";
+import type { HistoryReader } from "../history/history-reader.ts";
+import { logInternalError } from "../internal-error.ts";
+import type { Log } from "../log.ts";
+import { RareWarning } from "../rare-warning.ts";
 import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { User } from "../users/rights.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
-import { RareWarning } from "../rare-warning.ts";
-import { logInternalError } from "../internal-error.ts";
+import { ClusterPort } from "./cluster/cluster-port.ts";
+import type { ClusterView } from "./cluster/cluster-view.ts";
+import type { DoorAddress } from "./connection-face.ts";
+import { Connection, type ConnectionOwner } from "./connection.ts";
+import { crossProtocolWarning } from "./cross-protocol.ts";
+import { DoorSettings } from "./door-settings.ts";
+import { LatencyEvents } from "./latency-events.ts";
+import { connectionBacklog, idempotencyRetentionMsDefault, type RespDoorLimits, respDoorLimits } from "./limits.ts";
+import { ScriptLine } from "./script-line.ts";
+import { SlowLog } from "./slow-log.ts";
+import { DoorStatistics } from "./statistics.ts";
+import { Turns } from "./turns.ts";
 
 export interface RespDoorOptions {
   /** Without it, FLUSHDB and FLUSHALL are refused. */

@@ -2,10 +2,10 @@
  * The fast path for frequent commands: from the parser's bytes directly to the replica, without strings, objects or
  * copies. Anything unusual (arity, length, an invalid number) takes the general path.
  */
-import type { AddRequest, Caller, CounterDoor, OnceAddRequest } from "@quipu/cluster";
 import { type Int64, int64Parse } from "@quipu/core";
-import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
 import type { RespRequestParser } from "@quipu/protocol";
+import type { AddRequest, Caller, CounterDoor, OnceAddRequest } from "@quipu/shard";
+import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
 import { copyOf, viewOf } from "./byte-slices.ts";
 import { expiryCleared } from "./command-arguments.ts";
 import type { CommandRow, CommandStatistics } from "./command-statistics.ts";

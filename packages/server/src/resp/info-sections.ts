@@ -3,9 +3,9 @@
  * value. For features that Quipu does not have (eviction, publish/subscribe, Redis replicas), the value is 0, as in a
  * Redis that does not use them.
  */
-import { cpuUsage, memoryUsage, pid, resourceUsage } from "node:process";
 import { release, totalmem, type } from "node:os";
-import { machinesOf, summariesOf } from "@quipu/cluster";
+import { cpuUsage, memoryUsage, pid, resourceUsage } from "node:process";
+import { machinesOf, summariesOf } from "@quipu/shard";
 import type { DatabaseStatistics } from "@quipu/state";
 import type { DoorServices } from "./connection-face.ts";
 import { compatibleRedisVersion } from "./redis-version.ts";

@@ -1,5 +1,5 @@
 /** The names that Redis gives to changes of keys in its notifications. */
-import type { ChangeEvent } from "@quipu/cluster";
+import type { ChangeEvent } from "@quipu/shard";
 
 type ChangedBy = NonNullable<ChangeEvent["changedBy"]>;
 

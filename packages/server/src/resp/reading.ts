@@ -1,6 +1,6 @@
 /** Decides from which state a connection may read, according to its read mode. */
-import type { CounterDoor, ShardPositions } from "@quipu/cluster";
 import { type Lsn, lsn } from "@quipu/core";
+import type { CounterDoor, ShardPositions } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ClientState } from "./connection-face.ts";
 

@@ -2,9 +2,9 @@
  * The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are events (decision 0052) in
  * the words of Redis. Quipu has no other channels.
  */
-import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/cluster";
-import { globMatches } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
+import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/shard";
+import { globMatches } from "@quipu/state";
 import type { RespConnection } from "./connection-face.ts";
 import { Fifo } from "./fifo.ts";
 import { databaseCount } from "./limits.ts";

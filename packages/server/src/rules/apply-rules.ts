@@ -1,9 +1,8 @@
 /** Makes the rules of a database those of a document: what `quipu rules apply` and `PUT /v1/rules` do. */
-import { decodeUtf8 } from "@quipu/protocol";
-import { presentMsOf } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
+import { presentMsOf } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
-import { encodeUtf8 } from "@quipu/protocol";
 import { Refusal } from "../resp/refusal.ts";
 import { changeRules } from "./change-rules.ts";
 import type { RulesPort } from "./finish-rules.ts";

@@ -2,6 +2,7 @@
  * Changes the rules of a cell (decision 0035). The first shard has the list that counts: a change replaces the version that it
  * has read, or begins again. Then every shard adopts the new list, and the change is acknowledged when all have it.
  */
+import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import {
   type CounterDoor,
@@ -10,8 +11,7 @@ import {
   type SearchResult,
   type ShardSearch,
   summariesOf,
-} from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+} from "@quipu/shard";
 import { firstBreaches, decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
 import { readNow, submit } from "../promise-caller.ts";
 import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.ts";

@@ -1,4 +1,5 @@
 /** What follows a change of rules on the first shard: every shard gets them, and every counter its window. */
+import { type Clock, QuipuError } from "@quipu/core";
 import {
   type CounterDoor,
   machinesOf,
@@ -7,8 +8,7 @@ import {
   searchShard,
   type ShardSearch,
   summariesOf,
-} from "@quipu/cluster";
-import { type Clock, QuipuError } from "@quipu/core";
+} from "@quipu/shard";
 import { type CounterMachine, type Operation, type RuleList } from "@quipu/state";
 import { readNow, submit } from "../promise-caller.ts";
 

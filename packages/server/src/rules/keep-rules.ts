@@ -5,7 +5,7 @@
  * The node that changes the rules does the first two at once. Every node looks whether something is left, because that node may have
  * stopped; it does no harm if several act.
  */
-import { machinesOf } from "@quipu/cluster";
+import { machinesOf } from "@quipu/shard";
 import { finishRules, missingRules, type RulesPort } from "./finish-rules.ts";
 import { renewZones } from "./renew-zones.ts";
 

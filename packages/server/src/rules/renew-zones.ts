@@ -1,5 +1,5 @@
 /** Renews the offsets of time zones in rules, years before they end. */
-import { machinesOf, presentMsOf } from "@quipu/cluster";
+import { machinesOf, presentMsOf } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
 import { changeRules } from "./change-rules.ts";
 import type { RulesPort } from "./finish-rules.ts";

@@ -2,8 +2,8 @@
  * Keeps a node in line with the settings of its cell, which are a document of the replicated state. At its start, the node stores what
  * it has to change, or is refused. Then it follows the changes of other nodes.
  */
-import { machinesOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import { machinesOf } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
 import type { CoreSettings } from "../core-start.ts";

@@ -1,8 +1,8 @@
 /** An archive of many additions, as a busy server with one shard writes it, but without the server: for benchmarks of histories. */
+import { ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
-import { ChunkBuilder } from "@quipu/cluster";
-import { RecordBuilder } from "@quipu/state";
 import type { BlobStore } from "@quipu/log";
+import { RecordBuilder } from "@quipu/state";
 import { ArchiveFiles } from "../backup/archive-files.ts";
 import { DirectoryStore } from "../backup/directory-store.ts";
 

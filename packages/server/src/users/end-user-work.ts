@@ -1,7 +1,7 @@
 /** Ends the sessions of a user and releases its holds, when an admin asks for it (decision 0077). */
-import { presentMsOf } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
+import { presentMsOf } from "@quipu/shard";
 import { errorOf } from "../outcome-error.ts";
 import { submit } from "../promise-caller.ts";
 import type { RulesPort } from "../rules/finish-rules.ts";

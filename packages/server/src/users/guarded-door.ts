@@ -2,8 +2,8 @@
  * A door that carries out only what its user may do. All requests pass it, whatever protocol they come from: single commands, those in
  * transactions and batches, under idempotency keys, and searches for keys.
  */
-import type { AddRequest, Caller, CounterDoor, DoorRequest } from "@quipu/cluster";
 import { lsn, QuipuError } from "@quipu/core";
+import type { AddRequest, Caller, CounterDoor, DoorRequest } from "@quipu/shard";
 import {
   clientKeyOf,
   type Command,

@@ -1,5 +1,5 @@
 /** A door that makes idempotency keys, sessions and loaded scripts those of its user, so that no other user can reach them (decision 0077). */
-import type { Caller, CounterDoor, DoorRequest } from "@quipu/cluster";
+import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
 import { type Operation, operationsOf, ownedId } from "@quipu/state";
 import { PassingDoor } from "../passing-door.ts";
 import type { User } from "./rights.ts";

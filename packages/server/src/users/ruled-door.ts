@@ -2,7 +2,7 @@
  * A door for users that are no admins: they cannot lift the rules that admins have set. Their `Q.BOUND` may only narrow what
  * the rule of a counter allows, inside transactions, batches and idempotent requests, too. The state machine checks it, because rules change.
  */
-import type { Caller, DoorRequest } from "@quipu/cluster";
+import type { Caller, DoorRequest } from "@quipu/shard";
 import { type Command, isStep, type OnceCommand, type Operation, operationsOf } from "@quipu/state";
 import { PassingDoor } from "../passing-door.ts";
 

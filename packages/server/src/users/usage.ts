@@ -1,5 +1,7 @@
 /** Measures what users have of the replicated state, and finds who has reached a limit (decision 0077). */
-import { machinesOf, searchElsewhere, type SearchResult, type ShardSearch, summariesOf } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
+import { machinesOf, searchElsewhere, type SearchResult, type ShardSearch, summariesOf } from "@quipu/shard";
 import {
   type CountedUser,
   isWithinShare,
@@ -9,8 +11,6 @@ import {
   type StateResource,
   type Usage,
 } from "@quipu/state";
-import { QuipuError } from "@quipu/core";
-import { encodeUtf8 } from "@quipu/protocol";
 import { readNow } from "../promise-caller.ts";
 import { type RulesPort, searchHere } from "../rules/finish-rules.ts";
 import type { ListedUser } from "./users.ts";

@@ -5,8 +5,8 @@
  * Tokens have 256 random bits, so their SHA-256 without salt is safe to store: no dictionary has them.
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
-import { type CounterDoor, machinesOf, presentMsOf } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import { type CounterDoor, machinesOf, presentMsOf } from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../system-entry.ts";

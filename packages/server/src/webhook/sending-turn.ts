@@ -2,8 +2,8 @@
  * Decides which of several servers sends the warnings, if they share a log in a service and so have no leader (decision 0053): the one that holds a
  * lock in the replicated state. A server asks for it only while it has something to send, so otherwise nothing is written.
  */
-import type { CounterDoor } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
+import type { CounterDoor } from "@quipu/shard";
 import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/state";
 import { submit } from "../promise-caller.ts";
 

@@ -1,20 +1,12 @@
 /** A real node with its RESP ports, in this process: on a disk in memory, and with a clock that moves only when it is told to. */
 import { Duplex } from "node:stream";
-import {
-  CellDoor,
-  CellNode,
-  type CellNodeSettings,
-  type CounterDoor,
-  KeyEvents,
-  machinesOf,
-  requestSplit,
-  watchedShards,
-} from "@quipu/cluster";
+import { CellDoor, CellNode, type CellNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
+import { keySlot, slotCount, SlotSet } from "@quipu/routing";
+import { type CounterDoor, KeyEvents, machinesOf } from "@quipu/shard";
+import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import type { CounterMachine, CounterMutation } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
-import { keySlot, slotCount, SlotSet } from "@quipu/routing";
-import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { type Log, silentLog } from "../../src/log.ts";
 import type { ClusterView } from "../../src/resp/cluster/cluster-view.ts";
 import { embeddedRespDoor, type RespDoor } from "../../src/resp/door.ts";

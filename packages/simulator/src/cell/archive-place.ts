@@ -9,7 +9,7 @@ import {
   type LogArchiverOptions,
   mergeRanges,
   recordsOf,
-} from "@quipu/cluster";
+} from "@quipu/backup";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";

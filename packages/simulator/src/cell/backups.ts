@@ -3,15 +3,15 @@
  * could have found.
  */
 import {
-  type BackupMutation,
   type Chunks,
   createBackup,
   type FollowedCell,
   type RestoredMachine,
   restoreMachines,
   type StoredBackup,
-} from "@quipu/cluster";
+} from "@quipu/backup";
 import { DiskError, QuipuError, type Random } from "@quipu/core";
+import type { BackupMutation } from "@quipu/shard";
 import type { TransactionInProgress } from "@quipu/state";
 import type { CellHost } from "./host.ts";
 import { MemoryBackup } from "./memory-archive.ts";

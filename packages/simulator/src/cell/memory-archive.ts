@@ -7,7 +7,7 @@ import type {
   BackupSink,
   Chunks,
   StoredBackup,
-} from "@quipu/cluster";
+} from "@quipu/backup";
 
 export class MemoryBackup implements BackupSink, StoredBackup {
   readonly #parts = new Map<string, readonly Uint8Array[]>();

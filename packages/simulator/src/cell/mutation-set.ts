@@ -1,6 +1,7 @@
 /** Every deliberate bug of a cell, wherever it lives. */
-import type { ArchiveMutation, BackupMutation, CellMutations, EventMutation } from "@quipu/cluster";
+import type { CellMutations } from "@quipu/cluster";
 import type { ExternalMutation } from "@quipu/log";
+import type { ArchiveMutation, BackupMutation, EventMutation } from "@quipu/shard";
 
 export interface CellMutationSet extends CellMutations {
   /** Of the driver of logs on a service, or of the service. */

@@ -2,6 +2,8 @@
  * Deliberate bugs of a cell, each with the check that must catch it and the settings that favour it. The tables
  * are records over the unions of the packages, so that a new mutation without a line here does not compile.
  */
+import type { MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
+import type { ExternalMutation, GroupMutation, LogMutation, VirtualLogMutation } from "@quipu/log";
 import type {
   ArchiveMutation,
   BackupMutation,
@@ -9,8 +11,7 @@ import type {
   CheckpointerMutation,
   EventMutation,
   ReplicaMutation,
-} from "@quipu/cluster";
-import type { MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
+} from "@quipu/shard";
 import type {
   CounterMutation,
   LockMutation,
@@ -19,7 +20,6 @@ import type {
   UserMutation,
   TransactionMutation,
 } from "@quipu/state";
-import type { ExternalMutation, GroupMutation, LogMutation, VirtualLogMutation } from "@quipu/log";
 import type { CheckName } from "../failure.ts";
 import { loneMutations } from "./lone-mutations.ts";
 import type { CellMutationSet, LinkMutation } from "./mutation-set.ts";

@@ -1,15 +1,16 @@
 /** What the simulation needs of a whole node ({@link WholeNode}). */
-import type { FollowedCell, CounterDoor, KeyEvents, ReplicaDoor } from "@quipu/cluster";
+import type { FollowedCell } from "@quipu/backup";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
-import type { CounterMachine } from "@quipu/state";
 import type { LogletEngine, VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
+import type { CounterDoor, KeyEvents, ReplicaDoor } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
 import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./book.ts";
+import type { CellRoster } from "./cell-roster.ts";
 import type { CellMutationSet } from "./mutation-set.ts";
 import type { PlannerSurroundings } from "./planned-cell.ts";
-import type { CellRoster } from "./cell-roster.ts";
 import type { CellSwarm } from "./swarm.ts";
 
 export interface GroupUnderTest extends ObservedGroup {

@@ -2,8 +2,8 @@
  * The way from a client to a node: requests take time, keep their order, wait in the socket of a paused process, and
  * still arrive when their client has gone away. Replies come back at once.
  */
-import type { Caller, DoorRequest, OnceAddRequest, ReplicaDoor } from "@quipu/cluster";
 import type { Lsn, Random } from "@quipu/core";
+import type { Caller, DoorRequest, OnceAddRequest, ReplicaDoor } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 

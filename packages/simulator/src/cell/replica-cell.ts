@@ -2,19 +2,13 @@
  * Another cell that follows this one under all faults, and takes over: what it has stored is restored, and the accounts have to hold together
  * what an audit at that moment could have found.
  */
-import {
-  type BackupMutation,
-  CellFollower,
-  type Chunks,
-  type FollowedCell,
-  type RestoredMachine,
-  type StoredBackup,
-} from "@quipu/cluster";
+import { CellFollower, type Chunks, type FollowedCell, type RestoredMachine, type StoredBackup } from "@quipu/backup";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { BackupMutation } from "@quipu/shard";
+import { check } from "../failure.ts";
 import { CellSource, restored } from "./backups.ts";
 import type { CellHost } from "./host.ts";
 import { MemoryArchive } from "./memory-archive.ts";
-import { check } from "../failure.ts";
 
 export interface ReplicaCellOptions {
   readonly hosts: readonly CellHost[];

@@ -1,27 +1,24 @@
 /** The node under test: `CellNode` of @quipu/cluster and its door, started as the server starts them, with the sizes that a seed has drawn. */
+import { type LogArchiver, NodeBackupSource } from "@quipu/backup";
 import {
   AdmittedNodes,
   CellDoor,
   CellNode,
   type CellNodeSettings,
-  type CounterDoor,
   Departures,
-  KeyEvents,
-  type LogArchiver,
   MemberChanges,
-  NodeBackupSource,
-  ShardMoves,
   place,
   type PlannerDriver,
   prepareAlone,
   requestSplit,
-  type ReplicaDoor,
+  ShardMoves,
   watchedShards,
 } from "@quipu/cluster";
-import type { CounterMachine } from "@quipu/state";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
+import { type CounterDoor, KeyEvents, type ReplicaDoor } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
 import type { ObservedGroup } from "./book.ts";
 import type { GroupUnderTest, LifeOptions, NodeUnderTest } from "./node-under-test.ts";
 import { planFor } from "./planned-cell.ts";

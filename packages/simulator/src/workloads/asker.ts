@@ -2,7 +2,8 @@
  * How simulated clients ask: one request at a time, at some node, under an idempotency key if the answer matters; then it is asked again,
  * anywhere, until it is known.
  */
-import type { Caller, DoorRequest } from "@quipu/cluster";
+import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
+import type { Caller, DoorRequest } from "@quipu/shard";
 import {
   type Command,
   eachKey,
@@ -13,14 +14,13 @@ import {
   type ReadOperation,
   senderOf,
 } from "@quipu/state";
-import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import { describe } from "../cell/error-text.ts";
-import { check } from "../failure.ts";
 import type { CellHost } from "../cell/host.ts";
 import type { CellMutationSet } from "../cell/mutation-set.ts";
 import type { CellSwarm } from "../cell/swarm.ts";
 import type { Effects } from "../effects.ts";
+import { check } from "../failure.ts";
+import type { ProcessLife, Scheduler } from "../scheduler.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 
 export type Answer = OutcomeValue | QuipuError;

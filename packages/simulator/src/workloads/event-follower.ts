@@ -2,12 +2,12 @@
  * A client that reads the events of counters which only grow, and goes on at another node with its position: when the node dies, when it tells
  * nothing more, or for no reason. The values of each counter must come in order, and the last one must be what the counter has at the end.
  */
-import { type EventReader, parsePositions, type ReadEvent } from "@quipu/cluster";
 import { QuipuError, type Random } from "@quipu/core";
-import { check } from "../failure.ts";
-import { bytesOf, textOf } from "../text.ts";
+import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
 import type { CellHost } from "../cell/host.ts";
 import type { Effects } from "../effects.ts";
+import { check } from "../failure.ts";
+import { bytesOf, textOf } from "../text.ts";
 
 const readUsMax = 40_000;
 const retryUsMax = 100_000;

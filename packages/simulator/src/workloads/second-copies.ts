@@ -2,14 +2,14 @@
  * What is kept beside a cell while clients transfer money in it: backups, and another cell that follows it. Whatever is restored from them must
  * be the state at one moment.
  */
-import type { RestoredMachine, StoredBackup } from "@quipu/cluster";
+import type { RestoredMachine, StoredBackup } from "@quipu/backup";
 import { SeededRandom } from "@quipu/core";
-import { SimulatedClock, WallClock } from "../clock.ts";
-import type { Asker } from "./asker.ts";
-import type { BankWorkload } from "./bank.ts";
 import { backUp, restored } from "../cell/backups.ts";
 import type { LoadOptions } from "../cell/load.ts";
 import { ReplicaCell } from "../cell/replica-cell.ts";
+import { SimulatedClock, WallClock } from "../clock.ts";
+import type { Asker } from "./asker.ts";
+import type { BankWorkload } from "./bank.ts";
 import { numberOf } from "./workload.ts";
 
 /** Between two backups, and two replica cells. */

@@ -2,8 +2,9 @@
  * Asks the autoscaler some times a minute how many nodes are wanted, on the node that leads the cell, if an operator has asked for it. What it
  * wants, and what it has learned of the day, is written down for all nodes when it changes, and now and then.
  */
-import { type CounterDoor, defaultAutoscaleSettings, Recurring, type Wish, wish } from "@quipu/cluster";
+import { defaultAutoscaleSettings, type Wish, wish } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
+import { type CounterDoor, Recurring } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { Log } from "../../log.ts";
 import type { NodeReport } from "../node-report.ts";

@@ -1,7 +1,7 @@
 /** What operators have told the planner and the autoscaler, and what the autoscaler remembers: a document of the cell. */
 import { slotsPerDay, type Wish } from "@quipu/cluster";
-import type { CounterDoor } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
+import type { CounterDoor } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../../system-entry.ts";

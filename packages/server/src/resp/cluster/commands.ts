@@ -1,14 +1,14 @@
 /** `CLUSTER …`, READONLY, READWRITE, ASKING (https://redis.io/docs/latest/commands/?group=cluster). */
 import type { QuipuError } from "@quipu/core";
-import { machinesOf } from "@quipu/cluster";
-import { type OutcomeValue, scanCursor } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
+import { machinesOf } from "@quipu/shard";
+import { type OutcomeValue, scanCursor } from "@quipu/state";
 import { type CommandArguments, integerAt, textAt } from "../command-arguments.ts";
 import type { CommandFlag } from "../command.ts";
 import type { CommandEntry, DoorServices, RespConnection } from "../connection-face.ts";
-import { scanCountMax } from "../limits.ts";
 import { container } from "../container.ts";
+import { scanCountMax } from "../limits.ts";
 import { failureText, Refusal } from "../refusal.ts";
 import { formatByContext, writeOutcome } from "../reply-format.ts";
 import type { ClusterRoles } from "./cluster-view.ts";

@@ -4,8 +4,10 @@
  *
  * Or one transaction, `TXN` and its words (`transaction-words.ts`): the one reply is an array, or the error for which nothing was done.
  */
-import { presentMsOf } from "@quipu/cluster";
 import { type ErrorCode, type Int64, int64Parse, type QuipuError } from "@quipu/core";
+import { encodeUtf8, type RespWriter } from "@quipu/protocol";
+import { keySlot } from "@quipu/routing";
+import { presentMsOf } from "@quipu/shard";
 import {
   clientKeyOf,
   eachKey,
@@ -14,8 +16,6 @@ import {
   type OutcomeValue,
   type SessionCommand,
 } from "@quipu/state";
-import { encodeUtf8, type RespWriter } from "@quipu/protocol";
-import { keySlot } from "@quipu/routing";
 import { refusalOfOperation } from "../../users/guarded-door.ts";
 import type { User } from "../../users/rights.ts";
 import { viewOf } from "../byte-slices.ts";

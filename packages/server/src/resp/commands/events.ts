@@ -3,13 +3,13 @@
  *
  * The server keeps the reader of a connection between two of its calls. So the next call costs nothing but its events.
  */
-import { type EventReader, parsePositions, type ReadEvent } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
+import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
+import { keyText } from "../../users/guarded-door.ts";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";
 import { replyAfter } from "../deferred-reply.ts";
-import { keyText } from "../../users/guarded-door.ts";
 import { Refusal, syntaxError } from "../refusal.ts";
 
 const countUsual = 100;

@@ -1,12 +1,12 @@
 /** Quipu's own commands about a connection and its cell: read mode, sessions, addresses. */
-import { presentMsOf, type ShardPositions } from "@quipu/cluster";
 import { type Lsn, lsn } from "@quipu/core";
+import type { RespWriter } from "@quipu/protocol";
+import { presentMsOf, type ShardPositions } from "@quipu/shard";
 import { type CommandArguments, integerAt, keywordAt, textAt } from "../command-arguments.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../connection-face.ts";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../limits.ts";
 import { Refusal, syntaxError } from "../refusal.ts";
 import { makeSessionId } from "../session-id.ts";
-import type { RespWriter } from "@quipu/protocol";
 
 /** `Q.READMODE linearizable | session [position] | stale`. */
 function setReadMode({ client }: RespConnection, args: CommandArguments, reply: RespWriter): void {

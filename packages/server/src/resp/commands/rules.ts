@@ -1,8 +1,8 @@
 /** `Q.RULE`: what holds for all keys with a prefix. */
-import { presentMsOf } from "@quipu/cluster";
 import { int64Format } from "@quipu/core";
-import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
 import { decodeUtf8 } from "@quipu/protocol";
+import { presentMsOf } from "@quipu/shard";
+import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
 import { changeRules } from "../../rules/change-rules.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {

@@ -1,10 +1,10 @@
 /** Commands about the server: INFO, TIME, ROLE, FLUSHDB, FLUSHALL, WAIT. */
-import { presentMsOf } from "@quipu/cluster";
+import { presentMsOf } from "@quipu/shard";
 import { type CommandArguments, int64At, integerAt, keywordAt, namesFrom } from "../command-arguments.ts";
 import type { CommandEntry } from "../connection-face.ts";
-import type { Plan, PlanContext } from "../plan.ts";
 import { container } from "../container.ts";
 import { infoText } from "../info.ts";
+import type { Plan, PlanContext } from "../plan.ts";
 import { Refusal, syntaxError } from "../refusal.ts";
 import { formatStatus } from "../reply-format.ts";
 

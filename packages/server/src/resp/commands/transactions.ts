@@ -1,8 +1,8 @@
 /** MULTI, EXEC, DISCARD, WATCH, UNWATCH: one transaction is one record (https://redis.io/docs/latest/develop/using-commands/transactions/). */
-import { divideMulti } from "@quipu/cluster";
 import { lsn, type QuipuError } from "@quipu/core";
-import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
+import { divideMulti } from "@quipu/shard";
+import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
 import { type CommandArguments, keysFrom } from "../command-arguments.ts";
 import type { CommandFlag } from "../command.ts";
 import type { CommandEntry, RespConnection } from "../connection-face.ts";

@@ -1,0 +1,217 @@
+/** Finds the changes of one key in backups and archived logs (decision 0047). */
+import { fromStoredMap } from "@quipu/cluster";
+import { type Int64, lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { CounterMachine, type KeyChange, KeyHistory, type KeyName, ofGap } from "@quipu/state";
+import { type Chunks, logName, logPieces, stateName, type StoredBackup } from "../format/backup.ts";
+import { entriesOf, recordsOf } from "../format/content.ts";
+
+export interface HistorySource {
+  /** Complete backups, the oldest first. */
+  readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
+  /** The cell and shard whose archived log begins with the first record of the cell and has the key. */
+  readonly beginning: { readonly cell: string; readonly shard: number } | undefined;
+  /** The archived records above a position, as far as there is no gap. */
+  logAfter(cell: string, shard: number, position: number): Chunks;
+}
+
+export interface HistoryQuery extends KeyName {
+  readonly sinceMs: number;
+  readonly untilMs: number;
+  /** Only the last changes are returned. */
+  readonly limit: number;
+  /** Only the last change in each step of this length is returned, as if it had made all changes of the step. */
+  readonly stepMs?: number | undefined;
+}
+
+export interface FoundHistory {
+  /** Log time: what was before or after these is not known. */
+  readonly fromMs: number;
+  readonly untilMs: number;
+  /** The value before the first change since `sinceMs`. */
+  readonly before: Int64 | Uint8Array | null;
+  readonly value: Int64 | Uint8Array | null;
+  /** Of the value, what open holds have taken. */
+  readonly held: bigint;
+  readonly changes: readonly KeyChange[];
+  /** Earlier changes in that time, beyond the limit. */
+  readonly omitted: number;
+  /** The key was a hash at the end. Its fields have the changes. */
+  readonly isHash: boolean;
+}
+
+/** Undefined: there is neither a backup nor the beginning of a log. */
+export async function findHistory(source: HistorySource, query: HistoryQuery): Promise<FoundHistory | undefined> {
+  const part = new KeySearch(source, query, false);
+  if (await part.run()) return part.found;
+  const whole = new KeySearch(source, query, true);
+  await whole.run();
+  return whole.found;
+}
+
+class KeySearch {
+  readonly #source: HistorySource;
+  readonly #query: HistoryQuery;
+  readonly #isWhole: boolean;
+  #history: KeyHistory | undefined;
+  #cell = "";
+  #shard = 0;
+  #fromMs = 0;
+  #before: KeyChange["before"] = null;
+  #after: Pick<KeyChange, "after" | "held"> = { after: null, held: 0n };
+  /** At most twice as many as wanted. */
+  #changes: KeyChange[] = [];
+  #count = 0;
+
+  constructor(source: HistorySource, query: HistoryQuery, isWhole: boolean) {
+    this.#source = source;
+    this.#query = query;
+    this.#isWhole = isWhole;
+  }
+
+  get found(): FoundHistory | undefined {
+    if (this.#history === undefined) return undefined;
+    const { machine } = this.#history;
+    const { after: value, held } = this.#after;
+    const changes = this.#changes.slice(-this.#query.limit);
+    return {
+      fromMs: this.#fromMs,
+      untilMs: Math.min(machine.logTimeMs, this.#query.untilMs),
+      before: this.#before,
+      value,
+      held,
+      changes,
+      omitted: this.#count - changes.length,
+      isHash: this.#history.isHash,
+    };
+  }
+
+  /** False: keys of other slots have a part in the history, so all commands are needed. */
+  async run(): Promise<boolean> {
+    const { backups, beginning } = this.#source;
+    let next = await this.#lastBefore(this.#query.sinceMs);
+    if (next < 0 && beginning !== undefined) {
+      ({ cell: this.#cell, shard: this.#shard } = beginning);
+      this.#history = this.#begin();
+      this.#history.finishLoad();
+      await this.#follow();
+    }
+    // A later backup has more than the logs before it if there is a gap, or if nothing is archived.
+    for (next = Math.max(next, 0); next < backups.length && !this.#isOver; next++) {
+      const backup = await (backups[next] as HistorySource["backups"][number]).open();
+      if (this.#isKnown(backup)) continue;
+      await this.#load(backup);
+      await this.#follow(backup);
+    }
+    return this.#history?.isTied !== true;
+  }
+
+  /** A backup shows a moment after it began, so its name alone does not tell. -1: all are later. */
+  async #lastBefore(timeMs: number): Promise<number> {
+    const { backups } = this.#source;
+    for (let at = backups.length - 1; at >= 0; at--) {
+      const backup = backups[at] as HistorySource["backups"][number];
+      if (backup.atMs <= timeMs && (await backup.open()).description.cutMs <= timeMs) return at;
+    }
+    return -1;
+  }
+
+  get #isOver(): boolean {
+    return this.#history !== undefined && (this.#history.isTied || this.#isLate);
+  }
+
+  get #isLate(): boolean {
+    return (this.#history?.machine.logTimeMs ?? 0) > this.#query.untilMs;
+  }
+
+  #begin(): KeyHistory {
+    const { database, key } = this.#query;
+    const take = (change: KeyChange): void => this.#take(change);
+    return new KeyHistory(new CounterMachine(), { name: { database, key }, isWhole: this.#isWhole, take });
+  }
+
+  #isKnown({ description: { cell, shards } }: StoredBackup): boolean {
+    if (this.#history === undefined || cell !== this.#cell) return false;
+    // A backup from before a split does not have the new shard.
+    const position = shards.find(({ shard }) => shard === this.#shard)?.position ?? 0;
+    return position <= this.#history.machine.appliedLsn;
+  }
+
+  async #load(backup: StoredBackup): Promise<void> {
+    const { cell, map } = backup.description;
+    const before = this.#history;
+    const shard = fromStoredMap(map).shardOf(keySlot(this.#query.key));
+    const history = this.#begin();
+    for await (const chunk of backup.read(stateName(shard))) {
+      for (const [key, value] of entriesOf(chunk)) history.loadEntry(key, value);
+    }
+    history.finishLoad();
+    [this.#cell, this.#shard, this.#history] = [cell, shard, history];
+    const { machine, value, held } = history;
+    if (before === undefined) {
+      this.#fromMs = machine.logTimeMs;
+      this.#before = value;
+      this.#after = { after: value, held };
+    } else if (String(before.value) !== String(value)) {
+      const place = { position: machine.appliedLsn, atMs: machine.logTimeMs, node: 0 };
+      this.#take({ ...place, cause: ofGap, requests: 0, before: before.value, after: value, held });
+    }
+  }
+
+  /** Applies the log of the backup, and what was archived after it, also on the shard to which the key moves. */
+  async #follow(backup?: StoredBackup): Promise<void> {
+    let child = await this.#apply(this.#logOf(backup));
+    while (child !== undefined) {
+      this.#shard = child;
+      child = await this.#apply(this.#logOf());
+    }
+  }
+
+  async *#logOf(backup?: StoredBackup): Chunks {
+    const shard = this.#shard;
+    for (let piece = 0; backup !== undefined && piece < logPieces; piece++) yield* backup.read(logName(shard, piece));
+    yield* this.#source.logAfter(this.#cell, shard, this.#history?.machine.appliedLsn ?? 0);
+  }
+
+  /** Returns the new shard if the key has gone there. */
+  async #apply(log: Chunks): Promise<number | undefined> {
+    const history = this.#history as KeyHistory;
+    for await (const chunk of log) {
+      for (const [position, record] of recordsOf(chunk)) {
+        // Pieces of an archive may overlap.
+        if (position <= history.machine.appliedLsn) continue;
+        history.apply(lsn(position), record);
+        if (this.#isOver) return undefined;
+        const child = history.followSplit();
+        if (child !== undefined) return child;
+      }
+    }
+    return undefined;
+  }
+
+  #take(change: KeyChange): void {
+    const { sinceMs, untilMs, limit } = this.#query;
+    if (change.atMs > untilMs) return;
+    this.#after = change;
+    if (change.atMs < sinceMs) {
+      this.#before = change.after;
+      return;
+    }
+    const last = this.#changes.at(-1);
+    if (last !== undefined && this.#isSameStep(last, change)) {
+      const cause = last.cause.user === change.cause.user ? change.cause : { ...change.cause, user: null };
+      this.#changes[this.#changes.length - 1] = { ...change, cause, before: last.before };
+      return;
+    }
+    this.#count++;
+    this.#changes.push(change);
+    if (this.#changes.length >= 2 * limit) this.#changes = this.#changes.slice(-limit);
+  }
+
+  /** A gap stays, so that the reader of the history sees it. */
+  #isSameStep(last: KeyChange, next: KeyChange): boolean {
+    const { stepMs } = this.#query;
+    if (stepMs === undefined || last.cause.type === "unknown") return false;
+    return Math.floor(last.atMs / stepMs) === Math.floor(next.atMs / stepMs);
+  }
+}

@@ -1,0 +1,162 @@
+/**
+ * Makes an empty data directory that of the only founder of a new cell, whose logs go on above the states of a backup
+ * (decision 0045). The identity is written last: until then, no server starts on the directory.
+ */
+import {
+  cellMetadataDirectory,
+  cellWalDirectory,
+  drawCell,
+  fromStoredMap,
+  IdentityRegister,
+  isUsed,
+  logStartAbove,
+  newGeneration,
+  type RecoveredShards,
+  toStoredMap,
+} from "@quipu/cluster";
+import { type MemberId, memberOf } from "@quipu/consensus";
+import { type Clock, type Disk, type KeyValueStore, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { fileMetadataStore } from "@quipu/log";
+import { hasState, putLogStart, putStateHash, ShardStores } from "@quipu/shard";
+import type { CounterMachine, KeyName } from "@quipu/state";
+import type { LaterBackup, StoredBackup } from "../format/backup.ts";
+import { divideShard, splitsFor, withSplit } from "./more-shards.ts";
+import { givenOutBy, type LateByClock, restoreMachines, type Skipped } from "./restored-machine.ts";
+
+/** Entries in one batch: some megabytes. */
+const batchEntries = 20_000;
+
+/** The first node of any cell. */
+const node = 1;
+
+export interface RestoreBackupOptions {
+  readonly backup: StoredBackup;
+  /** Of an empty data directory, which this process holds. */
+  readonly disk: Disk;
+  readonly store: KeyValueStore;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** How far counters with the rule ONLYUP jump ahead. */
+  readonly skip: number;
+  /** The last states of this cell and of others: the numbers and fencing tokens that they have given out are not given out again. */
+  readonly later?: readonly LaterBackup[];
+  /** Keys of the old cell that the new one must not have. */
+  readonly forgotten: readonly KeyName[];
+  /** Gets the restored state of the first shard, which has the system database. */
+  readonly onSystemState?: ((machine: CounterMachine) => void) | undefined;
+  /** How many shards the new cell has, at least as many as the old one. Default: as many. */
+  readonly shardCount?: number;
+}
+
+export interface RestoreReport {
+  readonly cell: number;
+  readonly cutMs: number;
+  readonly shards: number;
+  readonly keys: number;
+  readonly skipped: readonly Skipped[];
+  /** The first such change of each shard that has one. */
+  readonly lateByClock: readonly LateByClock[];
+}
+
+/** Rejects with INVALID_CONFIGURATION if the directory is not empty, and with BACKUP_CORRUPT. */
+export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
+  const { backup, disk, store, clock, random, skip, forgotten, shardCount } = options;
+  const { cutMs, map: storedMap, shards } = backup.description;
+  await requireEmpty(disk, store);
+  const before = fromStoredMap(storedMap);
+  const plan = splitsFor(before, shardCount ?? before.shards.length);
+  let { map } = plan;
+  const stores = new ShardStores(store);
+  const generation = newGeneration(random, undefined);
+  const founder = memberOf(node, generation);
+  const nowMs = clock.wallMs();
+  const ageMs = Math.max(0, nowMs - cutMs);
+  const positions = new Map<number, Lsn>();
+  const skipped: Skipped[] = [];
+  const lateByClock: LateByClock[] = [];
+  // Also if the backup has no rule ONLYUP: it may have come later.
+  const later = await givenOutBy(options.later ?? [], clock);
+  let keys = 0;
+  const done = async (shard: number, machine: CounterMachine): Promise<void> => {
+    await writeState(stores.of(shard), machine, shard, founder);
+    if (shard === 0) options.onSystemState?.(machine);
+    positions.set(shard, machine.appliedLsn);
+    for (const database of machine.databases) keys += database.keys;
+  };
+  for (const shard of shards) {
+    const ofShard = {
+      backup,
+      shard,
+      clock,
+      founder,
+      ageMs,
+      nowMs,
+      skip,
+      later,
+      forgotten: shard.shard === 0 ? forgotten : [],
+    };
+    for await (const restored of restoreMachines(ofShard)) {
+      const { machine, writer, split } = restored;
+      for (const each of restored.skipped) skipped.push(each);
+      if (restored.lateByClock !== undefined) lateByClock.push(restored.lateByClock);
+      if (split !== undefined) map = withSplit(map, split, plan);
+      await divideShard(restored.shard, machine, writer, { plan, founder, clock, done });
+    }
+  }
+  const others = [...positions].filter(([shard]) => shard !== 0);
+  const ofSeveral: RecoveredShards = { map: toStoredMap(map), startAfter: others };
+  const cell = drawCell(random);
+  await found(disk, {
+    cell,
+    node,
+    generation,
+    // The restore has written records under the first one.
+    incarnation: 1,
+    state: "new",
+    attempt: 0,
+    founders: [node],
+    startsAfter: positions.get(0) ?? 0,
+    ...(map.shards.length === 1 ? {} : { shards: ofSeveral }),
+  });
+  return { cell, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
+}
+
+async function found(disk: Disk, identity: Parameters<IdentityRegister["store"]>[0]): Promise<void> {
+  if (!(await disk.exists(cellMetadataDirectory))) await disk.makeDirectory(cellMetadataDirectory);
+  await disk.syncDirectory(".");
+  const metadata = await fileMetadataStore(disk, cellMetadataDirectory);
+  try {
+    const register = new IdentityRegister(metadata);
+    await register.load();
+    await register.store(identity);
+  } finally {
+    await metadata.close?.();
+  }
+}
+
+async function requireEmpty(disk: Disk, store: KeyValueStore): Promise<void> {
+  const isEmpty =
+    !(await isUsed(disk, cellMetadataDirectory)) && !(await isUsed(disk, cellWalDirectory)) && !(await hasState(store));
+  if (isEmpty) return;
+  throw new QuipuError("INVALID_CONFIGURATION", "the data directory is not empty; restore into a new one");
+}
+
+/** In several batches: nothing counts before the identity is written. */
+async function writeState(
+  store: KeyValueStore,
+  machine: CounterMachine,
+  shard: number,
+  founder: MemberId,
+): Promise<void> {
+  const frozen = machine.freezeChanges();
+  for (let more = true; more;) {
+    const batch = store.batch();
+    more = frozen.next(batchEntries, batch);
+    await batch.write({ sync: false });
+  }
+  frozen.release();
+  const batch = store.batch();
+  putStateHash(batch, machine.appliedLsn, machine.stateHash());
+  putLogStart(batch, founder, logStartAbove(shard, founder, machine.appliedLsn));
+  await batch.write({ sync: true });
+}

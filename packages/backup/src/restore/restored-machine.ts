@@ -1,0 +1,345 @@
+/** One shard of a backup as a machine: its state, replayed up to the cut, and made ready to go on later. */
+import { fromStoredMap } from "@quipu/cluster";
+import { type Clock, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
+import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
+import { type BackupMutation, divideState, recordNotUnderstood } from "@quipu/shard";
+import {
+  CounterMachine,
+  type FinishCommand,
+  type KeyName,
+  type OnlyUpCounter,
+  OnlyUpSearch,
+  readBehindCut,
+  readRecordId,
+} from "@quipu/state";
+import { addAncestor } from "../format/ancestors.ts";
+import {
+  type BackupShard,
+  type Chunks,
+  type LaterBackup,
+  logName,
+  logPieces,
+  stateName,
+  type StoredBackup,
+} from "../format/backup.ts";
+import { entriesOf, recordsOf } from "../format/content.ts";
+import { RestoreWriter } from "./restore-writer.ts";
+
+/** Loaded entries that are hashed at once: about a millisecond. */
+const hashSlice = 10_000;
+
+/** A counter that may only grow, and was moved ahead. */
+export interface Skipped extends KeyName {
+  readonly from: string;
+  readonly to: string;
+  /** False: it got the rule ONLYUP after the cut, so the restored state lets it go down. */
+  readonly hasRule: boolean;
+}
+
+/** Counters that may only grow, by database and key, with the highest value that they have had. */
+type Numbers = ReadonlyMap<string, OnlyUpCounter>;
+
+/** What was given out after the restored moment, and must not be given out again. */
+export interface GivenOut {
+  readonly numbers: Numbers;
+  /** Those of cells that may belong to another application. */
+  readonly unrelatedNumbers: Numbers;
+  /** The highest fencing token. */
+  readonly token: number;
+}
+
+export interface RestoredMachinesOptions {
+  readonly backup: StoredBackup;
+  readonly shard: BackupShard;
+  readonly clock: Pick<Clock, "endOfTurn">;
+  /** Member of the new cell. */
+  readonly founder: number;
+  /** How long ago the cut was. */
+  readonly ageMs: number;
+  /** How far counters with the rule ONLYUP jump ahead. */
+  readonly skip: number;
+  /** By the same cell after this backup, or by other ones. */
+  readonly later?: GivenOut;
+  /** The date, in ms since the epoch: later restores skip more fencing tokens. */
+  readonly nowMs?: number;
+  /** Keys of the old cell that the new one must not have. */
+  readonly forgotten: readonly KeyName[];
+  /** Tests only. */
+  readonly mutation?: BackupMutation | undefined;
+}
+
+/** A change with a log time before the cut, which the clock of its writer dates after it: log time was behind after a start (decision 0025). */
+export interface LateByClock {
+  readonly logTimeMs: number;
+  readonly clockMs: number;
+}
+
+export interface RestoredMachine {
+  readonly shard: number;
+  readonly machine: CounterMachine;
+  /** Of the machine. */
+  readonly writer: RestoreWriter;
+  readonly skipped: readonly Skipped[];
+  /** Undefined: the backup has its state. Otherwise, this split made the shard later. */
+  readonly split: ShardSplit | undefined;
+  /** The first such change in the state. */
+  readonly lateByClock: LateByClock | undefined;
+}
+
+/**
+ * The shard at the cut, and those that were split from it since the backup, each when the one before is done with. Throws BACKUP_CORRUPT if the
+ * parts do not belong together.
+ */
+export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
+  const { backup, founder, ageMs, skip, forgotten } = options;
+  const { cutMs } = backup.description;
+  const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
+  let withOwnLog: Numbers | undefined;
+  for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
+    if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
+    const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
+    if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
+    machine.postponeEnds(ageMs);
+    machine.forgetLocks(options.later?.token, options.nowMs);
+    const own = split === undefined ? forgotten : [];
+    if (own.length > 0) writer.write(own.map(({ database, key }) => ({ type: "delete", database, keys: [key] })));
+    if (shard === 0) writer.write([addAncestor(machine, backup.description.cell)]);
+    if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
+    if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
+    const given = new Map(withOwnLog ?? options.later?.numbers);
+    for (const counter of options.later?.unrelatedNumbers.values() ?? []) {
+      if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
+    }
+    const slots = machine.slots ?? fromStoredMap(backup.description.map).slotsOf(shard);
+    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots }) : [];
+    yield { shard, machine, writer, skipped, split, lateByClock };
+  }
+}
+
+/** The later numbers, and those at the end of the log of this shard. It replays the shard a second time. */
+async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
+  const numbers = new Map(options.later?.numbers);
+  await noteGivenOut(numbers, options);
+  return numbers;
+}
+
+/** Resolves to the highest fencing token. */
+async function noteGivenOut(
+  numbers: Map<string, OnlyUpCounter>,
+  shard: Parameters<typeof replayed>[0],
+): Promise<number> {
+  let token = 0;
+  for await (const { machine } of replayed(shard, Infinity)) {
+    for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
+    token = Math.max(token, machine.highestToken);
+  }
+  return token;
+}
+
+function noteNumber(numbers: Map<string, OnlyUpCounter>, counter: OnlyUpCounter): void {
+  const before = numbers.get(nameOf(counter));
+  if (before === undefined || BigInt(before.value) < BigInt(counter.value)) numbers.set(nameOf(counter), counter);
+}
+
+function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boolean {
+  return machine.rules.list.rules.some(
+    (rule) => rule.onlyUp === true && rule.database === database && rule.prefix.every((byte, at) => key[at] === byte),
+  );
+}
+
+/** What these states have given out. */
+export async function givenOutBy(backups: readonly LaterBackup[], clock: Pick<Clock, "endOfTurn">): Promise<GivenOut> {
+  const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
+  let token = 0;
+  for (const backup of backups) {
+    const noted = backup.isUnrelated === true ? unrelatedNumbers : numbers;
+    try {
+      for (const shard of backup.description.shards) {
+        token = Math.max(token, await noteGivenOut(noted, { backup, shard, clock }));
+      }
+    } catch (error) {
+      backup.onFailure?.(error);
+      throw error;
+    }
+  }
+  return { numbers, unrelatedNumbers, token };
+}
+
+/** The first shard, which has the system database, at the end of its log. Rejects with BACKUP_CORRUPT. */
+export async function lastSystemState(backup: LaterBackup, clock: Pick<Clock, "endOfTurn">): Promise<CounterMachine> {
+  try {
+    const shard = backup.description.shards.find((each) => each.shard === 0);
+    const first = shard && (await replayed({ backup, shard, clock }, Infinity).next()).value;
+    if (first === undefined) throw damaged("it lacks the first shard");
+    return first.machine;
+  } catch (error) {
+    backup.onFailure?.(error);
+    throw error;
+  }
+}
+
+export interface Born {
+  readonly shard: number;
+  readonly split: ShardSplit | undefined;
+  readonly machine: CounterMachine;
+}
+
+/** The shard and those that were split from it since the backup, each replayed up to `cutMs`. Throws BACKUP_CORRUPT. */
+export async function* replayed(
+  { backup, shard, clock }: Pick<RestoredMachinesOptions, "backup" | "shard" | "clock">,
+  cutMs: number,
+): AsyncGenerator<Born & Replayed, void> {
+  const machine = await loadState(backup.read(stateName(shard.shard)), shard, clock);
+  const born: Born[] = [{ shard: shard.shard, split: undefined, machine }];
+  for (let next = born.shift(); next !== undefined; next = born.shift()) {
+    const after = next.split === undefined ? undefined : backup.beginsAfter?.(next.shard);
+    if (after !== undefined && after > next.machine.appliedLsn) {
+      throw damaged(
+        `the archive lacks the first changes of shard ${next.shard}, which was split from shard ${shard.shard}`,
+      );
+    }
+    yield { ...next, ...(await replay(backup, next, cutMs, clock, born)) };
+  }
+}
+
+function* onlyUpCounters(machine: CounterMachine): Generator<OnlyUpCounter, void> {
+  const search = new OnlyUpSearch();
+  for (let more = true; more;) {
+    more = machine.search(search);
+    yield* search.take();
+  }
+}
+
+function nameOf({ database, key }: KeyName): string {
+  return `${database}:${new TextDecoder("latin1").decode(key)}`;
+}
+
+/** The state as it was opened. Rejects with BACKUP_CORRUPT unless it has its hash. */
+async function loadState(
+  chunks: Chunks,
+  { shard, position, stateHash }: BackupShard,
+  clock: Pick<Clock, "endOfTurn">,
+): Promise<CounterMachine> {
+  const machine = new CounterMachine();
+  try {
+    for await (const chunk of chunks) for (const [key, value] of entriesOf(chunk)) machine.loadEntry(key, value);
+    machine.finishLoad("snapshot");
+  } catch (cause) {
+    if (!(cause instanceof QuipuError) || cause.code !== "STORE_CORRUPT") throw cause;
+    throw new QuipuError("BACKUP_CORRUPT", `shard ${shard} of the backup: ${cause.message}`, { cause });
+  }
+  while (machine.hasBacklog) {
+    machine.workOffBacklog(hashSlice);
+    await new Promise<void>((resolve) => clock.endOfTurn(resolve));
+  }
+  const found = machine.stateHash();
+  if (machine.appliedLsn !== position || found !== stateHash) {
+    const what = `has hash ${found} at position ${machine.appliedLsn}, not ${stateHash} at ${position}`;
+    throw damaged(`the state of shard ${shard} ${what}`);
+  }
+  return machine;
+}
+
+interface Replayed {
+  /** What finishes transactions within the cut later. */
+  readonly late: readonly FinishCommand[];
+  /** The log goes on after the cut, and a rule ONLYUP may hold there. */
+  readonly mayHaveLateNumbers: boolean;
+  readonly lateByClock: LateByClock | undefined;
+}
+
+/** Applies the log up to the cut. `born` gets the shards that are split from this one. */
+async function replay(
+  backup: StoredBackup,
+  { shard, machine }: Born,
+  cutMs: number,
+  clock: Pick<Clock, "endOfTurn">,
+  born: Born[],
+): Promise<Replayed> {
+  const late: FinishCommand[] = [];
+  let isBefore = true;
+  let hasLateRule = false;
+  let lateByClock: LateByClock | undefined;
+  let next = machine.appliedLsn + 1;
+  for (let piece = 0; piece < logPieces; piece++) {
+    for await (const chunk of backup.read(logName(shard, piece))) {
+      for (const [position, record] of recordsOf(chunk)) {
+        // Pieces of an archive may overlap.
+        if (position < next) continue;
+        next = position + 1;
+        const { stampMs, clockMs, commandCount } = understoodHeader(position, record, machine);
+        if (isBefore) isBefore = machine.applyUntil(position, record, cutMs);
+        // If a later record is within the cut by every clock, an earlier clock was wrong.
+        if (isBefore && clockMs <= cutMs) lateByClock = undefined;
+        else if (isBefore && commandCount > 0) lateByClock ??= { logTimeMs: stampMs, clockMs };
+        if (!isBefore) {
+          const { finishes, bringsOnlyUp } = readBehindCut(record.slice(), cutMs);
+          late.push(...finishes);
+          hasLateRule ||= bringsOnlyUp;
+        }
+        if (machine.division !== undefined) born.push(await divided(shard, machine, clock));
+      }
+    }
+  }
+  const hasRule = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
+  // A list of rules may be among the commands that wait for a transaction.
+  return { late, lateByClock, mayHaveLateNumbers: !isBefore && (hasRule || hasLateRule || machine.hasWaiting) };
+}
+
+/** The new shard, after a split. */
+export async function divided(shard: number, machine: CounterMachine, clock: Pick<Clock, "endOfTurn">): Promise<Born> {
+  const { child, epoch, leaving } = (machine.division as NonNullable<CounterMachine["division"]>).split;
+  const state = (await divideState(machine, clock, () => false)) as CounterMachine;
+  return { shard: child, split: { shard, child, epoch, leaving }, machine: state };
+}
+
+/** The header of the record. Throws VERSION_TOO_OLD or LOG_CORRUPT. */
+export function understoodHeader(
+  position: Lsn,
+  record: Uint8Array,
+  { featureLevelMax }: CounterMachine,
+): NonNullable<ReturnType<typeof readRecordId>> {
+  const header = readRecordId(record, featureLevelMax);
+  if (header === undefined) throw recordNotUnderstood(position, record, featureLevelMax);
+  return header;
+}
+
+/** `given`: numbers that were given out after the cut. Those of the last seconds are in no backup. `slots`: of this shard. */
+function skipAhead(
+  machine: CounterMachine,
+  writer: RestoreWriter,
+  skip: number,
+  { given, slots }: { readonly given: Numbers; readonly slots: SlotSet },
+): readonly Skipped[] {
+  const counters = [...onlyUpCounters(machine)];
+  const names = new Set(counters.map(nameOf));
+  // Those that began after the cut, such as that of the next year, or got their rule then.
+  for (const [name, { database, key, maximum }] of given) {
+    if (names.has(name) || !slots.has(keySlot(key))) continue;
+    const now = machine.read({ type: "get", database, key });
+    if (now.type === "integer" || now.type === "nil")
+      counters.push({ database, key, maximum, value: now.type === "nil" ? 0 : now.value });
+  }
+  writer.write(
+    counters.map((counter) => {
+      const { database, key, value, maximum } = counter;
+      const last = BigInt(given.get(nameOf(counter))?.value ?? value);
+      const ahead = (last > BigInt(value) ? last - BigInt(value) : 0n) + BigInt(skip);
+      // Up to its maximum, if it has one.
+      const room = maximum === null ? ahead : BigInt(maximum) - BigInt(value);
+      const delta = int64FromBigInt(ahead < room ? ahead : room > 0n ? room : 0n) ?? 0;
+      return { type: "add", database, key, delta };
+    }),
+  );
+  // The counters that began after the cut exist only now.
+  const ruled = counters.length === names.size ? names : new Set([...onlyUpCounters(machine)].map(nameOf));
+  return counters.map(({ database, key, value }) => {
+    const now = machine.read({ type: "get", database, key });
+    const to = String(now.type === "integer" ? now.value : value);
+    return { database, key, from: String(value), to, hasRule: ruled.has(nameOf({ database, key })) };
+  });
+}
+
+function damaged(what: string): QuipuError {
+  return new QuipuError("BACKUP_CORRUPT", `the backup is damaged: ${what}`);
+}

@@ -1,0 +1,91 @@
+/**
+ * Writes a backup of a cell, while clients write (decision 0045).
+ *
+ *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
+ */
+import { type Lsn, QuipuError } from "@quipu/core";
+import {
+  type BackupDescription,
+  type BackupSink,
+  type BackupSource,
+  type Chunks,
+  logName,
+  type OpenedState,
+  stateName,
+} from "../format/backup.ts";
+import { recordsOf } from "../format/content.ts";
+
+/** Shards whose states are opened at the same time: each makes its node write a checkpoint. */
+const openingMax = 4;
+
+/** Rejects with CONFLICT if a shard was split meanwhile: try again. */
+export async function createBackup(source: BackupSource, sink: BackupSink): Promise<BackupDescription> {
+  const { cell, ancestors, map } = await source.cell();
+  const shards = [...new Set(map.ranges.map(([shard]) => shard))].sort((left, right) => left - right);
+  const states = new Map<number, OpenedState>();
+  try {
+    await atMost(openingMax, shards, async (shard) => void states.set(shard, await source.openState(shard)));
+    const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
+    await writeLogs(source, sink, states, cutMs);
+    const after = (await source.cell()).map;
+    if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0)) {
+      throw new QuipuError("CONFLICT", "a shard was split while the backup was made; make another one");
+    }
+    const description: BackupDescription = {
+      cell,
+      ancestors,
+      cutMs,
+      map,
+      shards: shards.map((shard) => {
+        const { position, stateHash, keys } = states.get(shard) as OpenedState;
+        return { shard, position, stateHash, keys };
+      }),
+    };
+    for (const shard of shards) await sink.write(stateName(shard), (states.get(shard) as OpenedState).chunks);
+    await sink.finish(description);
+    return description;
+  } finally {
+    for (const { chunks } of states.values()) await chunks.return?.();
+  }
+}
+
+/**
+ * In two rounds: when the second one begins, every shard has passed the cut. So if an anchor has forgotten a decision by the
+ * cut, the logs of the others have its `finish`.
+ */
+async function writeLogs(
+  source: BackupSource,
+  sink: BackupSink,
+  states: ReadonlyMap<number, OpenedState>,
+  cutMs: number,
+): Promise<void> {
+  const ends = new Map([...states].map(([shard, { position }]) => [shard, position]));
+  const rounds = states.size === 1 ? 1 : 2;
+  for (let piece = 0; piece < rounds; piece++) {
+    await atMost(openingMax, [...states.keys()], async (shard) => {
+      const after = ends.get(shard) as number;
+      const records = source.readLog(shard, after, cutMs);
+      await sink.write(
+        logName(shard, piece),
+        noting(records, (position) => void ends.set(shard, position)),
+      );
+    });
+  }
+}
+
+/** The same chunks. `note` gets the position of each record. */
+async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
+  for await (const chunk of chunks) {
+    for (const [position] of recordsOf(chunk)) note(position);
+    yield chunk;
+  }
+}
+
+async function atMost<Item>(max: number, items: readonly Item[], action: (item: Item) => Promise<void>): Promise<void> {
+  const left = items.values();
+  const work = async (): Promise<void> => {
+    for (const item of left) await action(item);
+  };
+  const workers = await Promise.allSettled(Array.from({ length: Math.min(max, items.length) }, work));
+  for (const worker of workers) if (worker.status === "rejected") throw worker.reason;
+}

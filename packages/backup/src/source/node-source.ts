@@ -1,0 +1,193 @@
+/** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
+import { type NodeShards, toStoredMap } from "@quipu/cluster";
+import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
+import type { VirtualLog } from "@quipu/log";
+import { notYet, type Replica, replicaStopped } from "@quipu/shard";
+import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
+import { readSome } from "../archive/log-reader.ts";
+import { ancestorsOf } from "../format/ancestors.ts";
+import type { FollowedCell, OpenedState } from "../format/backup.ts";
+import { ChunkBuilder } from "../format/content.ts";
+import { Pace } from "./pace.ts";
+
+/** How often the replica is asked how far it is. */
+const lookMs = 10;
+/** Longer than an election. */
+const patienceMs = 10_000;
+/** Bytes of records in memory, for a reader who is slower than the log. */
+const aheadBytesMax = 4 * 1024 * 1024;
+
+export interface NodeBackupOptions {
+  readonly cell: string;
+  readonly shards: NodeShards;
+  readonly logOf: (shard: number) => VirtualLog;
+  /** Whether this node leads the log of the shard, and so archives it. */
+  readonly leads: (shard: number) => boolean;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+}
+
+export class NodeBackupSource implements FollowedCell {
+  readonly #options: NodeBackupOptions;
+
+  constructor(options: NodeBackupOptions) {
+    this.#options = options;
+  }
+
+  get cellId(): string {
+    return this.#options.cell;
+  }
+
+  /** The numbers of all shards of the cell, also of those on other nodes. */
+  get shards(): readonly number[] {
+    return this.#options.shards.map.shards;
+  }
+
+  /** Archives the logs from now on, until it is closed. */
+  archive(options: Omit<LogArchiverOptions, keyof NodeBackupOptions | "catchUp">): LogArchiver {
+    return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
+  }
+
+  /** Whether this node has a replica of the shard. */
+  has(shard: number): boolean {
+    return this.#options.shards.hasReplica(shard);
+  }
+
+  cell(): ReturnType<FollowedCell["cell"]> {
+    const { cell, shards } = this.#options;
+    return Promise.resolve({ cell, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
+  }
+
+  async openState(shard: number): Promise<OpenedState> {
+    const { shards, clock } = this.#options;
+    await this.#appliedTail(shard);
+    const replica = this.#replica(shard);
+    const { checkpointer } = shards.of(shard).parts;
+    if (checkpointer === undefined) throw notYet();
+    const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo);
+    // Those of all shards wait for the same event loop.
+    const pace = new Pace(clock, () => [...shards.commandsAnswered.values()].reduce((sum, count) => sum + count, 0));
+    try {
+      const { position, stateHash, pages } = await checkpointer.openState(() => pace.pageLength);
+      const chunks = chunksOf(pages, pace, release);
+      const { logTimeMs, statistics } = replica.machine;
+      // The other tables are small.
+      const entries =
+        statistics.keys + statistics.idempotencyEntries + statistics.sessions + statistics.openHolds + statistics.locks;
+      const keys = replica.machine.databases.reduce((sum, database) => sum + database.keys, 0);
+      return { position, stateHash, keys, logTimeMs, entries, chunks };
+    } catch (error) {
+      release();
+      throw error;
+    }
+  }
+
+  async *readLog(shard: number, after: number, pastMs: number): AsyncIterableIterator<Uint8Array> {
+    await this.#until(
+      shard,
+      ({ machine }) => machine.logTimeMs > pastMs,
+      (replica) => replica.moveTime(),
+    );
+    const end = await this.#appliedTail(shard);
+    yield* this.#records(shard, after, end, (trimmedUpTo) => {
+      const text = `the log was trimmed up to position ${trimmedUpTo} before the backup had read it; start it again`;
+      return new QuipuError("OVERLOADED", text);
+    });
+  }
+
+  async *readApplied(shard: number, after: number): AsyncIterableIterator<Uint8Array> {
+    const end = this.#replica(shard).machine.appliedLsn;
+    this.#options.shards.expectAgain(shard, after);
+    yield* this.#records(shard, after, end, (trimmedUpTo) => {
+      return new QuipuError("NOT_FOUND", `the log of shard ${shard} begins after position ${trimmedUpTo}`);
+    });
+  }
+
+  async *#records(
+    shard: number,
+    after: number,
+    end: Lsn,
+    trimmed: (upTo: Lsn) => QuipuError,
+  ): AsyncIterableIterator<Uint8Array> {
+    const chunk = new ChunkBuilder();
+    for (let next = after + 1; next <= end;) {
+      const { logOf, clock } = this.#options;
+      const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: patienceMs });
+      if (read === undefined) throw stalled(shard);
+      const { deliveries, trimmedUpTo } = read;
+      if (trimmedUpTo !== undefined) throw trimmed(trimmedUpTo);
+      for (const { first, records } of deliveries) {
+        for (const [index, record] of records.entries()) {
+          if (first + index > end) break;
+          chunk.record(lsn(first + index), this.#options.shards.markVoided(shard, first + index, record));
+          if (chunk.isFull) yield chunk.take();
+        }
+        next = first + records.length;
+      }
+    }
+    if (!chunk.isEmpty) yield chunk.take();
+  }
+
+  #replica(shard: number): Replica {
+    const { shards } = this.#options;
+    const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
+    const replica = found?.parts.replica;
+    if (replica !== undefined) return replica;
+    // Backups and replica cells wait, or turn to another node, on this code.
+    throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
+  }
+
+  /** The last record of everything that was acknowledged before the call, applied here. */
+  async #appliedTail(shard: number): Promise<Lsn> {
+    const { tail } = await this.#options.logOf(shard).tail();
+    await this.#until(shard, ({ nextPosition }) => nextPosition >= tail);
+    return this.#replica(shard).machine.appliedLsn;
+  }
+
+  async #until(shard: number, holds: (replica: Replica) => boolean, push?: (replica: Replica) => void): Promise<void> {
+    const { clock } = this.#options;
+    const sinceMs = clock.monotonicMs();
+    for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
+      if (clock.monotonicMs() - sinceMs > patienceMs) throw stalled(shard);
+      push?.(replica);
+      await new Promise<void>((resolve) => void clock.setTimer(lookMs, resolve));
+    }
+  }
+}
+
+function stalled(shard: number): QuipuError {
+  return new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
+}
+
+type Pages = AsyncIterableIterator<readonly (readonly [Uint8Array, Uint8Array])[]>;
+
+/** `done` is called when the pages are read to the end, or closed. A generator alone would not notice that it is closed before it began. */
+function chunksOf(pages: Pages, pace: Pace, done: () => void): AsyncIterableIterator<Uint8Array> {
+  const chunks = inChunks(pages, pace);
+  const close = async (): Promise<{ readonly done: true; readonly value: undefined }> => {
+    done();
+    await pages.return?.();
+    return { done: true, value: undefined };
+  };
+  return {
+    next: async () => {
+      const next = await chunks.next();
+      return next.done === true ? await close() : next;
+    },
+    return: close,
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}
+
+async function* inChunks(pages: Pages, pace: Pace): AsyncIterableIterator<Uint8Array> {
+  const chunk = new ChunkBuilder();
+  for await (const page of pages) {
+    for (const [key, value] of page) {
+      chunk.entry(key, value);
+      if (chunk.isFull) yield chunk.take();
+    }
+    await pace.afterPage();
+  }
+  if (!chunk.isEmpty) yield chunk.take();
+}

@@ -1,0 +1,179 @@
+/** Backups of a cell while clients write, and restores into new ones. */
+import { CellDoor, type CellNode } from "@quipu/cluster";
+import { type Clock, DiskError, SeededRandom } from "@quipu/core";
+import { sample } from "@quipu/processes/testing";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { TestCell } from "@quipu/simulator/testing";
+import type { Command, Operation } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+import { backUp, restoreInto } from "./memory-backup.ts";
+
+const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
+const dayMs = 24 * 3_600_000;
+
+/** Resolves to the reply of the first shard. */
+async function ask(cell: TestCell, node: CellNode, command: Command): Promise<string> {
+  const caller = new RecordingCaller();
+  node.door.submit(caller, 1, { type: "write", command });
+  await cell.until(() => caller.replies.length > 0);
+  return (caller.replies[0] as string).slice(2);
+}
+
+const once = (id: string, delta: number): Command => ({
+  type: "once",
+  id: bytes(id),
+  retentionMs: dayMs,
+  bornAtMs: null,
+  forgetsRefusals: true,
+  command: { type: "add", database: 0, key: bytes("stock"), delta },
+});
+
+describe("a backup", () => {
+  test("has everything acknowledged before it began; a request repeated days later counts once", async () => {
+    const cell = new TestCell(3);
+    await cell.startAll();
+    for (let i = 1; i <= 20; i++) await cell.add(1, `key ${i % 5}`);
+    expect(await ask(cell, cell.host(2).up, once("order 1", -3))).toBe("-3");
+    const backup = await backUp(cell, 3);
+    expect(await ask(cell, cell.host(2).up, once("order 2", -4))).toBe("-7");
+
+    const other = new TestCell(3, {}, 1);
+    other.clock.nowMs = cell.clock.nowMs + 3 * dayMs;
+    other.isAlone = true;
+    const report = await restoreInto(other, backup);
+    expect(report).toMatchObject({ shards: 1, keys: 6, skipped: [] });
+    expect(await other.read(1, "key 1")).toBe("1:4");
+    expect(await ask(other, other.host(1).up, once("order 1", -3))).toBe("-3");
+    // Log time is believed to be days later after a minute.
+    await other.run(70_000);
+    expect(await ask(other, other.host(1).up, once("order 1", -3))).toBe("-3");
+    expect(await other.read(1, "stock")).toBe("1:-3");
+    expect(other.host(1).fatal).toEqual([]);
+  });
+});
+
+test("a disk that fails during a backup ends the node", async () => {
+  const cell = new TestCell(1);
+  await cell.startAll();
+  await cell.add(1, "a");
+  const { store, fatal } = cell.host(1);
+  const broken = new DiskError("EIO", "write", "store");
+  const batch = store.batch.bind(store);
+  store.batch = () => ({
+    ...batch(),
+    put: () => undefined,
+    delete: () => undefined,
+    write: () => Promise.reject(broken),
+  });
+  await expect(backUp(cell, 1)).rejects.toBe(broken);
+  expect(fatal).toEqual([broken]);
+});
+
+const accounts = Array.from({ length: 12 }, (_, i) => `account ${i}`);
+const total = accounts.length * 100;
+
+/** Transfers between accounts on four shards, several at a time, until it is stopped. */
+class Bank {
+  readonly #cell: TestCell;
+  readonly #doors: readonly CellDoor[];
+  readonly #random: SeededRandom;
+  transfers = 0;
+  isStopped = false;
+
+  constructor(cell: TestCell, numbers: readonly number[], seed: number) {
+    this.#cell = cell;
+    this.#random = new SeededRandom(seed);
+    const { clock } = cell;
+    this.#doors = numbers.map((number) => {
+      return new CellDoor({
+        node: cell.host(number).up,
+        clock,
+        random: new SeededRandom(seed + number),
+        protocol: "two",
+      });
+    });
+  }
+
+  async open(): Promise<void> {
+    const adds = accounts.map((key): Operation => ({ type: "add", database: 0, key: bytes(key), delta: 100 }));
+    for (const operation of adds) expect(await this.ask(operation)).toBe("100");
+  }
+
+  async ask(command: Command): Promise<string> {
+    const caller = new RecordingCaller();
+    this.#send(caller, command);
+    await this.#cell.until(() => caller.replies.length > 0);
+    return (caller.replies[0] as string).slice(2);
+  }
+
+  async sum(): Promise<number> {
+    const reply = await this.ask({ type: "getMany", database: 0, keys: accounts.map(bytes) } as unknown as Command);
+    return reply
+      .slice(1, -1)
+      .split(" ")
+      .reduce((sum, balance) => sum + Number(balance), 0);
+  }
+
+  /** Begins transfers, each as soon as the last one has ended. */
+  run(clients: number): void {
+    for (let client = 0; client < clients; client++) this.#next();
+  }
+
+  #next(): void {
+    if (this.isStopped) return;
+    const [from, to] = [this.#random.below(accounts.length), this.#random.below(accounts.length)];
+    const add = (account: number, delta: number): Operation => {
+      return { type: "add", database: 0, key: bytes(accounts[account] as string), delta };
+    };
+    const operations = [add(from, -1), add(to, 1)];
+    const caller = new RecordingCaller();
+    caller.flush = (): void => {
+      this.transfers += 1;
+      this.#cell.clock.setTimer(this.#random.below(4), () => this.#next());
+    };
+    this.#send(caller, { type: "transaction", watches: [], conditions: [], atomicity: "all", operations });
+  }
+
+  #send(caller: RecordingCaller, command: Command): void {
+    const { door } = this.#doors[this.#random.below(this.#doors.length)] as CellDoor;
+    door.submit(caller, 1, { type: "write", command });
+  }
+}
+
+/** The clocks of real machines differ, and so do the log times of shards. */
+function withOffset(clock: Clock, offsetMs: number): Clock {
+  return {
+    monotonicMs: () => clock.monotonicMs(),
+    wallMs: () => clock.wallMs() + offsetMs,
+    setTimer: (delayMs, callback) => clock.setTimer(delayMs, callback),
+    endOfTurn: (callback) => clock.endOfTurn(callback),
+  };
+}
+
+describe("a backup of four shards", () => {
+  const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
+
+  test.each(sample([1, 2, 3, 4, 5, 6]))("never has half of a transaction (seed %i)", async (seed) => {
+    const cell = new TestCell(3, { shards: 4, settings });
+    for (const { number } of cell.hosts) void cell.start(number, false, { clock: withOffset(cell.clock, 40 * number) });
+    await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
+    const bank = new Bank(cell, [1, 2, 3], seed);
+    await bank.open();
+    bank.run(6);
+    await cell.run(50 + 7 * seed);
+    const before = bank.transfers;
+    const backup = await backUp(cell, 1 + (seed % 3));
+    expect(bank.transfers).toBeGreaterThan(before);
+    bank.isStopped = true;
+
+    const other = new TestCell(1, { settings });
+    other.clock.nowMs = cell.clock.nowMs + dayMs;
+    other.isAlone = true;
+    // Every other time, the new cell has more shards.
+    const shardCount = seed % 2 === 0 ? 4 : 7;
+    const report = await restoreInto(other, backup, { shardCount });
+    expect(report).toMatchObject({ shards: shardCount, keys: accounts.length });
+    expect(await new Bank(other, [1], seed).sum()).toBe(total);
+    expect(other.host(1).fatal).toEqual([]);
+  });
+});

@@ -1,0 +1,133 @@
+/** Backups in memory, and restores of them into the hosts of a test cell. */
+import { prepareAlone } from "@quipu/cluster";
+import { QuipuError, SeededRandom } from "@quipu/core";
+import type { TestCell } from "@quipu/simulator/testing";
+import {
+  type ArchivedPiece,
+  type ArchiveReach,
+  type BackupDescription,
+  type BackupSink,
+  type Chunks,
+  createBackup,
+  type LogArchiverOptions,
+  mergeRanges,
+  NodeBackupSource,
+  restoreBackup,
+  type RestoreBackupOptions,
+  type RestoreReport,
+  type StoredBackup,
+} from "../src/mod.ts";
+
+export class MemoryBackup implements BackupSink, StoredBackup {
+  readonly parts = new Map<string, Uint8Array[]>();
+  #description: BackupDescription | undefined;
+
+  async write(name: string, chunks: Chunks): Promise<void> {
+    const part: Uint8Array[] = [];
+    for await (const chunk of chunks) part.push(chunk);
+    this.parts.set(name, part);
+  }
+
+  finish(description: BackupDescription): Promise<void> {
+    this.#description = JSON.parse(JSON.stringify(description)) as BackupDescription;
+    return Promise.resolve();
+  }
+
+  get description(): BackupDescription {
+    if (this.#description === undefined) throw new Error("the backup is not complete");
+    return this.#description;
+  }
+
+  async *read(name: string): Chunks {
+    yield* this.parts.get(name) ?? [];
+  }
+}
+
+/** The place to which the nodes of a cell archive. */
+export class MemoryPlace {
+  readonly pieces: (ArchivedPiece & { readonly shard: number })[] = [];
+  readonly failures: unknown[] = [];
+  readonly #reaches = new Map<string, ArchiveReach>();
+  gaps = 0;
+  isAway = false;
+
+  of(node: number): Pick<LogArchiverOptions, "sink" | "onFailure" | "onGap"> {
+    const request = <Result>(action: () => Result): Promise<Result> =>
+      this.isAway ? Promise.reject(new QuipuError("CONNECTION_LOST", "the store is away")) : Promise.resolve(action());
+    return {
+      sink: {
+        write: (shard, piece) => request(() => void this.pieces.push({ shard, ...piece })),
+        reaches: (reaches) =>
+          request(() => reaches.forEach((each) => this.#reaches.set(`${node}/${each.shard}`, each))),
+        readReaches: () => request(() => [...this.#reaches.values()]),
+      },
+      onFailure: (error) => void this.failures.push(error),
+      onGap: () => void (this.gaps += 1),
+    };
+  }
+
+  rangesOf(shard: number): readonly ArchivedPiece[] {
+    return mergeRanges(this.pieces.filter((piece) => piece.shard === shard));
+  }
+}
+
+/** Resolves when the action has ended, while the time of the cell goes on. */
+export async function during<Result>(cell: TestCell, action: Promise<Result>): Promise<Result> {
+  let isOver = false;
+  const end = (): void => void (isOver = true);
+  action.then(end, end);
+  await cell.until(() => isOver);
+  return await action;
+}
+
+/** Of a node that has a replica of every shard. */
+export function sourceOf(
+  cell: TestCell,
+  number: number,
+  leads: (shard: number) => boolean = () => true,
+): NodeBackupSource {
+  const { up } = cell.host(number);
+  const shards = up.openShards;
+  if (shards === undefined) throw new Error(`node ${number} has no shards yet`);
+  return new NodeBackupSource({
+    cell: "7",
+    shards,
+    logOf: (shard) => up.logOf(shard).log,
+    leads,
+    clock: cell.clock,
+  });
+}
+
+export async function backUp(cell: TestCell, number: number): Promise<MemoryBackup> {
+  const backup = new MemoryBackup();
+  await during(cell, createBackup(sourceOf(cell, number), backup));
+  return backup;
+}
+
+/** Restores into the first host of `cell`, which is empty, and starts its node. */
+export async function restoreInto(
+  cell: TestCell,
+  backup: StoredBackup,
+  options: Partial<RestoreBackupOptions> = {},
+): Promise<RestoreReport> {
+  const host = cell.host(1);
+  const { disk, store } = host;
+  const { clock } = cell;
+  const random = new SeededRandom(99);
+  const restoring = restoreBackup({ backup, disk, store, clock, random, skip: 1_000, forgotten: [], ...options });
+  const report = await during(cell, restoring);
+  await startRestored(cell);
+  return report;
+}
+
+/** As a server that is started alone. */
+export async function startRestored(cell: TestCell): Promise<void> {
+  const { disk, store } = cell.host(1);
+  const onFatal = (error: unknown): never => {
+    throw error;
+  };
+  const membership = await during(cell, prepareAlone({ disk, store, random: new SeededRandom(5), onFatal }));
+  const { cell: id, bootstrap } = membership;
+  void cell.start(1, false, { cell: id, bootstrap, initialEngine: "local" });
+  await cell.until(() => cell.host(1).node?.isServing === true);
+}

@@ -1,0 +1,169 @@
+/**
+ * Whether the logs have followed a change of the cell's members. The metadata group says who belongs to the cell; the groups that
+ * keep the logs take over its members a little later, each for itself. Until then a node that has left may still be needed: for the
+ * majority of a log, or for data that no other node has yet. Only the leader of the metadata group can tell.
+ */
+import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { groupSettings, learnersToPromote } from "@quipu/log";
+import type { CellNode } from "../node/cell-node.ts";
+import { splitText } from "./shard-splits.ts";
+
+export interface FollowedLogsOptions {
+  readonly node: Pick<CellNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
+  /** {@link CellNode.chainVersionsReached} of another member, as this node heard it last; undefined: it has heard nothing. */
+  readonly reachedBy: (member: MemberId) => number | undefined;
+  /** The name of a node, for people. */
+  readonly nameOf: (node: number) => string;
+}
+
+/** The members of the cell, as the checks of its logs need them. */
+interface CellMembers {
+  /** The leader, which asks. */
+  readonly self: MemberId;
+  readonly members: readonly MemberId[];
+  readonly voters: readonly MemberId[];
+  readonly isAlive: (member: MemberId) => boolean;
+  /** Whether it belongs to another node than the one that is to leave. */
+  readonly stays: (member: MemberId) => boolean;
+}
+
+export class FollowedLogs {
+  readonly #options: FollowedLogsOptions;
+
+  constructor(options: FollowedLogsOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Why the members of the cell may not change again yet; undefined: they may. With `leaving`, the number of a node, also why the
+   * others could not go on without it.
+   */
+  behind(view: CoreView, leaving?: number): string | undefined {
+    if (isJoint(view.configuration) || view.configurationIndex > view.committed) {
+      return "the members of the cell are being changed";
+    }
+    const active = new Set(view.progress.filter((each) => each.active).map(({ member }) => member));
+    const cell: CellMembers = {
+      self: view.member,
+      members: membersOf(view.configuration),
+      voters: view.configuration.voters,
+      isAlive: (member) => member === view.member || active.has(member),
+      stays: (member) => nodeOf(member) !== leaving,
+    };
+    const remaining = cell.voters.filter(cell.stays);
+    const running = remaining.filter(cell.isAlive).length;
+    if (running * 2 <= remaining.length) return fewRunning(running, remaining.length, "the cell");
+    const behind = this.#first((shard) => this.#unsettled(shard) ?? this.#membersBehind(shard, cell));
+    return behind ?? (leaving === undefined ? undefined : this.#dataMissing(cell));
+  }
+
+  /** Why `left`, a node that is out of the cell, may not be stopped yet; undefined: it may. */
+  stillNeeds(view: CoreView, left: number): string | undefined {
+    const members = membersOf(view.configuration);
+    const isLeftOver = (member: MemberId): boolean => nodeOf(member) === left && !members.includes(member);
+    const splitting = splitText(this.#options.node);
+    if (splitting !== undefined) return splitting;
+    return this.#first((shard) => {
+      const { keepers } = this.#options.node.logOf(shard);
+      const isNeeded = typeof keepers === "object" && keepers.members.some(isLeftOver);
+      if (isNeeded) return `${this.#logName(shard)} still needs ${this.#options.nameOf(left)}`;
+      return this.#unsettled(shard);
+    });
+  }
+
+  /** Where the node still votes although another one is about to take its place; undefined: nowhere. */
+  votesOf(view: CoreView, node: number): string | undefined {
+    const draining = this.#options.node.placements?.draining ?? [];
+    const running = [view.member, ...view.progress.filter(({ active }) => active).map(({ member }) => member)];
+    const takers = running.filter((member) => !draining.includes(nodeOf(member)));
+    const name = this.#options.nameOf(node);
+    const { voters, learners } = view.configuration;
+    if (isAmong(node, voters) && takers.some((member) => learners.includes(member)))
+      return `${name} still votes in the cell`;
+    return this.#first((shard) => {
+      const { keepers } = this.#options.node.logOf(shard);
+      if (typeof keepers !== "object" || !isAmong(node, keepers.voters)) return undefined;
+      // Each log promotes its own learners, so all nodes may vote in it while some only follow in the cell. Then no node can take the vote.
+      const hasTaker = takers.some((member) => !keepers.voters.includes(member));
+      return hasTaker ? `${name} still votes in ${this.#logName(shard)}` : undefined;
+    });
+  }
+
+  /** Whether the node votes on the metadata, or in a log that is on every node. */
+  votes(view: CoreView, node: number): boolean {
+    const log = this.#first((shard) => {
+      const { keepers } = this.#options.node.logOf(shard);
+      return typeof keepers === "object" && isAmong(node, keepers.voters) ? this.#logName(shard) : undefined;
+    });
+    return isAmong(node, view.configuration.voters) || log !== undefined;
+  }
+
+  #first(check: (shard: number) => string | undefined): string | undefined {
+    const { shards, placements } = this.#options.node;
+    // Logs of placed shards do not follow the members of the cell.
+    for (const shard of shards.map.shards.filter((each) => placements?.of(each) === undefined)) {
+      const reason = check(shard);
+      if (reason !== undefined) return reason;
+    }
+    return undefined;
+  }
+
+  #unsettled(shard: number): string | undefined {
+    const log = this.#options.node.logOf(shard);
+    if (log.log.chain().next !== undefined) return `${this.#logName(shard)} is moving to another segment`;
+    const { keepers } = log;
+    if (keepers === undefined) return `the leader of the cell has no part in ${this.#logName(shard)} yet`;
+    if (keepers === "service" || keepers.isSettled) return undefined;
+    return `the members of ${this.#logName(shard)} are being changed`;
+  }
+
+  #membersBehind(shard: number, { members, voters, isAlive, stays }: CellMembers): string | undefined {
+    const { keepers } = this.#options.node.logOf(shard);
+    if (typeof keepers !== "object") return undefined;
+    const log = this.#logName(shard);
+    const gone = keepers.members.find((member) => !members.includes(member));
+    if (gone !== undefined) return `${log} still needs ${this.#nameOf(gone)}, which has left the cell`;
+    const remaining = keepers.voters.filter(stays);
+    // A node that is down cannot be taken in, and one that is to be switched off gets no vote. They must not keep others from being replaced.
+    const draining = this.#options.node.placements?.draining ?? [];
+    const mayVote = (member: MemberId): boolean => isAlive(member) && !draining.includes(nodeOf(member));
+    const missing = voters.filter((member) => mayVote(member) && !keepers.voters.includes(member));
+    const [first] = missing.filter(stays);
+    // Where the log has as many voters as it can, a node gets its vote only after another one has left.
+    const coming = learnersToPromote(keepers.voters.length, missing.length, groupSettings.votersMax);
+    if (first !== undefined && coming > 0) return `${this.#nameOf(first)} does not vote in ${log} yet`;
+    const running = remaining.filter(isAlive).length;
+    return running * 2 > remaining.length ? undefined : fewRunning(running, remaining.length, log);
+  }
+
+  /** After a switch of the log, members vote that have yet to copy the data from those that were there before. */
+  #dataMissing({ self, members, voters, isAlive, stays }: CellMembers): string | undefined {
+    const { node, reachedBy } = this.#options;
+    const needed = node.chainVersions;
+    if (node.chainVersionsReached < needed) return "the leader of the cell does not have all data yet";
+    // What a lost node had cannot be copied any more.
+    if (!members.some((member) => !stays(member) && isAlive(member))) return undefined;
+    const remaining = voters.filter(stays);
+    const hasAll = (member: MemberId): boolean =>
+      member === self || (isAlive(member) && (reachedBy(member) ?? 0) >= needed);
+    const missing = remaining.filter((member) => !hasAll(member));
+    if (missing.length * 2 < remaining.length) return undefined;
+    return `${missing.map((member) => this.#nameOf(member)).join(" and ")} still copy the data`;
+  }
+
+  #nameOf(member: MemberId): string {
+    return this.#options.nameOf(nodeOf(member));
+  }
+
+  #logName(shard: number): string {
+    return this.#options.node.shards.map.shards.length === 1 ? "the log" : `the log of shard ${shard}`;
+  }
+}
+
+function isAmong(node: number, members: readonly MemberId[]): boolean {
+  return members.some((member) => nodeOf(member) === node);
+}
+
+function fewRunning(running: number, remaining: number, where: string): string {
+  return `only ${running} of the ${remaining} voters that would remain in ${where} are running`;
+}

@@ -1,0 +1,103 @@
+/**
+ * Changes of a cell's members as an operator asks for them, on the node that leads the metadata group. One change begins when all logs
+ * have followed the one before, and a removal ends when no log needs the removed node any more, so that it can be stopped. What takes
+ * too long is refused with the reason; asked again, it goes on where it was.
+ */
+import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type Clock, QuipuError } from "@quipu/core";
+import type { ConsensusGroup } from "@quipu/log";
+import type { CellMutation } from "@quipu/shard";
+import type { CellNode } from "../node/cell-node.ts";
+import { FollowedLogs, type FollowedLogsOptions } from "./followed-logs.ts";
+
+export interface MemberChangesOptions extends FollowedLogsOptions {
+  readonly node: CellNode;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  /** Tests only. */
+  readonly mutation?: CellMutation | undefined;
+}
+
+const pollMs = 20;
+
+export class MemberChanges {
+  readonly #options: MemberChangesOptions;
+  readonly #logs: FollowedLogs;
+
+  constructor(options: MemberChangesOptions) {
+    this.#options = options;
+    this.#logs = new FollowedLogs(options);
+  }
+
+  /** @throws {QuipuError} OVERLOADED or NOQUORUM: this node does not lead the cell. */
+  leading(): { readonly group: ConsensusGroup; readonly view: CoreView } {
+    const group = this.#options.node.metadataGroup;
+    const view = group?.inspect();
+    if (group === undefined || view?.role !== "leader") {
+      const isLeaderless = view !== undefined && view.leader === undefined;
+      throw new QuipuError(isLeaderless ? "NOQUORUM" : "OVERLOADED", "this node does not lead any more; retry");
+    }
+    return { group, view };
+  }
+
+  /** Why the node may not be switched off yet; undefined: it may. */
+  behind(node: number): string | undefined {
+    const { view } = this.leading();
+    return this.#logs.behind(view, node) ?? this.#logs.votesOf(view, node);
+  }
+
+  /** Whether the node votes somewhere: if it is switched off, the cell survives one failure less. */
+  votes(node: number): boolean {
+    return this.#logs.votes(this.leading().view, node);
+  }
+
+  /** Takes all members of a node out of the cell. Resolves when the node can be stopped. */
+  async takeOut(node: number, untilMs: number): Promise<void> {
+    const name = this.#options.nameOf(node);
+    const isIn = ({ configuration }: CoreView): boolean =>
+      membersOf(configuration).some((each) => nodeOf(each) === node);
+    if (isIn(this.leading().view)) {
+      const isStillIn = { code: "OVERLOADED", state: `${name} is still in the cell` } as const;
+      await this.#until(untilMs, isStillIn, (view) => this.#logs.behind(view, node));
+      const { group, view } = this.leading();
+      const { voters, learners } = view.configuration;
+      if (isIn(view)) await group.changeMembers(without(voters, node), without(learners, node));
+    }
+    const isOut = { code: "INDOUBT", state: `${name} is out of the cell, but do not stop it yet` } as const;
+    await this.#until(untilMs, isOut, (view) => this.#logs.stillNeeds(view, node));
+  }
+
+  /** Makes a learner a voter. Resolves when it votes in the logs, too. */
+  async promote(member: MemberId, untilMs: number): Promise<void> {
+    const name = this.#options.nameOf(nodeOf(member));
+    const { voters, learners } = this.leading().view.configuration;
+    if (!voters.includes(member)) {
+      await this.leading().group.changeMembers(
+        [...voters, member],
+        learners.filter((each) => each !== member),
+      );
+    }
+    const isVoter = { code: "INDOUBT", state: `${name} is a voter of the cell, but not of all logs` } as const;
+    await this.#until(untilMs, isVoter, (view) => this.#logs.behind(view));
+  }
+
+  /** `reached` is what the operator hears if it takes too long. */
+  async #until(
+    untilMs: number,
+    reached: { readonly code: "OVERLOADED" | "INDOUBT"; readonly state: string },
+    reasonToWait: (view: CoreView) => string | undefined,
+  ): Promise<void> {
+    const { clock } = this.#options;
+    for (;;) {
+      const reason = reasonToWait(this.leading().view);
+      if (reason === undefined || this.#options.mutation === "leaves-while-a-log-needs-it") return;
+      if (clock.monotonicMs() >= untilMs) {
+        throw new QuipuError(reached.code, `${reached.state}: ${reason}. Run the command again to go on waiting`);
+      }
+      await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
+    }
+  }
+}
+
+function without(members: readonly MemberId[], node: number): readonly MemberId[] {
+  return members.filter((member) => nodeOf(member) !== node);
+}

@@ -1,0 +1,61 @@
+/** Announces splits of shards. {@link SplitKeeper} carries them out. */
+import { type Clock, QuipuError } from "@quipu/core";
+import type { ShardSplit, SlotSet } from "@quipu/routing";
+import { changeMap } from "../metadata/shard-map-register.ts";
+import type { CellNode } from "../node/cell-node.ts";
+import { isMoving } from "../placement/placement.ts";
+
+/**
+ * Some slots of the shard are to get a shard of their own, on the same nodes. Resolves when that is announced, and so sure to be done. Rejects
+ * with INVALID_ARGUMENT if these slots cannot leave the shard, OVERLOADED while the shard is moved, and as the metadata store does without a
+ * quorum.
+ */
+export async function requestSplit(node: CellNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
+  const { metadata, placements } = node;
+  if (metadata === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", "nodes in front of a service have one shard, which cannot be split");
+  }
+  const placement = placements?.of(shard);
+  if (placement !== undefined && isMoving(placement)) {
+    throw new QuipuError("OVERLOADED", `shard ${shard} is being moved; it can be split afterwards`);
+  }
+  const map = await changeMap(metadata, (present) => {
+    const refusal = present.refusalOfSplit(shard, leaving);
+    if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
+    return present.announce(shard, leaving);
+  });
+  return map.splitOf(shard) as ShardSplit;
+}
+
+/**
+ * Names a split that is in progress; undefined if there is none. No node may be switched off meanwhile: the new shard is not
+ * in the map yet, so nobody checks whether its log needs that node.
+ */
+export function splitText({ shards }: Pick<CellNode, "shards">): string | undefined {
+  const [split] = shards.map.splits;
+  return split && `shard ${split.shard} is being split`;
+}
+
+const pollMs = 20;
+
+/** Resolves when the new shard has its slots. Rejects with INDOUBT at `untilMs`, with what it waits for; the split goes on. */
+export async function untilSplit(
+  node: CellNode,
+  { shard, child }: ShardSplit,
+  clock: Pick<Clock, "setTimer" | "monotonicMs">,
+  untilMs: number,
+): Promise<void> {
+  while (!node.shards.map.shards.includes(child)) {
+    if (clock.monotonicMs() >= untilMs) {
+      const why = isLeaderless(node, shard)
+        ? "it has no leader at present"
+        : "its replicas do not have the new shard yet";
+      throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
+    }
+    await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
+  }
+}
+
+function isLeaderless(node: CellNode, shard: number): boolean {
+  return node.shards.isLeaderless?.(shard) === true;
+}

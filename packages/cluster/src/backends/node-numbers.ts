@@ -1,0 +1,200 @@
+/**
+ * The numbers of the nodes in front of a service. The service gives each data directory a number, and counts its starts (the
+ * incarnation). The node's own disk is not enough for that: a directory that was copied, or restored from a backup, must not write
+ * records under ids that were used before. With its count, a node can leave a report for the others, which its next start removes.
+ */
+import { QuipuError, type Random } from "@quipu/core";
+import type { MetadataStore } from "@quipu/log";
+import type { WriterIdentity } from "@quipu/shard";
+import { describeFront, type FrontHome, type FrontIdentity, loadFront, storeFront } from "./service-directory.ts";
+
+/** In the service: what log it is, and the next number. */
+const frontsKey = "fronts";
+/** The state machine remembers so many writers. */
+const nodesMax = 65_535;
+const incarnationMax = 0xffff_ffff;
+/** Registers of nodes that are read at the same time. */
+const readsAtOnce = 32;
+/** Several nodes may take numbers at the same time; one of them succeeds in each attempt. */
+const attemptsMax = 100;
+
+interface Fronts {
+  readonly log: string;
+  readonly next: number;
+}
+
+/** The register of one node. */
+interface Starts {
+  readonly incarnation: number;
+  readonly report?: string;
+  readonly isRetired?: true;
+}
+
+export class NodeNumbers {
+  /** The node's own file. */
+  readonly #metadata: MetadataStore;
+  readonly #registers: MetadataStore;
+  readonly #home: FrontHome;
+  readonly #random: Random;
+
+  constructor(options: {
+    readonly metadata: MetadataStore;
+    readonly registers: MetadataStore;
+    readonly home: FrontHome;
+    readonly random: Random;
+  }) {
+    this.#metadata = options.metadata;
+    this.#registers = options.registers;
+    this.#home = options.home;
+    this.#random = options.random;
+  }
+
+  /** The number of this directory; a new directory gets one now. Rejects with INVALID_CONFIGURATION where another log lives there. */
+  async node(): Promise<number> {
+    const own = await loadFront(this.#metadata);
+    if (own !== undefined) {
+      const fronts = await this.#fronts();
+      if (fronts?.value.log === own.identity.log) return own.identity.node;
+      const found = fronts === undefined ? "nothing of it is there" : "what is there now is another log";
+      throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeFront(this.#home)} But ${found}.`);
+    }
+    const { log, node } = await this.#takeNumber();
+    await storeFront(this.#metadata, 0, { ...this.#home, log, node, incarnation: 0 });
+    return node;
+  }
+
+  /** Tells this log from all others. Once {@link NodeNumbers.node} has resolved. */
+  async logId(): Promise<string> {
+    return (await this.#own()).identity.log;
+  }
+
+  /** Raised and durable, in the service and here. Once {@link NodeNumbers.node} has resolved. */
+  async nextIdentity(): Promise<WriterIdentity> {
+    const own = await this.#own();
+    const { node } = own.identity;
+    for (let attempt = 0; attempt < attemptsMax; attempt++) {
+      const { version, value } = await this.#starts(node);
+      if (value.isRetired === true) throw retired(node);
+      const last = Math.max(own.identity.incarnation, value.incarnation);
+      if (last >= incarnationMax) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `node ${node} has no number left`);
+      const incarnation = last + 1;
+      if (!(await this.#registers.compareAndSet(startsKey(node), version, encode({ incarnation })))) continue;
+      const identity: FrontIdentity = { ...own.identity, incarnation };
+      await storeFront(this.#metadata, own.version, identity);
+      return { node, incarnation };
+    }
+    throw new QuipuError(
+      "DATA_DIRECTORY_IN_USE",
+      `others start as node ${node} again and again: is the directory a copy?`,
+    );
+  }
+
+  /** Does nothing if the node has started again elsewhere, from a copy of its directory. */
+  async storeReport(report: string): Promise<void> {
+    const { node, incarnation } = (await this.#own()).identity;
+    await this.#change(node, (starts) => (starts.incarnation === incarnation ? { ...starts, report } : undefined));
+  }
+
+  /** The other nodes that have ever started, are not retired, and have not left this report since their last start. */
+  async othersWithout(report: string): Promise<readonly number[]> {
+    const own = (await this.#own()).identity.node;
+    const count = ((await this.#fronts())?.value.next ?? 1) - 1;
+    const others = Array.from({ length: count }, (_, at) => at + 1).filter((node) => node !== own);
+    const found: number[] = [];
+    for (let from = 0; from < others.length; from += readsAtOnce) {
+      const nodes = others.slice(from, from + readsAtOnce);
+      for (const [at, { value }] of (await Promise.all(nodes.map((node) => this.#starts(node)))).entries()) {
+        if (value.incarnation > 0 && value.isRetired !== true && value.report !== report)
+          found.push(nodes[at] as number);
+      }
+    }
+    return found;
+  }
+
+  /** Why this node may not go on; undefined unless it was retired. */
+  async retirement(node: number): Promise<QuipuError | undefined> {
+    return (await this.#starts(node)).value.isRetired === true ? retired(node) : undefined;
+  }
+
+  /** From now on, {@link NodeNumbers.nextIdentity} rejects on this node. */
+  retire(node: number): Promise<void> {
+    return this.#change(node, ({ incarnation }) => ({ incarnation, isRetired: true }));
+  }
+
+  async #change(node: number, next: (starts: Starts) => Starts | undefined): Promise<void> {
+    const { version, value } = await this.#starts(node);
+    const changed = next(value);
+    if (changed === undefined || (await this.#registers.compareAndSet(startsKey(node), version, encode(changed))))
+      return;
+    throw new QuipuError("OVERLOADED", `node ${node} has just started or stopped; retry`);
+  }
+
+  async #own(): Promise<{ readonly version: number; readonly identity: FrontIdentity }> {
+    const own = await loadFront(this.#metadata);
+    if (own === undefined) throw new QuipuError("STORE_CORRUPT", "the node has no identity");
+    return own;
+  }
+
+  async #starts(node: number): Promise<{ readonly version: number; readonly value: Starts }> {
+    const key = startsKey(node);
+    const stored = await this.#registers.get(key);
+    if (stored === undefined) return { version: 0, value: { incarnation: 0 } };
+    const value = decode(key, stored.value) as Starts;
+    if (!Number.isSafeInteger(value.incarnation)) throw notOurs(key);
+    return { version: stored.version, value };
+  }
+
+  async #takeNumber(): Promise<{ readonly log: string; readonly node: number }> {
+    for (let attempt = 0; attempt < attemptsMax; attempt++) {
+      const stored = await this.#fronts();
+      const { log, next } = stored?.value ?? { log: this.#drawId(), next: 1 };
+      if (next > nodesMax) {
+        const why = `${nodesMax} data directories were made for this log; start one of those again`;
+        throw new QuipuError("INVALID_CONFIGURATION", why);
+      }
+      const value = encode({ log, next: next + 1 } satisfies Fronts);
+      if (await this.#registers.compareAndSet(frontsKey, stored?.version ?? 0, value)) return { log, node: next };
+    }
+    throw new QuipuError("OVERLOADED", "others take node numbers at the same time, again and again");
+  }
+
+  async #fronts(): Promise<{ readonly version: number; readonly value: Fronts } | undefined> {
+    const stored = await this.#registers.get(frontsKey);
+    if (stored === undefined) return undefined;
+    const { log, next } = decode(frontsKey, stored.value) as Partial<Fronts>;
+    if (typeof log !== "string" || !Number.isSafeInteger(next)) throw notOurs(frontsKey);
+    return { version: stored.version, value: { log, next: next as number } };
+  }
+
+  #drawId(): string {
+    const draw = (): string => this.#random.uint32().toString(16).padStart(8, "0");
+    return draw() + draw();
+  }
+}
+
+function retired(node: number): QuipuError {
+  const why = `node ${node} was given up as lost when a command was voided, and its state may differ from that of the others`;
+  return new QuipuError("DATA_DIRECTORY_UNUSABLE", `${why}; start it with an empty data directory`);
+}
+
+function startsKey(node: number): string {
+  return `front/${node}`;
+}
+
+function encode(value: Starts | Fronts): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(value));
+}
+
+function decode(key: string, bytes: Uint8Array): object {
+  try {
+    const value: unknown = JSON.parse(new TextDecoder().decode(bytes));
+    if (typeof value === "object" && value !== null) return value;
+  } catch {
+    // As below.
+  }
+  throw notOurs(key);
+}
+
+function notOurs(key: string): QuipuError {
+  return new QuipuError("LOG_CORRUPT", `the register ${key} of the service does not decode`);
+}

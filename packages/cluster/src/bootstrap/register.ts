@@ -1,0 +1,57 @@
+/**
+ * The cell that a node has agreed to found, or that it has opened to others, in a register of its metadata file. A founding is
+ * committed by the identity beside it.
+ */
+import { QuipuError } from "@quipu/core";
+import type { MetadataStore } from "@quipu/log";
+import { parseProposal, type Proposal } from "../metadata/founding-messages.ts";
+
+const foundingKey = "founding";
+
+export class FoundingRegister {
+  readonly #metadata: MetadataStore;
+  #proposal: Proposal | undefined;
+  #version = 0;
+
+  constructor(metadata: MetadataStore) {
+    this.#metadata = metadata;
+  }
+
+  get present(): Proposal | undefined {
+    return this.#proposal;
+  }
+
+  async load(): Promise<Proposal | undefined> {
+    const stored = await this.#metadata.get(foundingKey);
+    if (stored === undefined) return undefined;
+    this.#version = stored.version;
+    this.#proposal = decode(stored.value);
+    return this.#proposal;
+  }
+
+  /** Durable when it resolves. */
+  async store(proposal: Proposal): Promise<void> {
+    const value = new TextEncoder().encode(JSON.stringify(proposal));
+    if (!(await this.#metadata.compareAndSet(foundingKey, this.#version, value))) {
+      throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's founding at the same time");
+    }
+    this.#version += 1;
+    this.#proposal = proposal;
+  }
+
+  /** Tests only: an acceptance that the next start has forgotten. */
+  pretend(proposal: Proposal): void {
+    this.#proposal = proposal;
+  }
+}
+
+function decode(value: Uint8Array): Proposal {
+  let proposal: Proposal | undefined;
+  try {
+    proposal = parseProposal(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)));
+  } catch (cause) {
+    throw new QuipuError("STORE_CORRUPT", "the founding of the node does not decode", { cause });
+  }
+  if (proposal === undefined) throw new QuipuError("STORE_CORRUPT", "the stored founding of the node is invalid");
+  return proposal;
+}

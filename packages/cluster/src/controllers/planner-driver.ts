@@ -1,0 +1,194 @@
+/**
+ * Has the planner's steps carried out, on the node that leads the metadata group: every second it looks at the cell, makes a plan, and writes
+ * the new placements down. What is under way stands in the metadata, so another leader goes on with it.
+ */
+import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
+import { Recurring } from "@quipu/shard";
+import { place, type Placement, replicaNodes } from "../placement/placement.ts";
+import type { Placements } from "../placement/placements.ts";
+import type { CellPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cell-picture.ts";
+import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
+import { planCell } from "../planner/planner.ts";
+import type { PlannerStep } from "../planner/steps.ts";
+
+/** What only the nodes themselves know of a shard. */
+export interface SeenShard extends Pick<
+  PlannedShard,
+  "bytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
+> {
+  /** Nodes whose replica is up to date and serves. */
+  readonly serving: readonly number[];
+}
+
+export interface SeenCell {
+  readonly nodes: readonly PlannedNode[];
+  readonly shards: ReadonlyMap<number, SeenShard>;
+}
+
+export interface PlannerDriverOptions {
+  readonly placements: Pick<Placements, "of" | "change" | "replicas">;
+  readonly map: () => ShardMap;
+  /** This node leads the metadata group, and the planner is not paused. */
+  readonly isInCharge: () => boolean;
+  /** Whether the node belongs to the cell. One that was taken out may run for a while longer. */
+  readonly isMember: (node: number) => boolean;
+  /** Undefined: not all nodes have told yet how they are. */
+  readonly look: () => SeenCell | undefined;
+  /** Slots leave a shard for a new one. Absent: no shard can be split. */
+  readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
+  readonly random: Random;
+  readonly settings?: PlannerSettings;
+  /** After it became the leader, a node first hears how the others are. */
+  readonly listenMs?: number;
+  /** Between two plans. */
+  readonly lookMs?: number;
+  readonly onStep?: (step: PlannerStep) => void;
+  readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
+  /** A broken invariant. */
+  readonly onFatal: (error: unknown) => void;
+}
+
+const lookMsDefault = 1_000;
+const listenMsDefault = 5_000;
+/** A step that fails is tried again after this time, and after twice as long each time. */
+const pauseMsMin = 5_000;
+const pauseMsMax = 300_000;
+
+interface ShardMemory {
+  movedMs: number;
+  ledMs: number;
+  /** After steps that failed. */
+  pausedUntilMs: number;
+  pauseMs: number;
+}
+
+export class PlannerDriver {
+  readonly #options: PlannerDriverOptions;
+  readonly #looks: Recurring;
+  /** Of shards for which this node has done something. */
+  readonly #memory: Map<number, ShardMemory> = new Map();
+  #inChargeSinceMs: number | undefined;
+  #remarks: readonly string[] = [];
+
+  constructor(options: PlannerDriverOptions) {
+    this.#options = options;
+    const { clock, random, lookMs = lookMsDefault } = options;
+    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
+  }
+
+  /** Resolves when no step is being carried out any more. */
+  close(): Promise<void> {
+    return this.#looks.close();
+  }
+
+  /** What cannot be done now, and why; empty on nodes that are not in charge. */
+  get remarks(): readonly string[] {
+    return this.#remarks;
+  }
+
+  async #look(): Promise<void> {
+    const { clock, isInCharge, onFatal, listenMs = listenMsDefault } = this.#options;
+    if (!isInCharge()) {
+      this.#inChargeSinceMs = undefined;
+      this.#remarks = [];
+      return;
+    }
+    this.#inChargeSinceMs ??= clock.monotonicMs();
+    if (clock.monotonicMs() - this.#inChargeSinceMs < listenMs) return;
+    try {
+      const picture = this.#picture();
+      if (picture === undefined) return;
+      const { steps, remarks } = planCell(picture, this.#settings);
+      this.#remarks = remarks;
+      for (const step of steps) {
+        if (this.#looks.isClosed || !isInCharge()) return;
+        await this.#carryOut(step, picture);
+      }
+    } catch (error) {
+      onFatal(error);
+    }
+  }
+
+  get #settings(): PlannerSettings {
+    const { settings = defaultPlannerSettings, split } = this.#options;
+    // A shard that waits for a split is not moved either.
+    return split === undefined ? { ...settings, shardsPerNodeMax: 0 } : settings;
+  }
+
+  #picture(): CellPicture | undefined {
+    const { look, map: presentMap, placements, clock, isMember } = this.#options;
+    const seen = look();
+    if (seen === undefined) return undefined;
+    const nodes = seen.nodes.map((each) => (isMember(each.node) ? each : { ...each, isAlive: false }));
+    const map = presentMap();
+    const nowMs = clock.monotonicMs();
+    const shards = map.shards.flatMap((shard): readonly PlannedShard[] => {
+      const found = seen.shards.get(shard);
+      if (found === undefined) return [];
+      const { serving, ...known } = found;
+      const placement = placements.of(shard);
+      const memory = this.#memory.get(shard);
+      return [
+        {
+          ...known,
+          shard,
+          slots: map.rangesOf(shard).map(({ first, last }) => ({ first, last })),
+          placement: placement?.nodes,
+          replicas: nodesWith(placement, nodes).map((node) => ({ node, isServing: serving.includes(node) })),
+          isBusy:
+            known.isBusy ||
+            map.splitOf(shard) !== undefined ||
+            placement?.isPinned === true ||
+            (memory !== undefined && nowMs < memory.pausedUntilMs),
+          movedAgoMs: nowMs - (memory?.movedMs ?? Number.NEGATIVE_INFINITY),
+          ledAgoMs: nowMs - (memory?.ledMs ?? Number.NEGATIVE_INFINITY),
+        },
+      ];
+    });
+    return { nodes, shards, replicas: placements.replicas };
+  }
+
+  async #carryOut(step: PlannerStep, { nodes }: CellPicture): Promise<void> {
+    const { clock, split, onStep, onFailure } = this.#options;
+    onStep?.(step);
+    const memory = this.#memoryOf(step.shard);
+    try {
+      if (step.type === "split") await split?.(step.shard, step.slots);
+      else await this.#place(step, nodes);
+      memory.pauseMs = 0;
+      if (step.type === "lead") memory.ledMs = clock.monotonicMs();
+      if (step.type === "place" && step.isForBalance) memory.movedMs = clock.monotonicMs();
+    } catch (error) {
+      if (!(error instanceof QuipuError)) throw error;
+      onFailure?.(step, error);
+      memory.pauseMs = Math.min(pauseMsMax, Math.max(pauseMsMin, 2 * memory.pauseMs));
+      memory.pausedUntilMs = clock.monotonicMs() + memory.pauseMs;
+    }
+  }
+
+  async #place(step: Exclude<PlannerStep, { readonly type: "split" }>, nodes: readonly PlannedNode[]): Promise<void> {
+    const { placements, clock } = this.#options;
+    const common = { cellNodes: nodes.map(({ node }) => node), reason: step.reason, nowMs: clock.wallMs() };
+    await placements.change(step.shard, (present) => {
+      if (step.type === "place") {
+        // An operator may have moved it meanwhile.
+        return present?.nodes.join() === step.was?.join() ? place(present, { ...common, nodes: step.nodes }) : present;
+      }
+      if (present?.nodes.includes(step.node) !== true) return present;
+      return place(present, { ...common, nodes: [step.node, ...present.nodes.filter((node) => node !== step.node)] });
+    });
+  }
+
+  #memoryOf(shard: number): ShardMemory {
+    const never = Number.NEGATIVE_INFINITY;
+    const memory = this.#memory.get(shard) ?? { movedMs: never, ledMs: never, pausedUntilMs: never, pauseMs: 0 };
+    this.#memory.set(shard, memory);
+    return memory;
+  }
+}
+
+function nodesWith(placement: Placement | undefined, nodes: readonly PlannedNode[]): readonly number[] {
+  return placement === undefined ? nodes.map(({ node }) => node) : [...new Set(replicaNodes(placement))];
+}

@@ -1,0 +1,87 @@
+/** The doors of a node to the shards of which it has no replica. Each is opened when it is first needed, and stays for the life of the process. */
+import { firstEpoch, type ShardMap } from "@quipu/routing";
+import { drainInTime, Guest, type ReplicaLimits, type Shard, type ShardOptions, type TakenBack } from "@quipu/shard";
+import type { NodeHome } from "../backends/node-home.ts";
+
+/** What guests need to know of the node's shards. */
+interface ShardsOfNode {
+  readonly map: ShardMap;
+  doorsChanged(): void;
+  find(shard: number): Pick<Shard, "isServing" | "parts"> | undefined;
+  /** A host has refused these, because the shard was split since `epoch`. */
+  returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void;
+}
+
+export interface GuestsOptions {
+  readonly home: Pick<NodeHome, "linkOf" | "nextIdentity">;
+  readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
+    readonly settings?: { readonly guest?: Partial<ReplicaLimits> };
+  };
+  /** Of this node; undefined while it starts. */
+  readonly shards: () => ShardsOfNode | undefined;
+}
+
+export class Guests {
+  readonly #options: GuestsOptions;
+  readonly #guests = new Map<number, Guest>();
+
+  constructor(options: GuestsOptions) {
+    this.#options = options;
+  }
+
+  of(shard: number): Guest {
+    const known = this.#guests.get(shard);
+    if (known !== undefined) return known;
+    const { home, node, shards } = this.#options;
+    const { clock, random, settings, writeTimes, gate } = node;
+    const link = home.linkOf(shard);
+    const guest = new Guest({
+      shard,
+      link,
+      clock,
+      random,
+      writeTimes,
+      gate,
+      limits: settings?.guest,
+      identity: () => home.nextIdentity(),
+      hosts: () => {
+        const others = link.peers();
+        // The only replica may have moved to this node while a record was in doubt. The guest has to end that record first.
+        return others.length === 0 && shards()?.find(shard)?.isServing === true ? [link.member] : others;
+      },
+      epoch: () => shards()?.map.epochOf(shard) ?? firstEpoch,
+      onSentBack: (epoch, takenBack) => shards()?.returned(shard, epoch, takenBack),
+      // Every node has a replica of the first shard, and log time follows the clocks of the cell in all shards.
+      logClock: () => {
+        const first = shards()?.find(0);
+        return first?.isServing === true ? first.parts.replica?.logClock : undefined;
+      },
+      onReplaced: () => {
+        this.#guests.delete(shard);
+        shards()?.doorsChanged();
+      },
+    });
+    this.#guests.set(shard, guest);
+    return guest;
+  }
+
+  /** Undefined: no client of this node has used its door. */
+  find(shard: number): Guest | undefined {
+    return this.#guests.get(shard);
+  }
+
+  /** Of a shard, so far; 0 if no client of this node has used its door. */
+  commandsAnswered(shard: number): number {
+    return this.#guests.get(shard)?.commandsAnswered ?? 0;
+  }
+
+  /** Answers what is in progress, as far as hosts reply in time. */
+  async close(): Promise<void> {
+    const { clock } = this.#options.node;
+    const close = async (guest: Guest): Promise<void> => {
+      await drainInTime(guest, clock, false);
+      guest.close();
+    };
+    await Promise.all([...this.#guests.values()].map(close));
+  }
+}

@@ -1,0 +1,124 @@
+/**
+ * The door of a shard that a split has just created on this node: keeps what clients ask, in order, until the replica of the new shard serves.
+ * Requests that wait for as long as a log may take are refused.
+ */
+import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
+import {
+  type Caller,
+  commandOf,
+  defaultReplicaLimits,
+  type DoorRequest,
+  noFigures,
+  type OneShardDoor,
+  ParkedCommands,
+  type ShardSummary,
+  type TakenBack,
+} from "@quipu/shard";
+import { type Command, isRead, type Operation } from "@quipu/state";
+
+interface HeldRequest {
+  readonly caller: Caller;
+  readonly tag: number;
+  readonly take: () => DoorRequest<Lsn>;
+  readonly sinceMs: number;
+}
+
+const { requestDeadlineMs } = defaultReplicaLimits;
+
+export class HeldDoor implements OneShardDoor {
+  readonly machine = undefined;
+  readonly summary: ShardSummary;
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly #stampNowMs: () => number;
+  readonly #parked = new ParkedCommands();
+  readonly #held: HeldRequest[] = [];
+  #target: OneShardDoor | undefined;
+  #cancelWatch: (() => void) | undefined;
+
+  /** `stampNowMs`: that of the shard which was split. */
+  constructor(clock: Pick<Clock, "setTimer" | "monotonicMs">, stampNowMs: () => number) {
+    this.#clock = clock;
+    this.#stampNowMs = stampNowMs;
+    const { statistics, databases, position: appliedLsn } = noFigures;
+    this.summary = { statistics, databases, appliedLsn, logTimeMs: stampNowMs(), presentMs: stampNowMs() };
+  }
+
+  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+    if (this.#target !== undefined) this.#target.submit(caller, tag, request);
+    else if (!this.overloaded) {
+      this.#held.push({ caller, tag, take: this.#copyOf(request), sinceMs: this.#clock.monotonicMs() });
+      this.#watchDeadlines();
+    } else {
+      caller.fail(tag, new QuipuError("OVERLOADED", "the shard was just split; nothing was changed, retry"));
+      caller.flush();
+    }
+  }
+
+  #copyOf(request: DoorRequest<Lsn>): () => DoorRequest<Lsn> {
+    if (request.type === "ride") return () => request;
+    const take = this.#parked.keep(commandOf(request) as Command);
+    if (request.type === "write" || request.type === "add" || request.type === "onceAdd") {
+      return () => ({ type: "write", command: take() });
+    }
+    return () => {
+      const operation = take() as Operation;
+      return isRead(operation) ? { ...request, operation } : { type: "write", command: operation };
+    };
+  }
+
+  /** `target` serves: it gets everything that has come so far, and what still comes here. */
+  release(target: OneShardDoor): void {
+    this.#target = target;
+    this.#cancelWatch?.();
+    for (const { caller, tag, take } of this.#held.splice(0)) target.submit(caller, tag, take());
+  }
+
+  /** The shard is split again, so some of the requests may belong to another one. */
+  takeBack(): readonly TakenBack[] {
+    return this.#held.splice(0).map(({ caller, tag, take }) => ({ caller, tag, request: take() }));
+  }
+
+  /** The node stops. */
+  close(error: QuipuError): void {
+    this.#cancelWatch?.();
+    this.#refuse(this.#held.length, error);
+  }
+
+  /** The oldest ones. */
+  #refuse(count: number, error: QuipuError): void {
+    for (const { caller, tag, take } of this.#held.splice(0, count)) {
+      if (take().type === "ride") caller.ride(tag);
+      else caller.fail(tag, error);
+      caller.flush();
+    }
+  }
+
+  /** As for requests that wait for a log, checked now and then only. */
+  #watchDeadlines(): void {
+    this.#cancelWatch ??= this.#clock.setTimer(requestDeadlineMs / 4, () => {
+      this.#cancelWatch = undefined;
+      const lateMs = this.#clock.monotonicMs() - requestDeadlineMs;
+      const inTime = this.#held.findIndex(({ sinceMs }) => sinceMs > lateMs);
+      const text = `the shard was just split, and the new one does not serve after ${requestDeadlineMs} ms`;
+      const error = new QuipuError("OVERLOADED", `${text}; nothing was changed, retry`);
+      this.#refuse(inTime < 0 ? this.#held.length : inTime, error);
+      if (this.#held.length > 0) this.#watchDeadlines();
+    });
+  }
+
+  readableNow(): undefined {
+    return undefined;
+  }
+
+  get deliveringLsn(): Lsn {
+    return this.#target?.deliveringLsn ?? lsn(0);
+  }
+
+  get overloaded(): boolean {
+    return this.#parked.areTooMany;
+  }
+
+  stampNowMs(): number {
+    return this.#target?.stampNowMs() ?? this.#stampNowMs();
+  }
+}

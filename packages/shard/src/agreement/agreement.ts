@@ -1,0 +1,129 @@
+/** What the replicas of a shard agree on besides the log: that their states are equal, and a feature level. */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import type { CounterMachine } from "@quipu/state";
+import type { WriterIdentity } from "../replica/replica-options.ts";
+import type { SnapshotLink } from "../snapshot/settings.ts";
+import { type ComparisonOptions, type DivergenceReport, StateComparison } from "./comparison.ts";
+import { FeatureLevels } from "./feature-levels.ts";
+import type { Difference } from "./hash-book.ts";
+
+export type { DivergenceReport } from "./comparison.ts";
+
+export interface AgreementStatus {
+  readonly featureLevel: number;
+  /** The newest position at which a majority had the same state as this replica; 0 if there is none yet. */
+  readonly comparedUpTo: number;
+  /** The states of some replicas differ, and no majority decides which one is correct. */
+  readonly undecided: Difference | undefined;
+  /** Number of times that this replica differed from a majority. */
+  readonly divergences: number;
+  /** Number of reports of any kind. */
+  readonly reports: number;
+}
+
+export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clock" | "configuration" | "onReport"> {
+  readonly link: Pick<SnapshotLink, "member" | "near" | "send" | "handle">;
+  /**
+   * Called when a majority has another state. `mayFetch` is false if the state was already fetched from another replica, and
+   * differs again.
+   */
+  readonly onDiverged: (source: MemberId, mayFetch: boolean) => void;
+  readonly raise: (level: number) => void;
+}
+
+/** After a fetched state was equal at this many positions (about a minute under load), an earlier divergence is forgotten. */
+const agreementsToForgive = 60;
+/**
+ * Nodes take turns in raising the level, so that usually only the first one writes a record. The first one does so as soon as
+ * possible, because a new cell refuses transactions over several shards until then.
+ */
+const turns = 5;
+
+export class Agreement {
+  readonly #options: AgreementOptions;
+  readonly #comparison: StateComparison;
+  readonly #levels = new FeatureLevels();
+  #machine: CounterMachine | undefined;
+  #divergences = 0;
+  #reports = 0;
+  /** True if the current state replaced one that differed. */
+  #isSecondTry = false;
+  /** Number of rounds since a higher level became possible. */
+  #raisableRounds = 0;
+
+  constructor(options: AgreementOptions) {
+    this.#options = options;
+    const { shard, link, clock, configuration, onReport } = options;
+    this.#comparison = new StateComparison({
+      shard,
+      link,
+      clock,
+      configuration,
+      onDiverged: ({ holders }) => this.#diverged(holders[0] as MemberId),
+      onReport: (report: DivergenceReport) => {
+        this.#reports += 1;
+        onReport(report);
+      },
+      onFeatureLevel: (member, level) => {
+        this.#levels.supports(member, level);
+        this.#raiseInTurn();
+      },
+      onRound: () => this.#round(),
+    });
+    link.handle("stateHash", (from, message) => this.#comparison.onMessage(from, message));
+  }
+
+  begin(machine: CounterMachine, identity: WriterIdentity): void {
+    this.#machine = machine;
+    this.#levels.supports(this.#options.link.member, machine.featureLevelMax);
+    this.#comparison.begin(machine, identity.incarnation);
+  }
+
+  /** Called when the replica serves, so it can write. */
+  served(): void {
+    this.#raiseInTurn();
+  }
+
+  end(): void {
+    this.#comparison.end();
+  }
+
+  applied(position: Parameters<StateComparison["applied"]>[0]): void {
+    this.#comparison.applied(position);
+  }
+
+  get status(): Omit<AgreementStatus, "featureLevel"> {
+    const { agreedUpTo, undecided } = this.#comparison;
+    return { comparedUpTo: agreedUpTo, undecided, divergences: this.#divergences, reports: this.#reports };
+  }
+
+  #diverged(source: MemberId): void {
+    this.#divergences += 1;
+    const mayFetch = !this.#isSecondTry || this.#comparison.agreements >= agreementsToForgive;
+    this.#isSecondTry = true;
+    this.#comparison.end();
+    this.#options.onDiverged(source, mayFetch);
+  }
+
+  #round(): void {
+    if (this.#raisableLevel === undefined) this.#raisableRounds = 0;
+    else this.#raisableRounds += 1;
+    this.#raiseInTurn();
+  }
+
+  #raiseInTurn(): void {
+    const level = this.#raisableLevel;
+    if (level === undefined) return;
+    const turn = (nodeOf(this.#options.link.member) - 1) % turns;
+    if (this.#raisableRounds >= turn) this.#options.raise(level);
+  }
+
+  /** The highest level that all members understand, if it is not in force yet. */
+  get #raisableLevel(): number | undefined {
+    const configuration = this.#options.configuration();
+    const machine = this.#machine;
+    if (configuration === undefined || machine === undefined) return undefined;
+    const level = Math.min(this.#levels.common(configuration), machine.featureLevelMax);
+    return level > machine.featureLevel ? level : undefined;
+  }
+}

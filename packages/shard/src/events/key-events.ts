@@ -1,0 +1,228 @@
+/**
+ * Changes of keys for those who watch them (decision 0052). This node derives them from the records that its replicas apply, so nothing of
+ * them is replicated, and a reader can go on at any other node with its position.
+ *
+ *   replica → machine → ShardEvents → EventReader → a client that watches a key or a prefix
+ *
+ * Replicas come and go: this looks for the present ones from time to time. What a reader has missed meanwhile is found as if it had been away.
+ */
+import { type Clock, QuipuError } from "@quipu/core";
+import { keySlot, type ShardMap } from "@quipu/routing";
+import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
+import type { EventMutation } from "../common/mutation.ts";
+import type { BusyKey } from "../replica/key-sampler.ts";
+import { EventReader, type ReaderHost } from "./event-reader.ts";
+import type { EventPosition, EventQuery } from "./event.ts";
+import { Interest } from "./interest.ts";
+import { readersMax, waitingMaxOf } from "./limits.ts";
+import { ShardEvents } from "./shard-events.ts";
+
+/** While there are readers. */
+const lookMs = 50;
+/** A replica that copies its state is back after that time, or the readers go to another node. */
+const patienceMs = 5_000;
+
+/** The replicas of a node. */
+export interface WatchedShards {
+  readonly map: ShardMap;
+  /** Whose logs they apply. Undefined: nodes in front of a service belong to no cell. */
+  readonly cell?: string | undefined;
+  /** Undefined: the node has no replica of the shard that serves. */
+  machineOf(shard: number): CounterMachine | undefined;
+  /** The keys with the most changes, the busiest first. Absent: nobody counts them. */
+  busiestKeys?(countMax: number): readonly BusyKey[];
+}
+
+export interface KeyEventsOptions {
+  /** Undefined while the node does not serve. */
+  readonly shards: () => WatchedShards | undefined;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly mutation?: EventMutation | undefined;
+}
+
+export class KeyEvents implements ReaderHost {
+  readonly #options: KeyEventsOptions;
+  readonly #readers = new Set<EventReader>();
+  readonly #interest = new Interest();
+  /** By shard, while there are readers. */
+  readonly #shards = new Map<number, ShardEvents>();
+  /** By shard: since when this node has no replica that serves. */
+  readonly #missingSinceMs = new Map<number, number>();
+  readonly #owned = new OwnerUsage();
+  #cancelLook: (() => void) | undefined;
+  /** Of the present readers. */
+  #cell: string | undefined;
+
+  constructor(options: KeyEventsOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * `after`: the position of an earlier reader of the same keys. In another cell it means nothing, so the reader begins anew: with the present value of
+   * a key, or with a gap. Throws OVERLOADED, NOT_READY.
+   */
+  open(query: EventQuery, after?: EventPosition): EventReader {
+    const shards = this.#options.shards();
+    if (shards === undefined)
+      throw new QuipuError("NOT_READY", "this node does not serve yet; retry, or ask another node");
+    if (this.#readers.size >= readersMax) {
+      throw new QuipuError(
+        "OVERLOADED",
+        `this node has ${readersMax} readers of events, which is the limit; ask another node`,
+      );
+    }
+    const owner = query.user?.owner;
+    if (!this.hasRoomFor(owner, query.user?.limits.readers)) {
+      const text = `user ${owner} has ${this.#owned.countOf(owner)} readers of events on this node, and may have no more; close some, or ask another node`;
+      throw new QuipuError("OVERLOADED", text);
+    }
+    const missing = shards.map.shards.find(
+      (shard) => isNeeded(shards.map, shard, query) && presentMachine(shards, shard) === undefined,
+    );
+    if (missing !== undefined) throw noReplica(missing);
+    this.#endOfOtherCell(shards);
+    this.#refresh(shards);
+    const isForeign = after?.cell !== undefined && shards.cell !== undefined && after.cell !== shards.cell;
+    const reader = new EventReader(this, query, isForeign ? undefined : after?.shards);
+    if (isForeign && query.isPrefix) reader.lose("changes");
+    this.#readers.add(reader);
+    this.#owned.add(owner, 1, 0);
+    this.#interest.add(reader);
+    // A reader that begins now has missed nothing in a shard that was split off before.
+    const isNew = isForeign || after === undefined;
+    for (const [shard, events] of this.#shards) this.#join(shards.map, shard, events, reader, isNew);
+    this.#lookLater();
+    return reader;
+  }
+
+  /** Ends all readers. */
+  close(why: QuipuError): void {
+    for (const reader of this.#readers) reader.end(why);
+  }
+
+  /** True if the user may open one more reader. `limit`: the one that an admin has set. */
+  hasRoomFor(owner: string | undefined, limit: number = Infinity): boolean {
+    const own = this.#owned.countOf(owner);
+    return own < limit && isWithinShare(own, this.#readers.size, readersMax);
+  }
+
+  readersOf(owner: string): number {
+    return this.#owned.countOf(owner);
+  }
+
+  get readers(): number {
+    return this.#readers.size;
+  }
+
+  // ReaderHost
+
+  get mutation(): EventMutation | undefined {
+    return this.#options.mutation;
+  }
+
+  get cell(): string | undefined {
+    return this.#cell;
+  }
+
+  get waitingMax(): number {
+    return waitingMaxOf(this.#readers.size);
+  }
+
+  appliedOf(shard: number): number | undefined {
+    return this.#shards.get(shard)?.machine.appliedLsn;
+  }
+
+  closed(reader: EventReader): void {
+    if (!this.#readers.delete(reader)) return;
+    this.#owned.add(reader.query.user?.owner, -1, 0);
+    this.#interest.delete(reader);
+    if (this.#readers.size > 0) return;
+    this.#cancelLook?.();
+    this.#cancelLook = undefined;
+    for (const events of this.#shards.values()) events.close();
+    this.#shards.clear();
+    this.#missingSinceMs.clear();
+  }
+
+  // Replicas
+
+  #lookLater(): void {
+    this.#cancelLook ??= this.#options.clock.setTimer(lookMs, () => {
+      this.#cancelLook = undefined;
+      const shards = this.#options.shards();
+      if (shards !== undefined) this.#endOfOtherCell(shards);
+      if (shards !== undefined && this.#readers.size > 0) {
+        this.#refresh(shards);
+        this.#endWithout(shards.map);
+      }
+      if (this.#readers.size > 0) this.#lookLater();
+    });
+  }
+
+  /** A server that followed another cell has taken over: its log goes on at other positions. */
+  #endOfOtherCell({ cell }: WatchedShards): void {
+    if (cell === this.#cell) return;
+    this.close(new QuipuError("NOT_READY", "this node belongs to another cell now; ask it again"));
+    this.#cell = cell;
+  }
+
+  /** Readers go on with the present machine of each shard. */
+  #refresh(shards: WatchedShards): void {
+    for (const shard of shards.map.shards) {
+      const machine = shards.machineOf(shard);
+      const present = this.#shards.get(shard);
+      if (machine !== undefined && machine === present?.machine) continue;
+      present?.close();
+      this.#shards.delete(shard);
+      if (machine === undefined || machine.isDividing) {
+        if (!this.#missingSinceMs.has(shard)) this.#missingSinceMs.set(shard, this.#options.clock.monotonicMs());
+        continue;
+      }
+      this.#missingSinceMs.delete(shard);
+      const { clock } = this.#options;
+      const common = { interest: this.#interest, readers: this.#readers, clock };
+      const events = new ShardEvents({ shard, machine, ...common });
+      this.#shards.set(shard, events);
+      for (const reader of this.#readers) this.#join(shards.map, shard, events, reader);
+    }
+  }
+
+  #join(map: ShardMap, shard: number, events: ShardEvents, reader: EventReader, isNew = false): void {
+    if (isNeeded(map, shard, reader.query)) events.join(reader, isNew ? [] : parentsOf(map, shard));
+  }
+
+  #endWithout(map: ShardMap): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    for (const [shard, sinceMs] of this.#missingSinceMs) {
+      if (nowMs - sinceMs < patienceMs) continue;
+      for (const reader of [...this.#readers]) if (isNeeded(map, shard, reader.query)) reader.end(noReplica(shard));
+    }
+  }
+}
+
+function presentMachine(shards: WatchedShards, shard: number): CounterMachine | undefined {
+  const machine = shards.machineOf(shard);
+  return machine?.isDividing === true ? undefined : machine;
+}
+
+function isNeeded(map: ShardMap, shard: number, { key, isPrefix }: EventQuery): boolean {
+  return isPrefix || map.shardOf(keySlot(key)) === shard;
+}
+
+/** The shards from which this one was split off, the last one first. */
+function parentsOf(map: ShardMap, shard: number): readonly number[] {
+  const parents: number[] = [];
+  for (let split = splitInto(map, shard); split !== undefined; split = splitInto(map, split.shard)) {
+    parents.push(split.shard);
+  }
+  return parents;
+}
+
+function splitInto({ past }: ShardMap, child: number): ShardMap["past"][number] | undefined {
+  return past.find((split) => split.child === child);
+}
+
+function noReplica(shard: number): QuipuError {
+  const text = `this node has no replica of shard ${shard} at present, which may have such keys; ask a node that has (quipu shards)`;
+  return new QuipuError("NOT_READY", text);
+}

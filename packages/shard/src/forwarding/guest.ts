@@ -1,0 +1,411 @@
+/**
+ * The door of a shard of which this node has no replica ("guest", decision 0040). It builds records of its callers' commands as a replica does,
+ * under its own writer identity, and a node with a replica (its host) appends them and returns the outcomes:
+ *
+ *   caller → intake → submitter → host-link ──► host → log → its replica
+ *   caller ◄ answerer ◄ remote-commands ◄────── outcomes of the whole record
+ *
+ * If the host fails, the submitter sends all records without an outcome to the next host, in order. Record ids make the repetition safe.
+ */
+import type { MemberId } from "@quipu/consensus";
+import { type Clock, DecodeError, invariant, type Lsn, lsn, QuipuError, type Random } from "@quipu/core";
+import type { Appended } from "@quipu/log";
+import { featureLevelOf, readRecordId } from "@quipu/state";
+import type { ReplicaLimits } from "../common/limits.ts";
+import { notInTime } from "../common/log-errors.ts";
+import type { GuestMutation } from "../common/mutation.ts";
+import { Answerer } from "../replica/answerer.ts";
+import { BatchQueue } from "../replica/batch-queue.ts";
+import type { Batch } from "../replica/batch.ts";
+import {
+  defaultGuestLimits,
+  type GuestLimits,
+  guestRecordsMax,
+  guestReplicaLimits,
+} from "../replica/forwarding-limits.ts";
+import { Intake } from "../replica/intake.ts";
+import type { StampClock } from "../replica/log-clock.ts";
+import type { WriterIdentity } from "../replica/replica-options.ts";
+import type { TakenBack } from "../replica/taken-back.ts";
+import type { Caller, DoorRequest, OneShardDoor, ShardSummary } from "../requests/caller.ts";
+import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
+import type { WriteGate } from "../requests/write-gate.ts";
+import type { RecordTimes, WriteTimes } from "../requests/write-times.ts";
+import type { SnapshotLink } from "../snapshot/settings.ts";
+import { HostLink } from "./host-link.ts";
+import { HostState } from "./host-state.ts";
+import { RemoteCommands } from "./remote-commands.ts";
+import { RemoteReads } from "./remote-reads.ts";
+import { RemoteSummary } from "./remote-summary.ts";
+import type { HostAnswer } from "./requests.ts";
+import { WaitingCommands } from "./waiting-commands.ts";
+
+export interface GuestOptions {
+  readonly shard: number;
+  readonly link: SnapshotLink;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Under which its records are written: new for each guest, and durable. Asked for when the first command comes. */
+  readonly identity: () => Promise<WriterIdentity>;
+  /** Nodes with a replica of the shard. */
+  readonly hosts: () => readonly MemberId[];
+  /** Under which this node's clients send their commands to the shard. */
+  readonly epoch: () => number;
+  /** The shard was split, so the host has refused these, which were sent under `epoch`. Without any: the owner is to call {@link Guest.changeOver}. */
+  readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
+  /** Another writer of this node has begun, so the records of this one are void. The guest has stopped; the owner opens a new one. */
+  readonly onReplaced: () => void;
+  /** Stamps the records. Undefined while this node starts. */
+  readonly logClock: () => StampClock | undefined;
+  readonly limits?: Partial<ReplicaLimits> | undefined;
+  readonly guestLimits?: Partial<GuestLimits> | undefined;
+  readonly writeTimes?: WriteTimes | undefined;
+  readonly gate?: WriteGate | undefined;
+  readonly mutation?: GuestMutation | undefined;
+}
+
+/** Several million counters, on a busy node. */
+const searchMsMax = 60_000;
+/** Pause before the guest tries again to get its identity and a clock. */
+const beginRetryMs = 50;
+
+/** A record's results, or what takes their place. `lost`: applied, but no host remembers the outcomes. */
+type Results = Uint8Array | "lost";
+
+export class Guest implements OneShardDoor {
+  readonly machine = undefined;
+  readonly summary: ShardSummary;
+  readonly #options: GuestOptions;
+  readonly #link: HostLink;
+  readonly #host: HostState;
+  readonly #commands = new RemoteCommands();
+  readonly #answerer: Answerer;
+  readonly #batches: BatchQueue;
+  readonly #intake: Intake;
+  readonly #reads: RemoteReads;
+  readonly #waiting: WaitingCommands;
+  /** Of records whose turn has not come, by number. */
+  readonly #results = new Map<number, Results>();
+  /** Hosts that do not remember the outcomes of a record, by its number. */
+  readonly #forgottenBy = new Map<number, Set<MemberId>>();
+  /** The host has said that records above this number are void, because the shard was split. */
+  #voidAbove = Infinity;
+  #onChangeOver: ((takenBack: readonly TakenBack[]) => void) | undefined;
+  #deliveringLsn: Lsn = lsn(0);
+  /** The last position that a reply to a client of this node has shown. Reads never go back behind it, whichever host answers. */
+  #seen = 0;
+  /** The same of the node's own replica, while it finishes what its clients have asked. */
+  #seenHere: () => number = () => 0;
+  #hasAskedIdentity = false;
+  #lastClock: StampClock = { nowMs: () => 0, clockMs: () => 0, isClockHeard: false };
+  #isStopped = false;
+
+  constructor(options: GuestOptions) {
+    this.#options = options;
+    const { shard, link, clock, random, hosts, writeTimes } = options;
+    const limits: ReplicaLimits = { ...guestReplicaLimits, ...options.limits };
+    invariant(
+      limits.recordsInFlightMax <= guestRecordsMax,
+      `replicas remember only ${guestRecordsMax} records of a guest`,
+    );
+    const guestLimits = { ...defaultGuestLimits, ...options.guestLimits };
+    const host = new HostState(clock);
+    this.#host = host;
+    this.#link = new HostLink({
+      shard,
+      link,
+      clock,
+      random,
+      hosts,
+      limits: guestLimits,
+      onWord: (word) => host.heard(word),
+    });
+    this.summary = new RemoteSummary(this.#link, host, () => this.stampNowMs(), clock, guestLimits.figuresMsMax);
+    this.#answerer = new Answerer(this.#commands, () => clock.monotonicMs(), writeTimes);
+    this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true });
+    const late = (text: string): QuipuError => notInTime({ isLeaderless: () => host.isLeaderless }, text);
+    this.#intake = new Intake({
+      log: { append: (records) => this.#append(records), chain: () => ({ version: 0, segments: [] }) },
+      clock,
+      identity: { node: link.member, incarnation: 0, isGuest: true },
+      limits,
+      batches: this.#batches,
+      answerer: this.#answerer,
+      knownLevel: { knows: (command) => featureLevelOf(command) <= host.featureLevel },
+      gate: options.gate,
+      logsReads: true,
+      write: (batch) =>
+        this.#intake.submitter.submit(
+          batch,
+          this.stampNowMs(),
+          { level: host.featureLevel, epoch: options.epoch() },
+          this.#logClock,
+        ),
+      isBehind: () => false,
+      late,
+    });
+    const deadlineMs = limits.requestDeadlineMs;
+    const onPosition = (position: Lsn): void => this.#delivers(position);
+    const { epoch, onSentBack } = options;
+    const ofReads = { epoch, onSentBack, limits: guestLimits, deadlineMs, late, onPosition };
+    this.#reads = new RemoteReads({ link: this.#link, clock, ...ofReads });
+    this.#waiting = new WaitingCommands({
+      link: this.#link,
+      clock,
+      deadlineMs,
+      onEnded: (ended) => {
+        for (const { place, results } of ended) this.#commands.resume(place, results);
+        this.#answerer.endRecord();
+        this.#intake.checkDrained();
+        this.#checkChangeOver();
+      },
+    });
+  }
+
+  /** Of this node's clients. */
+  get commandsAnswered(): number {
+    return this.#batches.finishedItems + this.#reads.answered;
+  }
+
+  // CounterDoor
+
+  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+    if (request.type === "read") this.#reads.add(caller, tag, request.operation, undefined);
+    else if (request.type === "readAfter")
+      this.#reads.add(caller, tag, request.operation, lsn(Math.max(request.position, this.seen)));
+    else {
+      if (!this.#hasAskedIdentity) void this.#begin();
+      this.#intake.submit(caller, tag, request);
+    }
+  }
+
+  async #begin(): Promise<void> {
+    this.#hasAskedIdentity = true;
+    void this.#intake.hold();
+    const { identity, clock } = this.#options;
+    const pause = (): Promise<void> => new Promise((resolve) => void clock.setTimer(beginRetryMs, resolve));
+    while (!this.#isStopped) {
+      try {
+        // Without a clock, the first record of a log would begin its time in the past.
+        if (this.#options.logClock() === undefined) await pause();
+        else {
+          this.#intake.submitter.beginAs({ ...(await identity()), isGuest: true });
+          return this.#intake.resume();
+        }
+      } catch (error) {
+        // A full disk, for example. Callers that have waited for too long hear of it.
+        if (!(error instanceof QuipuError)) throw error;
+        await pause();
+      }
+    }
+  }
+
+  readableNow(): undefined {
+    return undefined;
+  }
+
+  #delivers(position: Lsn): void {
+    this.#deliveringLsn = position;
+    this.#seen = Math.max(this.#seen, position);
+  }
+
+  /** Clients of this node have seen the state up to here. */
+  get seen(): number {
+    return Math.max(this.#seen, this.#seenHere());
+  }
+
+  get deliveringLsn(): Lsn {
+    return this.#deliveringLsn;
+  }
+
+  get deliveringTimes(): RecordTimes | undefined {
+    return this.#answerer.answering;
+  }
+
+  get overloaded(): boolean {
+    return this.#intake.overloaded || this.#host.isOverloaded;
+  }
+
+  stampNowMs(): number {
+    return Math.max(this.#host.logTimeMs, this.#logClock.nowMs());
+  }
+
+  /** A node that may have a replica of the shard can be reached. */
+  get hasHosts(): boolean {
+    return this.#link.candidates.length > 0;
+  }
+
+  /** As the host has said last. */
+  get isLeaderless(): boolean {
+    return this.#host.isLeaderless;
+  }
+
+  async search(search: ShardSearch): Promise<SearchResult> {
+    const { answer } = await this.#link.ask({ type: "search", search }, searchMsMax);
+    if (answer.type === "searched") return answer.result;
+    throw new QuipuError("OVERLOADED", "the host did not search the shard; retry");
+  }
+
+  get #logClock(): StampClock {
+    this.#lastClock = this.#options.logClock() ?? this.#lastClock;
+    return this.#lastClock;
+  }
+
+  // Splits
+
+  /** As the host has said last. */
+  get hostEpoch(): number {
+    return this.#host.epoch;
+  }
+
+  /**
+   * The shard was split. Calls `finish` when no record of the old epoch is under way any more, with all commands that were not done. The
+   * clients of this node have another map when that returns.
+   */
+  changeOver(finish: (takenBack: readonly TakenBack[]) => void): void {
+    void this.#intake.hold();
+    this.#onChangeOver = finish;
+    this.#checkChangeOver();
+  }
+
+  #checkChangeOver(): void {
+    const finish = this.#onChangeOver;
+    if (finish === undefined || !this.#answerer.owed.isEmpty) return;
+    if (this.#intake.submitter.unresolved.some(({ number }) => number <= this.#voidAbove)) return;
+    this.#onChangeOver = undefined;
+    this.#voidAbove = Infinity;
+    finish(this.#intake.takeBack(this.#options.epoch()));
+    this.#intake.resume();
+  }
+
+  // Life cycle
+
+  /** Resolves once everything submitted so far is answered. */
+  drain(): Promise<void> {
+    return this.#intake.drain();
+  }
+
+  /** The node's own replica is about to go: accepts commands, and sends them once `finished` resolves. */
+  async followReplica(finished: Promise<void>, appliedLsn: () => Lsn): Promise<void> {
+    void this.#intake.hold();
+    this.#seenHere = appliedLsn;
+    await finished.catch(() => undefined);
+    this.#seen = this.seen;
+    this.#seenHere = (): number => 0;
+    this.#intake.resume();
+  }
+
+  /**
+   * The node has a replica now. When no record of this guest is in progress, `takeOver` gets the commands that have come meanwhile, and the door
+   * changes. False: it does not take them.
+   */
+  async handOver(takeOver: (batches: readonly Batch[]) => boolean): Promise<void> {
+    await this.#intake.hold();
+    const batches = this.#intake.handOver();
+    if (!takeOver(batches)) this.#intake.adopt(batches);
+    this.#intake.resume();
+  }
+
+  /** What is unanswered fails: INDOUBT where its record may be in the log, else with `reason`, a definite error. */
+  close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
+    if (this.#isStopped) return;
+    this.#isStopped = true;
+    const changeOver = this.#onChangeOver;
+    this.#onChangeOver = undefined;
+    this.#intake.stop(reason);
+    this.#reads.close(reason);
+    this.#waiting.close();
+    this.#link.close(reason);
+    // All callers have their answers.
+    changeOver?.([]);
+  }
+
+  // Records
+
+  /** What the submitter takes for the log. Resolves when the outcomes are there; those of a record are delivered in the order of numbers. */
+  async #append([record]: readonly Uint8Array[]): Promise<Appended> {
+    const id = record === undefined ? undefined : readRecordId(record);
+    invariant(record !== undefined && id !== undefined, "a guest appends one record at a time");
+    const { number } = id;
+    const isNewest = this.#intake.submitter.unresolved.at(-1)?.number === number;
+    if (this.#options.mutation === "new-host-gets-newest-record" && !isNewest) return appended(number);
+    // It came while an earlier one was repeated.
+    if (!this.#results.has(number)) {
+      const { answer, host } = await this.#link.ask({ type: "record", record });
+      if (answer.type === "split") {
+        // It stays unresolved until the clients of this node have the new map.
+        this.#voidAbove = answer.lastNumber;
+        this.#options.onSentBack(id.epoch, []);
+      } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, host));
+    }
+    this.#applyReady();
+    this.#checkChangeOver();
+    return appended(number);
+  }
+
+  #resultsOf(number: number, answer: HostAnswer, host: MemberId): Results {
+    if (answer.type === "applied") {
+      try {
+        const batch = this.#intake.submitter.unresolved.find((other) => other.number === number);
+        if (batch === undefined || hasPlaces(batch, this.#commands.check(answer.results).count)) return answer.results;
+      } catch (error) {
+        if (!(error instanceof DecodeError)) throw error;
+      }
+    }
+    if (answer.type === "replaced") {
+      this.close(new QuipuError("OVERLOADED", "this node writes to the shard under a new name; retry"));
+      this.#options.onReplaced();
+      throw unknown("a later writer of this node has begun");
+    }
+    if (answer.type === "forgotten" && this.#options.mutation === "forgotten-means-refused") {
+      throw new QuipuError("OVERLOADED", "the host does not know the record");
+    }
+    const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
+    this.#forgottenBy.set(number, forgottenBy.add(host));
+    if (this.#link.candidates.every((candidate) => forgottenBy.has(candidate))) return "lost";
+    this.#link.avoid(host);
+    throw unknown("the host does not remember the outcomes");
+  }
+
+  /** Answers the callers of all records whose turn it is. */
+  #applyReady(): void {
+    const { submitter } = this.#intake;
+    for (let next = submitter.unresolved[0]; next !== undefined; next = submitter.unresolved[0]) {
+      const results = this.#results.get(next.number);
+      if (results === undefined || this.#isStopped) return;
+      this.#results.delete(next.number);
+      this.#forgottenBy.delete(next.number);
+      const batch = submitter.resolve(next.number);
+      this.#intake.finish(batch, () => this.#answer(batch, results));
+      this.#waiting.add(this.#commands.takeWaiting());
+    }
+    this.#intake.closeLater();
+  }
+
+  #answer(batch: Batch, results: Results): void {
+    // Its callers were answered long ago.
+    if (batch.isGivenUp) return;
+    if (results === "lost") {
+      const text = "no replica remembers the outcome: all of them were restarted; the change may have been made";
+      this.#answerer.failAll(batch, new QuipuError("INDOUBT", text), new QuipuError("OVERLOADED", "retry the read"));
+      return;
+    }
+    this.#delivers(this.#commands.begin(results));
+    this.#answerer.applyAndAnswer(batch, this.#deliveringLsn);
+  }
+}
+
+function appended(number: number): Appended {
+  return { first: lsn(number), last: lsn(number) };
+}
+
+/** A record that was too large for its log has no commands there. */
+function hasPlaces(batch: Batch, count: number): boolean {
+  let last = -1;
+  for (let item = 0; item < batch.itemCount; item++) last = Math.max(last, batch.place(item));
+  return count === last + 1 || (count === 0 && batch.tooLarge !== undefined) || batch.isGivenUp;
+}
+
+function unknown(why: string): QuipuError {
+  return new QuipuError("LOG_APPEND_UNKNOWN", why);
+}

@@ -1,0 +1,307 @@
+/**
+ * A guest's requests to the node that works for it: chooses the host, finds out when it has failed, and turns to another one.
+ *
+ * A request ends in one of three ways: with an answer; with a definite error, if no host can have handled it; or with an unknown one. Records
+ * never go to two hosts at the same time, so that they arrive in the log in their order.
+ */
+import type { MemberId } from "@quipu/consensus";
+import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
+import type { HostReply } from "@quipu/protocol";
+import type { GuestLimits } from "../replica/forwarding-limits.ts";
+import type { SnapshotLink } from "../snapshot/settings.ts";
+import { ReplyParts } from "./reply-parts.ts";
+import { decodeAnswer, encodeRequest, type GuestRequest, type HostAnswer, type HostWord } from "./requests.ts";
+
+export interface HostLinkOptions {
+  readonly shard: number;
+  readonly link: SnapshotLink;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  readonly random: Random;
+  /** Nodes with a replica of the shard. */
+  readonly hosts: () => readonly MemberId[];
+  readonly limits: GuestLimits;
+  /** In each reply. */
+  readonly onWord: (word: HostWord) => void;
+}
+
+type Answer = Exclude<HostAnswer, { readonly type: "refused" | "opened" }>;
+
+interface Answered {
+  readonly answer: Answer;
+  readonly word: HostWord;
+  readonly host: MemberId;
+}
+
+interface Call {
+  /** Number of this call of `ask`. */
+  readonly order: number;
+  readonly body: Uint8Array;
+  /** Records: all that are in progress go to one host. */
+  readonly isOrdered: boolean;
+  readonly replyMsMax: number;
+  readonly resolve: (answered: Answered) => void;
+  readonly reject: (error: QuipuError) => void;
+}
+
+interface SentCall extends Call {
+  readonly host: MemberId;
+  readonly sentMs: number;
+}
+
+interface Host {
+  readonly member: MemberId;
+  /** Undefined while it is asked for. */
+  ticket: number | undefined;
+  /** When it was asked first, or heard from last. */
+  heardMs: number;
+  /** Since when its log has had no leader; undefined: it has one. */
+  leaderlessSinceMs: number | undefined;
+}
+
+/** How often timeouts are checked. */
+const checkMs = 50;
+/** Requests that wait for a host. The callers have tighter limits of their own. */
+const waitingMax = 1024;
+
+export class HostLink {
+  readonly #options: HostLinkOptions;
+  readonly #reader = new ByteReader();
+  /** Not sent yet. */
+  #waiting: Call[] = [];
+  readonly #sent = new Map<number, SentCall>();
+  readonly #parts = new ReplyParts();
+  #host: Host | undefined;
+  /** A better host is known: changed when no record is in progress. */
+  #wanted: MemberId | undefined;
+  /** Hosts that have failed, until when they are avoided. */
+  readonly #avoided = new Map<MemberId, number>();
+  /** Since when no host has accepted requests; undefined: one does. */
+  #unservedSinceMs: number | undefined;
+  /** When a host was chosen last. */
+  #chosenMs = Number.NEGATIVE_INFINITY;
+  #lastRequest: number;
+  #calls = 0;
+  #cancelCheck: (() => void) | undefined;
+  #closedBecause: QuipuError | undefined;
+
+  constructor(options: HostLinkOptions) {
+    this.#options = options;
+    // Requests of an earlier process of this node have other numbers.
+    this.#lastRequest = options.random.uint32() * 0x10_0000;
+    options.link.handle("hostReply", (from, message) => this.#onReply(from, message));
+  }
+
+  /** The host that is asked now. */
+  get host(): MemberId | undefined {
+    return this.#host?.ticket === undefined ? undefined : this.#host.member;
+  }
+
+  /** Nodes that can be asked at present. */
+  get candidates(): readonly MemberId[] {
+    const { hosts, link } = this.#options;
+    const peers = new Set(link.peers());
+    return hosts().filter((host) => peers.has(host) || host === link.member);
+  }
+
+  ask(request: GuestRequest, replyMsMax: number = this.#options.limits.replyMsMax): Promise<Answered> {
+    return new Promise((resolve, reject) => {
+      if (this.#closedBecause !== undefined) return reject(this.#closedBecause);
+      if (this.#waiting.length >= waitingMax) return reject(noHost());
+      const isOrdered = request.type === "record";
+      const order = ++this.#calls;
+      this.#waiting.push({ order, body: encodeRequest(request), isOrdered, replyMsMax, resolve, reject });
+      this.#pump();
+    });
+  }
+
+  /** Asks another host from now on, if there is one: this one cannot help. */
+  avoid(member: MemberId): void {
+    this.#avoided.set(member, this.#options.clock.monotonicMs() + this.#options.limits.avoidMs);
+    if (this.#host?.member === member) this.#leave("the host has failed");
+    this.#pump();
+  }
+
+  close(error: QuipuError): void {
+    this.#closedBecause = error;
+    this.#cancelCheck?.();
+    const unknown = new QuipuError("LOG_APPEND_UNKNOWN", error.message);
+    for (const call of this.#sent.values()) call.reject(unknown);
+    for (const call of this.#waiting.splice(0)) call.reject(error);
+    this.#sent.clear();
+  }
+
+  // The host
+
+  #choose(): MemberId | undefined {
+    const nowMs = this.#options.clock.monotonicMs();
+    const { candidates } = this;
+    const healthy = candidates.filter((member) => (this.#avoided.get(member) ?? 0) <= nowMs);
+    if (this.#wanted !== undefined && healthy.includes(this.#wanted)) return this.#wanted;
+    const among = healthy.length > 0 ? healthy : candidates;
+    return among[Math.floor(this.#options.random.uint32() % Math.max(1, among.length))];
+  }
+
+  #open(): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    this.#unservedSinceMs ??= nowMs;
+    const member = this.#choose();
+    // If all hosts have failed just now, they are asked again a little later.
+    const isAvoided = member !== undefined && (this.#avoided.get(member) ?? 0) > nowMs;
+    if (member === undefined || (isAvoided && nowMs - this.#chosenMs < checkMs)) return;
+    this.#chosenMs = nowMs;
+    this.#wanted = undefined;
+    this.#host = { member, ticket: undefined, heardMs: nowMs, leaderlessSinceMs: undefined };
+    this.#send(member, 0, encodeRequest({ type: "open" }), ++this.#lastRequest);
+  }
+
+  /** Nothing more goes to this host, and what it has is in doubt. */
+  #leave(why: string): void {
+    const { member } = this.#host as Host;
+    this.#host = undefined;
+    for (const [request, call] of this.#sent) {
+      if (call.host !== member) continue;
+      this.#sent.delete(request);
+      this.#parts.drop(request);
+      call.reject(new QuipuError("LOG_APPEND_UNKNOWN", why));
+    }
+  }
+
+  // Requests
+
+  #pump(): void {
+    if (this.#closedBecause !== undefined) return;
+    if (this.#waiting.length > 0 && this.#host === undefined) this.#open();
+    this.#checkLater();
+    const host = this.#host;
+    if (host?.ticket === undefined) return;
+    const isLeaving = this.#wanted !== undefined && this.#wanted !== host.member;
+    if (isLeaving && !this.#hasRecords) {
+      // Reads in progress there go on.
+      this.#host = undefined;
+      return this.#open();
+    }
+    const { clock } = this.#options;
+    const held: Call[] = [];
+    for (const call of this.#waiting.splice(0)) {
+      if (isLeaving && call.isOrdered) {
+        held.push(call);
+        continue;
+      }
+      const request = ++this.#lastRequest;
+      this.#sent.set(request, { ...call, host: host.member, sentMs: clock.monotonicMs() });
+      this.#send(host.member, host.ticket, call.body, request);
+    }
+    this.#waiting.push(...held);
+  }
+
+  get #hasRecords(): boolean {
+    for (const { isOrdered } of this.#sent.values()) if (isOrdered) return true;
+    return false;
+  }
+
+  #send(to: MemberId, ticket: number, body: Uint8Array, request: number): void {
+    const { link, shard } = this.#options;
+    link.send(to, { type: "hostRequest", shard, ticket, request, body });
+  }
+
+  // Replies
+
+  #onReply(from: MemberId, reply: HostReply): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (this.#host?.member === from) this.#host.heardMs = nowMs;
+    const call = this.#sent.get(reply.request);
+    const isOpening = this.#host?.member === from && this.#host.ticket === undefined;
+    if (call === undefined ? !isOpening : call.host !== from) return;
+    const bytes = this.#parts.add(reply);
+    if (bytes === undefined) return;
+    try {
+      this.#reader.reset(bytes);
+      const { word, answer } = decodeAnswer(this.#reader);
+      this.#options.onWord(word);
+      if (this.#host?.member === from) {
+        this.#host.leaderlessSinceMs = word.isLeaderless ? (this.#host.leaderlessSinceMs ?? nowMs) : undefined;
+      }
+      if (call === undefined) this.#opened(from, answer);
+      else this.#answered(reply.request, call, answer, word);
+      this.#prefer(word.leader);
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      this.avoid(from);
+    }
+    this.#pump();
+  }
+
+  #opened(from: MemberId, answer: HostAnswer): void {
+    if (answer.type !== "opened") return this.avoid(from);
+    (this.#host as Host).ticket = answer.ticket;
+    this.#unservedSinceMs = undefined;
+  }
+
+  #answered(request: number, call: SentCall, answer: HostAnswer, word: HostWord): void {
+    if (answer.type === "opened") return;
+    this.#sent.delete(request);
+    if (answer.type !== "refused") return call.resolve({ answer, word, host: call.host });
+    const { error, isElsewhere } = answer;
+    if (isElsewhere && error.outcome === "definite") {
+      // This host has not handled it, so another one may.
+      this.#waiting.push(call);
+      this.#waiting.sort((left, right) => left.order - right.order);
+    } else call.reject(error);
+    if (isElsewhere) this.avoid(call.host);
+  }
+
+  /** The leader of the shard saves records a way between two nodes. */
+  #prefer(leader: MemberId | undefined): void {
+    const { clock, limits } = this.#options;
+    const nowMs = clock.monotonicMs();
+    if (leader === undefined || leader === this.#host?.member) this.#wanted = undefined;
+    // After an election, nodes may disagree for a while.
+    else if (nowMs - this.#chosenMs < limits.avoidMs || (this.#avoided.get(leader) ?? 0) > nowMs) return;
+    else if (this.candidates.includes(leader)) this.#wanted = leader;
+  }
+
+  // Timeouts
+
+  #checkLater(): void {
+    const isOpening = this.#host !== undefined && this.#host.ticket === undefined;
+    if (this.#waiting.length === 0 && this.#sent.size === 0 && !isOpening) return;
+    this.#cancelCheck ??= this.#options.clock.setTimer(checkMs, () => {
+      this.#cancelCheck = undefined;
+      this.#check();
+      this.#pump();
+    });
+  }
+
+  #check(): void {
+    const { clock, limits } = this.#options;
+    const nowMs = clock.monotonicMs();
+    const host = this.#host;
+    // An election ends soon; a host that is cut off from the others has no leader for long.
+    const isCutOff = nowMs - (host?.leaderlessSinceMs ?? nowMs) >= limits.hostSilentMsMax;
+    if (host !== undefined && (isCutOff || this.#isSilent(host, nowMs))) this.avoid(host.member);
+    else if (host?.ticket !== undefined && nowMs - host.heardMs >= limits.pingMs) {
+      // Shows whether the host is alive, or only has no outcome yet. No one waits for the reply.
+      this.#send(host.member, host.ticket, encodeRequest({ type: "figures" }), ++this.#lastRequest);
+    }
+    for (const [request, call] of this.#sent) {
+      if (nowMs - call.sentMs < call.replyMsMax) continue;
+      this.#sent.delete(request);
+      this.#parts.drop(request);
+      call.reject(new QuipuError("LOG_APPEND_UNKNOWN", "the host did not reply"));
+    }
+    if (this.#unservedSinceMs === undefined || nowMs - this.#unservedSinceMs < limits.unservedMsMax) return;
+    this.#unservedSinceMs = undefined;
+    for (const call of this.#waiting.splice(0)) call.reject(noHost());
+  }
+
+  #isSilent({ member, ticket, heardMs }: Host, nowMs: number): boolean {
+    let sinceMs = ticket === undefined ? heardMs : Infinity;
+    for (const call of this.#sent.values()) if (call.host === member) sinceMs = Math.min(sinceMs, call.sentMs);
+    return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.hostSilentMsMax;
+  }
+}
+
+/** Definite: the request was sent to nobody. */
+function noHost(): QuipuError {
+  return new QuipuError("NOQUORUM", "no node with a replica of this shard can be reached; nothing was changed");
+}

@@ -1,0 +1,300 @@
+/**
+ * The host's side: a node with a replica of a shard works for nodes without one (guests). It appends their records unchanged, and returns the
+ * outcomes when its own replica has applied them; it submits their reads to its own door.
+ *
+ * It handles each request at most once, so that what it has refused can never appear in the log later.
+ */
+import type { MemberId } from "@quipu/consensus";
+import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
+import type { VirtualLog } from "@quipu/log";
+import { type HostRequest, hostBytesMax } from "@quipu/protocol";
+import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
+import type { HostMutation } from "../common/mutation.ts";
+import { defaultHostLimits, type HostLimits } from "../replica/forwarding-limits.ts";
+import { placeText, type RememberedListener, type RememberedRecords } from "../replica/remembered-records.ts";
+import type { Caller, DoorRequest, ReplicaDoor } from "../requests/caller.ts";
+import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
+import type { SnapshotLink } from "../snapshot/settings.ts";
+import { KnownGuests } from "./known-guests.ts";
+import { decodeRequest, encodeAnswer, type GuestRequest, type HostAnswer } from "./requests.ts";
+
+/** What a host needs of its shard. */
+export interface HostOptions {
+  readonly shard: number;
+  readonly link: SnapshotLink;
+  readonly log: Pick<VirtualLog, "append" | "isLeaderless">;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** Who leads the log of a shard, as far as this node knows. */
+  readonly leaderOf?: (shard: number) => MemberId | undefined;
+  readonly host?: Partial<HostLimits>;
+  readonly hostMutation?: HostMutation;
+}
+
+/** Who is to be answered. */
+interface Asker {
+  readonly guest: MemberId;
+  readonly request: number;
+}
+
+export class Host implements RememberedListener {
+  readonly #options: HostOptions;
+  readonly #door: ReplicaDoor;
+  readonly #remembered: () => RememberedRecords | undefined;
+  readonly #limits: HostLimits;
+  readonly #guests: KnownGuests;
+  readonly #reader = new ByteReader();
+  /** Records on their way to the log, by their ids. */
+  readonly #appending = new Map<string, Asker>();
+  #appendingBytes = 0;
+  /** Commands whose outcomes guests wait for, by place. */
+  readonly #awaited = new Map<string, (Asker & { readonly index: number })[]>();
+  #reads = 0;
+
+  /** `remembered`: of the replica that serves; undefined: none does. */
+  constructor(options: HostOptions, door: ReplicaDoor, remembered: () => RememberedRecords | undefined) {
+    this.#options = options;
+    this.#door = door;
+    this.#remembered = remembered;
+    this.#limits = { ...defaultHostLimits, ...options.host };
+    this.#guests = new KnownGuests(options.random, this.#limits.guestsMax);
+    options.link.handle("hostRequest", (from, message) => this.#onRequest(from, message));
+  }
+
+  /** The replica has stopped: guests turn to other hosts at once. */
+  stopped(): void {
+    const error = new QuipuError("LOG_APPEND_UNKNOWN", "the replica of the host has stopped");
+    for (const asker of this.#appending.values()) this.#answer(asker, { type: "refused", error, isElsewhere: true });
+    this.#appending.clear();
+    this.#awaited.clear();
+  }
+
+  #onRequest(guest: MemberId, { ticket, request, body }: HostRequest): void {
+    const asker = { guest, request };
+    let asked: GuestRequest;
+    try {
+      this.#reader.reset(body);
+      asked = decodeRequest(this.#reader);
+    } catch (error) {
+      if (!(error instanceof DecodeError)) throw error;
+      this.#refuse(
+        asker,
+        new QuipuError("INVALID_ARGUMENT", `the host does not understand the request: ${error.message}`),
+      );
+      return;
+    }
+    if (asked.type === "open") {
+      if (this.#remembered() === undefined) this.#refuse(asker, notServing(), true);
+      else this.#answer(asker, { type: "opened", ticket: this.#guests.open(guest, request) });
+      return;
+    }
+    const admission = this.#guests.admit(guest, ticket, request);
+    if (admission === "repeated" && this.#options.hostMutation !== "guest-request-handled-twice") return;
+    if (admission === "unknown") {
+      // An earlier process of this node may have handled it.
+      this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the host was restarted"), true);
+      return;
+    }
+    this.#handle(asker, asked);
+  }
+
+  #handle(asker: Asker, asked: Exclude<GuestRequest, { readonly type: "open" }>): void {
+    const remembered = this.#remembered();
+    if (remembered === undefined) return this.#refuse(asker, notServing(), true);
+    switch (asked.type) {
+      case "record":
+        return this.#append(asker, asked.record, remembered);
+      case "reads":
+        // Some of the slots may have left the shard.
+        if (asked.epoch < this.#door.machine.epoch) return this.#answer(asker, { type: "split", lastNumber: 0 });
+        return this.#read(asker, asked);
+      case "waiting":
+        return this.#await(asker, asked.places.map(placeText), remembered);
+      case "search":
+        return void this.#search(asker, asked.search);
+      case "figures": {
+        const { statistics, databases, appliedLsn } = this.#door.machine;
+        return this.#answer(asker, { type: "figures", figures: { statistics, databases, position: appliedLsn } });
+      }
+    }
+  }
+
+  // Records
+
+  #append(asker: Asker, record: Uint8Array, remembered: RememberedRecords): void {
+    const { machine, overloaded } = this.#door;
+    const id = readRecordId(record, machine.featureLevelMax);
+    if (id === undefined || !id.isGuest || id.node !== asker.guest) {
+      const text = "a host appends records only for the guest that has written them, in a format that it knows";
+      return this.#refuse(asker, new QuipuError("INVALID_ARGUMENT", text));
+    }
+    const known = remembered.of(id);
+    if (known !== undefined) return this.#answer(asker, { type: "applied", results: known });
+    if (machine.currentIncarnation(id.node, true) > id.incarnation) return this.#answer(asker, { type: "replaced" });
+    const lastNumber = machine.lastNumber(id.node, id.incarnation, true);
+    if (lastNumber >= id.number) return this.#answer(asker, { type: "forgotten" });
+    // A replica that has not applied the split yet would append it in vain.
+    if (id.epoch < machine.epoch) return this.#answer(asker, { type: "split", lastNumber });
+    const name = nameOf(id);
+    const isAppending = this.#appending.has(name);
+    // The guest has repeated it, because a reply took too long.
+    if (isAppending) return void this.#appending.set(name, asker);
+    if (overloaded || this.#appendingBytes > this.#limits.appendingBytesMax) return this.#refuse(asker, busy());
+    this.#appending.set(name, asker);
+    this.#appendingBytes += record.length;
+    const ended = (error?: unknown): void => {
+      this.#appendingBytes -= record.length;
+      if (error !== undefined) this.#failed(name, error);
+    };
+    this.#options.log.append([record]).then(() => ended(), ended);
+  }
+
+  #failed(name: string, error: unknown): void {
+    const asker = this.#appending.get(name);
+    if (asker === undefined) return;
+    this.#appending.delete(name);
+    const cause = error instanceof QuipuError ? error : new QuipuError("LOG_APPEND_UNKNOWN", "the log failed");
+    this.#refuse(asker, cause);
+  }
+
+  applied(id: RecordId, results: Uint8Array): void {
+    const name = nameOf(id);
+    const asker = this.#appending.get(name);
+    if (asker === undefined) return;
+    this.#appending.delete(name);
+    this.#answer(asker, { type: "applied", results });
+  }
+
+  voided(id: RecordId): void {
+    this.#failed(nameOf(id), new QuipuError("LOG_APPEND_UNKNOWN", "a record before this one is missing"));
+  }
+
+  // Commands that wait behind a transaction
+
+  #await(asker: Asker, places: readonly string[], remembered: RememberedRecords): void {
+    const found = places.map((place) => remembered.ofWaiting(place));
+    const ended = found.flatMap((results, index) => (results === "waits" ? [] : [{ index, results }]));
+    if (ended.length > 0) return this.#answer(asker, { type: "waited", ended });
+    for (const [index, place] of places.entries()) {
+      const askers = (this.#awaited.get(place) ?? []).filter(({ guest }) => guest !== asker.guest);
+      this.#awaited.set(place, [...askers, { ...asker, index }]);
+    }
+  }
+
+  resumed(place: string, results: Uint8Array): void {
+    const askers = this.#awaited.get(place) ?? [];
+    this.#awaited.delete(place);
+    // The guest asks again for the others.
+    for (const { index, ...asker } of askers) this.#answer(asker, { type: "waited", ended: [{ index, results }] });
+  }
+
+  // Reads
+
+  #read(asker: Asker, { after, waits, operations }: Extract<GuestRequest, { readonly type: "reads" }>): void {
+    if (this.#reads + operations.length > this.#limits.readsMax) return this.#refuse(asker, busy());
+    this.#reads += operations.length;
+    const caller = new GatheredOutcomes(operations.length, (outcomes) => {
+      this.#reads -= operations.length;
+      this.#answer(asker, { type: "reads", outcomes });
+    });
+    const door = this.#door;
+    const mutation = this.#options.hostMutation;
+    const ifReserved = waits ? undefined : "refuse";
+    for (const [tag, operation] of operations.entries()) {
+      if (mutation === "host-reads-without-tail") caller.deliver(tag, door.machine.read(operation));
+      else if (after === undefined) door.submit(caller, tag, { type: "read", operation, ifReserved });
+      else door.submit(caller, tag, { type: "readAfter", position: after, operation });
+    }
+  }
+
+  // Searches
+
+  async #search(asker: Asker, search: ShardSearch): Promise<void> {
+    const ask = (request: DoorRequest<Lsn>): Promise<OutcomeValue | QuipuError | undefined> =>
+      new Promise((resolve) => this.#door.submit(new GatheredOutcomes(1, ([outcome]) => resolve(outcome)), 0, request));
+    const run = async (operation: Operation): Promise<void> => {
+      const outcome = await ask({ type: "write", command: operation });
+      if (outcome instanceof QuipuError) throw outcome;
+      if (outcome?.type === "error") throw new QuipuError(outcome.code, "the shard did not take the command");
+    };
+    try {
+      const upToDate = await ask({ type: "read", operation: { type: "databaseSize", database: 0 } });
+      if (upToDate instanceof QuipuError) throw upToDate;
+      const result = await searchShard({ machine: this.#door.machine, clock: this.#options.clock, run }, search);
+      this.#answer(asker, { type: "searched", result });
+    } catch (error) {
+      if (!(error instanceof QuipuError)) throw error;
+      this.#refuse(asker, error);
+    }
+  }
+
+  // Replies
+
+  #refuse(asker: Asker, error: QuipuError, isElsewhere: boolean = false): void {
+    this.#answer(asker, { type: "refused", error, isElsewhere });
+  }
+
+  #answer({ guest, request }: Asker, answer: HostAnswer): void {
+    const { shard, link, log, leaderOf } = this.#options;
+    const { machine, overloaded } = this.#door;
+    const word = {
+      logTimeMs: machine.logTimeMs,
+      position: machine.appliedLsn,
+      featureLevel: machine.featureLevel,
+      epoch: machine.epoch,
+      isLeaderless: log.isLeaderless?.() === true,
+      isOverloaded: overloaded,
+      leader: leaderOf?.(shard),
+    };
+    const bytes = encodeAnswer(word, answer);
+    for (let offset = 0; offset < bytes.length; offset += hostBytesMax) {
+      const data = bytes.subarray(offset, offset + hostBytesMax);
+      link.send(guest, { type: "hostReply", shard, request, totalBytes: bytes.length, offset, data });
+    }
+  }
+}
+
+/** The outcomes of several requests, when all are there. */
+class GatheredOutcomes implements Caller {
+  readonly #outcomes: (OutcomeValue | QuipuError)[];
+  readonly #done: (outcomes: readonly (OutcomeValue | QuipuError)[]) => void;
+  #missing: number;
+
+  constructor(count: number, done: (outcomes: readonly (OutcomeValue | QuipuError)[]) => void) {
+    this.#outcomes = new Array<OutcomeValue>(count).fill({ type: "nil" });
+    this.#missing = count;
+    this.#done = done;
+  }
+
+  deliverInteger(tag: number, value: Int64): void {
+    this.deliver(tag, { type: "integer", value });
+  }
+
+  deliver(tag: number, outcome: OutcomeValue): void {
+    this.#outcomes[tag] = outcome;
+    this.#missing -= 1;
+    if (this.#missing === 0) this.#done(this.#outcomes);
+  }
+
+  fail(tag: number, error: QuipuError): void {
+    this.#outcomes[tag] = error;
+    this.#missing -= 1;
+    if (this.#missing === 0) this.#done(this.#outcomes);
+  }
+
+  ride(): void {}
+
+  flush(): void {}
+}
+
+function nameOf({ node, incarnation, number }: RecordId): string {
+  return `${node}/${incarnation}/${number}`;
+}
+
+function notServing(): QuipuError {
+  return new QuipuError("OVERLOADED", "the node has no replica of this shard that serves; nothing was changed");
+}
+
+function busy(): QuipuError {
+  return new QuipuError("OVERLOADED", "the host of this shard has too much to do; nothing was changed, retry later");
+}

@@ -1,0 +1,102 @@
+/**
+ * Stands where the state machine of a replica would: gives the Answerer what a host has returned for a record, command by command.
+ */
+import { ByteReader, DecodeError, invariant, InvariantViolation, type Lsn, lsn } from "@quipu/core";
+import {
+  commandWaits,
+  commandWasRun,
+  type LinePlace,
+  type OutcomeValue,
+  type Resumed,
+  type RunOutcome,
+} from "@quipu/state";
+import { type AppliedCommands, Result, returnedCommand } from "../replica/forwarded-results.ts";
+
+export class RemoteCommands implements AppliedCommands {
+  readonly #reader = new ByteReader();
+  readonly #result = new Result();
+  #remaining = 0;
+  #position: Lsn = lsn(0);
+  #command = 0;
+  /** Commands of the present record whose outcomes come later. */
+  #waiting: LinePlace[] = [];
+  readonly #resumed: { readonly place: LinePlace; readonly results: Uint8Array | undefined }[] = [];
+
+  /** Returns how many results there are, of which record. Throws DecodeError if the host sent anything else. */
+  check(results: Uint8Array): { readonly position: Lsn; readonly count: number } {
+    this.#reader.reset(results);
+    const position = lsn(this.#reader.varint());
+    const count = this.#reader.varint();
+    for (let left = count; left > 0; left--) this.#result.read(this.#reader);
+    if (this.#reader.remaining > 0) throw new DecodeError(`${this.#reader.remaining} bytes behind the results`);
+    return { position, count };
+  }
+
+  /** Takes results that were checked. Returns the position of their record. */
+  begin(results: Uint8Array): Lsn {
+    this.#reader.reset(results);
+    this.#position = lsn(this.#reader.varint());
+    this.#remaining = this.#reader.varint();
+    this.#command = 0;
+    return this.#position;
+  }
+
+  get remainingCommands(): number {
+    return this.#remaining;
+  }
+
+  applyNext(): 0 | 1 | 2 {
+    this.#remaining -= 1;
+    const result = this.#result.read(this.#reader);
+    if (result === commandWaits) this.#waiting.push({ lsn: this.#position, command: this.#command });
+    this.#command += 1;
+    return result;
+  }
+
+  get run(): RunOutcome {
+    return this.#result.run;
+  }
+
+  get outcome(): OutcomeValue {
+    return this.#result.outcome;
+  }
+
+  /** Since the last call. */
+  takeWaiting(): readonly LinePlace[] {
+    const waiting = this.#waiting;
+    if (waiting.length > 0) this.#waiting = [];
+    return waiting;
+  }
+
+  /** A command that has waited has its result; undefined: no host remembers it. Delivered by the Answerer's `endRecord`. */
+  resume(place: LinePlace, results: Uint8Array | undefined): void {
+    this.#resumed.push({ place, results });
+  }
+
+  resumeNext(): Resumed | undefined {
+    const next = this.#resumed.shift();
+    if (next === undefined) return undefined;
+    const { place, results } = next;
+    if (results === undefined) return { ...place, type: "outcome", outcome: { type: "error", code: "INDOUBT" } };
+    const bytes = returnedCommand(results);
+    if (bytes !== undefined) return { ...place, type: "returned", bytes };
+    this.#reader.reset(results);
+    const result = this.#result.read(this.#reader);
+    invariant(result !== commandWaits, `command ${place.lsn}/${place.command} waits again`);
+    return result === commandWasRun
+      ? { ...place, type: "run", run: this.#result.run }
+      : { ...place, type: "outcome", outcome: this.#result.outcome };
+  }
+
+  endRecord(): void {
+    this.#resumed.length = 0;
+  }
+
+  read(): never {
+    throw new InvariantViolation("a guest has no state to read: its reads are commands of a record, or go to its host");
+  }
+
+  lineBefore(): never {
+    throw new InvariantViolation("a guest does not know which commands wait");
+  }
+}

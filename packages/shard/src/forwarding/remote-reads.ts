@@ -1,0 +1,215 @@
+/**
+ * A guest's reads that are not logged: linearizable ones are sent to the host together, those for a position each for itself. A read may be
+ * repeated at another host. The linearizable reads of a caller are answered in the order in which they came.
+ *
+ * A read that has to wait for a prepared transaction would delay all that were sent with it. So the host refuses it, and it is sent again with
+ * only the later reads of its own caller.
+ */
+import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
+import type { GuestLimits } from "../replica/forwarding-limits.ts";
+import type { TakenBack } from "../replica/taken-back.ts";
+import type { Caller } from "../requests/caller.ts";
+import type { HostLink } from "./host-link.ts";
+
+interface WaitingRead {
+  readonly caller: Caller;
+  readonly tag: number;
+  /** A copy: the caller uses its buffer again. */
+  readonly operation: ReadOperation;
+}
+
+interface Group {
+  readonly after: Lsn | undefined;
+  /** The host lets the reads wait for prepared transactions. */
+  readonly waits: boolean;
+  /** Under which the reads were sent. */
+  readonly epoch: number;
+  readonly reads: readonly WaitingRead[];
+  readonly untilMs: number;
+  /** "returned": the shard was split since, so they find their way anew. */
+  outcomes: readonly (OutcomeValue | QuipuError)[] | "returned" | undefined;
+  position: Lsn;
+}
+
+/** Longer than a host waits for a position, or for a transaction. */
+const waitingReplyMsMax = 6_000;
+/** Pause before a read is repeated. */
+const repeatMs = 20;
+
+export interface RemoteReadsOptions {
+  readonly link: HostLink;
+  readonly clock: Clock;
+  readonly epoch: () => number;
+  readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
+  readonly limits: GuestLimits;
+  readonly deadlineMs: number;
+  readonly late: (text: string) => QuipuError;
+  /** The last record that the outcomes which come next have seen. */
+  readonly onPosition: (position: Lsn) => void;
+}
+
+export class RemoteReads {
+  readonly #options: RemoteReadsOptions;
+  readonly #writer = new ByteWriter(256);
+  readonly #reader = new ByteReader();
+  #waiting: WaitingRead[] = [];
+  /** Linearizable reads that were sent, in order. */
+  readonly #sent: Group[] = [];
+  /** Callers with reads that wait for a transaction at the host, and their reads that are sent after those. */
+  readonly #behind = new Map<Caller, WaitingRead[]>();
+  #isSendScheduled = false;
+  #count = 0;
+  #answered = 0;
+  #closedBecause: QuipuError | undefined;
+
+  constructor(options: RemoteReadsOptions) {
+    this.#options = options;
+  }
+
+  /** Reads since the start. */
+  get answered(): number {
+    return this.#answered;
+  }
+
+  /** `after` undefined: linearizable. */
+  add(caller: Caller, tag: number, operation: ReadOperation, after: Lsn | undefined): void {
+    const { readsMax } = this.#options.limits;
+    if (this.#count >= readsMax || this.#closedBecause !== undefined) {
+      caller.fail(tag, this.#closedBecause ?? new QuipuError("OVERLOADED", `${readsMax} reads are waiting already`));
+      caller.flush();
+      return;
+    }
+    this.#count += 1;
+    const read = { caller, tag, operation: this.#copy(operation) };
+    if (after !== undefined) {
+      void this.#ask(this.#groupOf([read], after)).then((group) => this.#answer(group));
+      return;
+    }
+    this.#waiting.push(read);
+    if (this.#isSendScheduled) return;
+    this.#isSendScheduled = true;
+    this.#options.clock.endOfTurn(() => {
+      this.#isSendScheduled = false;
+      this.#send();
+    });
+  }
+
+  close(error: QuipuError): void {
+    this.#closedBecause = error;
+    const reads = this.#waiting.splice(0);
+    this.#answer({ ...this.#groupOf(reads, undefined), outcomes: reads.map(() => error) });
+  }
+
+  #copy(operation: ReadOperation): ReadOperation {
+    this.#writer.reset();
+    writeOperation(this.#writer, operation);
+    this.#reader.reset(this.#writer.copy());
+    return readCommand(this.#reader) as ReadOperation;
+  }
+
+  #groupOf(reads: readonly WaitingRead[], after: Lsn | undefined, waits: boolean = false): Group {
+    const { clock, deadlineMs, epoch } = this.#options;
+    return {
+      after,
+      waits,
+      reads,
+      epoch: epoch(),
+      untilMs: clock.monotonicMs() + deadlineMs,
+      outcomes: undefined,
+      position: lsn(0),
+    };
+  }
+
+  #send(): void {
+    const { readsOfRequestMax, readRequestsMax } = this.#options.limits;
+    while (this.#waiting.length > 0 && this.#sent.length < readRequestsMax) {
+      const group = this.#groupOf(this.#waiting.splice(0, readsOfRequestMax), undefined);
+      this.#sent.push(group);
+      void this.#ask(group).then(() => this.#answerInOrder());
+    }
+  }
+
+  /** Sets the outcomes, after as many attempts as the deadline allows. Never rejects. */
+  async #ask(group: Group): Promise<Group> {
+    const { link, clock, late } = this.#options;
+    const operations = group.reads.map(({ operation }) => operation);
+    const replyMsMax = group.after === undefined && !group.waits ? undefined : waitingReplyMsMax;
+    while (group.outcomes === undefined) {
+      try {
+        const { after, epoch, waits } = group;
+        const { answer, word } = await link.ask({ type: "reads", after, epoch, waits, operations }, replyMsMax);
+        if (answer.type === "split") group.outcomes = "returned";
+        if (answer.type !== "reads" || answer.outcomes.length !== operations.length) continue;
+        group.position = word.position;
+        group.outcomes = answer.outcomes;
+      } catch (error) {
+        const isOver = clock.monotonicMs() >= group.untilMs || this.#closedBecause !== undefined;
+        // Definite in any case: a read changes nothing.
+        const definite = error instanceof QuipuError && error.outcome === "definite" ? error : undefined;
+        const why = this.#closedBecause ?? definite ?? late("no host has answered the read");
+        if (isOver || definite !== undefined) group.outcomes = operations.map(() => why);
+        else await new Promise<void>((resolve) => void clock.setTimer(repeatMs, resolve));
+      }
+    }
+    return group;
+  }
+
+  #answerInOrder(): void {
+    while (this.#sent[0]?.outcomes !== undefined) this.#answer(this.#withoutReserved(this.#sent.shift() as Group));
+    this.#send();
+  }
+
+  /** Takes out the reads that have to be sent again. */
+  #withoutReserved(group: Group): Group {
+    const { reads, outcomes } = group;
+    if (typeof outcomes !== "object" || (this.#behind.size === 0 && !outcomes.some(isReserved))) return group;
+    const newcomers: Caller[] = [];
+    const isAnswered = reads.map((read, at) => {
+      if (isReserved(outcomes[at]) && !this.#behind.has(read.caller)) {
+        this.#behind.set(read.caller, []);
+        newcomers.push(read.caller);
+      }
+      return this.#behind.get(read.caller)?.push(read) === undefined;
+    });
+    for (const caller of newcomers) void this.#askAlone(caller, group.epoch);
+    const answered = (_: unknown, at: number): boolean => isAnswered[at] === true;
+    return { ...group, reads: reads.filter(answered), outcomes: outcomes.filter(answered) };
+  }
+
+  /** `epoch`: under which the keys of the first reads were on this shard. */
+  async #askAlone(caller: Caller, epoch: number): Promise<void> {
+    const reads = this.#behind.get(caller) ?? [];
+    while (reads.length > 0) {
+      const group = this.#groupOf(reads.splice(0, this.#options.limits.readsOfRequestMax), undefined, true);
+      this.#answer(await this.#ask({ ...group, epoch }));
+    }
+    this.#behind.delete(caller);
+  }
+
+  #answer({ reads, outcomes = [], position, after, epoch }: Group): void {
+    this.#count -= reads.length;
+    if (outcomes === "returned") {
+      const request =
+        after === undefined ? ({ type: "read" } as const) : { type: "readAfter" as const, position: after };
+      const takenBack = reads.map(({ caller, tag, operation }) => ({
+        caller,
+        tag,
+        request: { ...request, operation },
+      }));
+      return this.#options.onSentBack(epoch, takenBack);
+    }
+    this.#options.onPosition(position);
+    this.#answered += reads.length;
+    for (const [at, { caller, tag }] of reads.entries()) {
+      const outcome = outcomes[at] as OutcomeValue | QuipuError;
+      if (outcome instanceof QuipuError) caller.fail(tag, outcome);
+      else caller.deliver(tag, outcome);
+      if (reads[at + 1]?.caller !== caller) caller.flush();
+    }
+  }
+}
+
+function isReserved(outcome: OutcomeValue | QuipuError | undefined): boolean {
+  return outcome instanceof QuipuError && outcome.code === "CONFLICT";
+}

@@ -1,0 +1,86 @@
+/** Figures of a shard without a replica on this node: those of its host, asked for again when they are used and old. */
+import { type Clock, type Lsn, lsn } from "@quipu/core";
+import type { DatabaseStatistics, MachineStatistics } from "@quipu/state";
+import type { ShardSummary } from "../requests/caller.ts";
+import type { HostLink } from "./host-link.ts";
+import type { HostState } from "./host-state.ts";
+import type { ShardFigures } from "./requests.ts";
+
+/** Of a shard of which nothing is known. */
+export const noFigures: ShardFigures = {
+  statistics: {
+    keys: 0,
+    keysWithExpiry: 0,
+    expiredKeys: 0,
+    sessions: 0,
+    idempotencyEntries: 0,
+    openHolds: 0,
+    holds: 0,
+    takenKeys: 0,
+    takenBytes: 0,
+    lockPlaces: 0,
+    locks: 0,
+    writers: 0,
+    storedBytes: 0,
+  },
+  databases: [],
+  position: lsn(0),
+};
+
+export class RemoteSummary implements ShardSummary {
+  readonly #link: HostLink;
+  readonly #host: HostState;
+  readonly #nowMs: () => number;
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #ageMsMax: number;
+  #figures = noFigures;
+  #askedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(
+    link: HostLink,
+    host: HostState,
+    nowMs: () => number,
+    clock: Pick<Clock, "monotonicMs">,
+    ageMsMax: number,
+  ) {
+    this.#link = link;
+    this.#host = host;
+    this.#nowMs = nowMs;
+    this.#clock = clock;
+    this.#ageMsMax = ageMsMax;
+  }
+
+  get logTimeMs(): number {
+    return this.#host.logTimeMs;
+  }
+
+  get presentMs(): number {
+    return this.#nowMs();
+  }
+
+  get appliedLsn(): Lsn {
+    return this.#present().position;
+  }
+
+  get statistics(): MachineStatistics {
+    return this.#present().statistics;
+  }
+
+  get databases(): readonly DatabaseStatistics[] {
+    return this.#present().databases;
+  }
+
+  #present(): ShardFigures {
+    const nowMs = this.#clock.monotonicMs();
+    if (nowMs - this.#askedMs >= this.#ageMsMax) {
+      this.#askedMs = nowMs;
+      this.#link.ask({ type: "figures" }).then(
+        ({ answer }) => {
+          if (answer.type === "figures") this.#figures = answer.figures;
+        },
+        () => undefined,
+      );
+    }
+    return this.#figures;
+  }
+}

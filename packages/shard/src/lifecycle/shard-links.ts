@@ -1,0 +1,39 @@
+/** One peer hub for several who send states: each hears only what is of its own number. */
+import type { MemberId } from "@quipu/consensus";
+import type { PeerMessage } from "@quipu/protocol";
+import type { SnapshotLink, SnapshotMessageType } from "../snapshot/settings.ts";
+
+type Handler = (from: MemberId, message: PeerMessage) => void;
+
+export class ShardLinks {
+  readonly #hub: SnapshotLink;
+  readonly #handlers: Map<string, Handler> = new Map();
+  readonly #types: Set<SnapshotMessageType> = new Set();
+
+  constructor(hub: SnapshotLink) {
+    this.#hub = hub;
+  }
+
+  /** The link of the shard with this number. It can also send to its own node. */
+  of(shard: number): SnapshotLink {
+    const hub = this.#hub;
+    return {
+      member: hub.member,
+      peers: () => hub.peers(),
+      near: () => hub.near(),
+      send: (to, message) => {
+        if (to !== hub.member) return hub.send(to, message);
+        // The hub has no connection to its own node. Like any message, this one arrives after `send` has returned.
+        void Promise.resolve().then(() => this.#handlers.get(`${message.type} ${shard}`)?.(to, message));
+      },
+      handle: (type, handler) => {
+        this.#handlers.set(`${type} ${shard}`, handler as Handler);
+        if (this.#types.has(type)) return;
+        this.#types.add(type);
+        hub.handle(type, (from, message: PeerMessage & { readonly shard: number }) => {
+          this.#handlers.get(`${type} ${message.shard}`)?.(from, message);
+        });
+      },
+    };
+  }
+}

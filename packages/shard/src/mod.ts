@@ -1,0 +1,92 @@
+/** The data plane: replicas of shards, their checkpoints and snapshots, and the way of a request to its shard. */
+export type { DivergenceReport } from "./agreement/agreement.ts";
+export { Checkpointer, type CheckpointSettings, type ViewedState } from "./checkpoint/checkpointer.ts";
+export { loadLogStart, putLogStart } from "./checkpoint/log-start.ts";
+export { ShardStores } from "./checkpoint/shard-stores.ts";
+export { type SnapshotBytes, SnapshotReader } from "./checkpoint/snapshot-format.ts";
+export { putStateHash, stateRange } from "./checkpoint/state-keys.ts";
+export {
+  copyState,
+  hasState,
+  hasStateHash,
+  isStateRejected,
+  isStateStored,
+  loadMachine,
+  removeState,
+} from "./checkpoint/state-store.ts";
+export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
+export {
+  isBeyondRetry,
+  isTemporary,
+  notYet,
+  recordNotUnderstood,
+  replicaStopped,
+  stopping,
+} from "./common/log-errors.ts";
+export type {
+  ArchiveMutation,
+  BackupMutation,
+  CellMutation,
+  CheckpointerMutation,
+  EventMutation,
+  FoundingMutation,
+  ReplicaMutation,
+  ShardMutation,
+} from "./common/mutation.ts";
+export { Recurring } from "./common/recurring.ts";
+export { EventReader } from "./events/event-reader.ts";
+export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
+export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
+export { Guest } from "./forwarding/guest.ts";
+export { noFigures } from "./forwarding/remote-summary.ts";
+export { ShardLinks } from "./lifecycle/shard-links.ts";
+export type { ShardOptions, ShardSplits } from "./lifecycle/shard-options.ts";
+export type { ShardStatus } from "./lifecycle/shard-status.ts";
+export { Shard } from "./lifecycle/shard.ts";
+export { Answerer } from "./replica/answerer.ts";
+export { drainInTime } from "./replica/drain.ts";
+export { GroupCommit } from "./replica/group-commit.ts";
+export { HeldReads } from "./replica/held-reads.ts";
+export { type BusyKey, KeySampler } from "./replica/key-sampler.ts";
+export { LogClock, type VotersClocks } from "./replica/log-clock.ts";
+export { ReadQueue } from "./replica/read-queue.ts";
+export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";
+export { Replica } from "./replica/replica.ts";
+export { type BusySlot, SlotSampler } from "./replica/slot-sampler.ts";
+export { divideState, refuseAll, type SplitApplied, type TakenBack } from "./replica/taken-back.ts";
+export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-commands.ts";
+export {
+  type AddRequest,
+  type Caller,
+  type CounterDoor,
+  type DoorRequest,
+  machinesOf,
+  type OnceAddRequest,
+  type OneShardDoor,
+  presentMsOf,
+  type ReplicaDoor,
+  type ShardPositions,
+  type ShardSummary,
+  summariesOf,
+} from "./requests/caller.ts";
+export { ShardDoor } from "./requests/shard-door.ts";
+export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";
+export type { ShardSet } from "./requests/shard-set.ts";
+export { type Admitted, WriteGate } from "./requests/write-gate.ts";
+export { type RecordTimes, type WriteStage, WriteTimes } from "./requests/write-times.ts";
+export { ParkedCommands } from "./router/parked-commands.ts";
+export { commandOf } from "./router/requests.ts";
+export { Router } from "./router/router.ts";
+export { divideMulti } from "./router/whole-in-multi.ts";
+export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
+export { installSnapshot, loadSnapshot, tellLogStart } from "./snapshot/install.ts";
+export { type PublisherSettings, SnapshotPublisher } from "./snapshot/publisher.ts";
+export { ReceivedChunks } from "./snapshot/received-chunks.ts";
+export { RepositoryLink } from "./snapshot/repository-link.ts";
+export { SnapshotRepository } from "./snapshot/repository.ts";
+export { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "./snapshot/settings.ts";
+export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
+export { ViewedSnapshot } from "./snapshot/viewed-snapshot.ts";
+export { Coordinator } from "./transactions/coordinator.ts";
+export type { ListedTransaction } from "./transactions/listing.ts";
+export type { TransactionRunner } from "./transactions/runner.ts";

@@ -1,0 +1,280 @@
+/**
+ * Applies a record of our own and answers its callers, item by item: outcomes of logged commands, reads at their
+ * places between them, and the callers' own replies. The hot loop of the whole server.
+ */
+import { invariant, type Lsn, QuipuError } from "@quipu/core";
+import { ApplyFailure, commandHasOutcome, commandWaits, commandWasRun, type RunOutcome } from "@quipu/state";
+import { replicaStopped } from "../common/log-errors.ts";
+import type { Caller, ReadRequest } from "../requests/caller.ts";
+import { refusal, type RunResult, runResult, valueAt } from "../requests/run-result.ts";
+import type { WriteTimes } from "../requests/write-times.ts";
+import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
+import type { AppliedCommands } from "./forwarded-results.ts";
+import type { HeldReads } from "./held-reads.ts";
+import { OwedReplies, type Reply, replyOfRead, replyOfRun, tell } from "./owed-replies.ts";
+import type { RememberedRecords } from "./remembered-records.ts";
+
+/** Where a batch stands while it is answered. */
+interface Progress {
+  item: number;
+  applied: number;
+  readsAnswered: number;
+  failuresAnswered: number;
+}
+
+export class Answerer {
+  readonly #machine: AppliedCommands;
+  /** Of guests; undefined at a guest itself. */
+  readonly #remembered: RememberedRecords | undefined;
+  /** Results of runs with several callers, by command index; only the present record's are valid. */
+  readonly #runs: (RunResult | undefined)[] = [];
+  /** Callers whose commands wait behind a transaction over shards. */
+  readonly owed: OwedReplies;
+  /** The batch whose callers get their answers now. */
+  answering: Batch | undefined;
+  readonly #nowMs: () => number;
+  readonly #times: WriteTimes | undefined;
+  /** The present record is one whose replies are timed. */
+  #isTimed = false;
+  #replyMs = 0;
+
+  constructor(
+    machine: AppliedCommands,
+    nowMs: () => number,
+    times: WriteTimes | undefined,
+    remembered?: RememberedRecords,
+    heldReads?: HeldReads,
+  ) {
+    this.#machine = machine;
+    this.#remembered = remembered;
+    this.#nowMs = nowMs;
+    this.#times = times;
+    this.owed = new OwedReplies(machine, nowMs, heldReads);
+  }
+
+  /** `beginRecord` said "apply", for the record at `position`. Applies every command and answers every item, in order. */
+  applyAndAnswer(batch: Batch, position: Lsn): void {
+    const { itemCount } = batch;
+    this.#isTimed = this.#times?.committed(batch, itemCount) === true;
+    this.answering = batch;
+    this.#replyMs = 0;
+    this.#applyAndAnswer(batch, position);
+    this.answering = undefined;
+    if (!this.#isTimed) return;
+    this.#isTimed = false;
+    this.#times?.answered(this.#nowMs() - batch.committedMs - this.#replyMs, this.#replyMs, itemCount);
+  }
+
+  /** Replies to this caller end here, for now. */
+  #flush(caller: Caller): void {
+    if (!this.#isTimed) return caller.flush();
+    const startMs = this.#nowMs();
+    caller.flush();
+    this.#replyMs += this.#nowMs() - startMs;
+  }
+
+  #applyAndAnswer(batch: Batch, position: Lsn): void {
+    const machine = this.#machine;
+    if (batch.tooLarge !== undefined && machine.remainingCommands === 0) {
+      this.endRecord();
+      this.failAll(batch, batch.tooLarge, batch.tooLarge);
+      return;
+    }
+    const progress = { item: 0, applied: 0, readsAnswered: 0, failuresAnswered: 0 };
+    try {
+      if (this.owed.isEmpty) this.#answerDirectly(batch, position, progress);
+      if (progress.item < batch.itemCount) this.#answerBehindOthers(batch, position, progress);
+    } catch (error) {
+      if (error instanceof ApplyFailure) this.#failRest(batch, progress.item - 1, error);
+      throw error;
+    }
+    invariant(machine.remainingCommands === 0, `${machine.remainingCommands} commands have no caller`);
+    this.endRecord();
+  }
+
+  /** The command of item `from` has thrown. Another replica may apply it and the later ones, so they are in doubt. */
+  #failRest(batch: Batch, from: number, failure: ApplyFailure): void {
+    const stopped = replicaStopped(failure);
+    this.failAll(batch, new QuipuError("INDOUBT", `${stopped.message}; the change may have been made`), stopped, from);
+  }
+
+  /** As {@link Answerer.applyAndAnswer}, of a record whose callers are elsewhere, or were told that nobody knows. */
+  applyUnanswered(): void {
+    while (this.#machine.remainingCommands > 0) this.#machine.applyNext();
+    this.endRecord();
+  }
+
+  /** Behind the last command of any record: whoever waited may have an outcome now. */
+  endRecord(): void {
+    const machine = this.#machine;
+    // Before the commands that have waited: they may be later ones of the same callers.
+    if (!this.owed.isEmpty) this.owed.releaseReads();
+    const remembered = this.#remembered?.awaitsCommands === true ? this.#remembered : undefined;
+    if (!this.owed.isEmpty || remembered !== undefined) {
+      for (let resumed = machine.resumeNext(); resumed !== undefined; resumed = machine.resumeNext()) {
+        remembered?.resumed(resumed);
+        this.owed.resumed(resumed);
+      }
+    }
+    machine.endRecord();
+  }
+
+  /** While nobody waits. Ends behind the first command or read that has to. */
+  #answerDirectly(batch: Batch, position: Lsn, progress: Progress): void {
+    const machine = this.#machine;
+    let applied = 0;
+    let readsAnswered = 0;
+    let failuresAnswered = 0;
+    let item = 0;
+    let last: Caller | undefined;
+    while (item < batch.itemCount) {
+      const caller = batch.caller(item);
+      const tag = batch.tag(item);
+      const place = batch.place(item++);
+      if (last !== caller) {
+        if (last !== undefined) this.#flush(last);
+        last = caller;
+      }
+      if (place >= 0) {
+        if (place < applied) {
+          this.#answerFolded(caller, tag, place);
+          continue;
+        }
+        applied += 1;
+        progress.item = item;
+        const result = machine.applyNext();
+        if (result === commandWasRun) {
+          if (machine.run.count > 1) this.#runs[place] = runResult(machine.run, 1);
+          answerFirst(caller, tag, machine.run);
+        } else if (result === commandHasOutcome) caller.deliver(tag, machine.outcome);
+        else {
+          this.#wait(batch, position, place, caller, tag);
+          break;
+        }
+      } else if (place === placeRide) {
+        caller.ride(tag);
+      } else if (place === placeRead) {
+        this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
+        if (!this.owed.isEmpty) break;
+      } else {
+        caller.fail(tag, batch.failures[failuresAnswered++] as QuipuError);
+      }
+    }
+    if (last !== undefined) this.#flush(last);
+    Object.assign(progress, { item, applied, readsAnswered, failuresAnswered });
+  }
+
+  /** The same, where some callers are owed replies already: theirs wait behind those. */
+  #answerBehindOthers(batch: Batch, position: Lsn, progress: Progress): void {
+    const machine = this.#machine;
+    let last: Caller | undefined;
+    while (progress.item < batch.itemCount) {
+      const item = progress.item++;
+      const caller = batch.caller(item);
+      const tag = batch.tag(item);
+      if (last !== undefined && last !== caller) this.#flush(last);
+      last = caller;
+      this.owed.releaseReads(caller);
+      const place = batch.place(item);
+      if (place >= progress.applied) {
+        progress.applied += 1;
+        const result = machine.applyNext();
+        if (result === commandWaits) this.#runs[place] = undefined;
+        else if (result === commandHasOutcome) {
+          this.#reply(caller, tag, { type: "outcome", outcome: machine.outcome }, !batch.isStep(place));
+          continue;
+        } else this.#runs[place] = runResult(machine.run, 0);
+      }
+      if (place >= 0) {
+        const run = this.#runs[place];
+        if (run === undefined) this.#wait(batch, position, place, caller, tag);
+        else this.#reply(caller, tag, replyOfRun(run, run.next++), true);
+      } else if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
+      else if (place === placeRead) {
+        this.read(caller, tag, batch.reads[progress.readsAnswered++] as ReadRequest);
+      } else this.fail(caller, tag, batch.failures[progress.failuresAnswered++] as QuipuError);
+    }
+    if (last !== undefined) this.#flush(last);
+  }
+
+  #wait(batch: Batch, lsn: Lsn, place: number, caller: Caller, tag: number): void {
+    this.#runs[place] = undefined;
+    this.owed.wait({ lsn, command: place }, caller, tag, !batch.isStep(place));
+  }
+
+  /** A read whose position is reached. It may still have to wait for a transaction, or for its caller's earlier replies. */
+  read(caller: Caller, tag: number, request: ReadRequest): void {
+    if (!this.owed.takesRead(caller, tag, request)) tell(caller, tag, replyOfRead(this.#machine, request.operation));
+  }
+
+  /** Behind what the caller is owed already. */
+  fail(caller: Caller, tag: number, error: QuipuError): void {
+    this.#reply(caller, tag, { type: "failure", error }, true);
+  }
+
+  /** `isInOrder`: behind what the caller is owed already. */
+  #reply(caller: Caller, tag: number, reply: Reply, isInOrder: boolean): void {
+    if (isInOrder && this.owed.owes(caller)) this.owed.put(caller, tag, reply);
+    else tell(caller, tag, reply);
+  }
+
+  /** A batch with nothing to log: reads, rides and refusals, at the present state. */
+  answerWithoutRecord(batch: Batch): void {
+    let readsAnswered = 0;
+    let failuresAnswered = 0;
+    forEachItem(batch, 0, (caller, tag, place) => {
+      if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
+      else if (place === placeRead) this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
+      else this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
+    });
+  }
+
+  /**
+   * The record is not in the log, or this is unknown: every item fails, except the callers' own replies. Reads and refused commands
+   * changed nothing in any case, so they get a definite error: reads `ofReads`, refused commands their reason.
+   * Items before `from` have their answers.
+   */
+  failAll(batch: Batch, error: QuipuError, ofReads: QuipuError, from: number = 0): void {
+    let failuresAnswered = 0;
+    for (let item = 0; item < from; item++) if (batch.place(item) === placeFailure) failuresAnswered++;
+    forEachItem(batch, from, (caller, tag, place) => {
+      if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
+      else if (place === placeRead) this.fail(caller, tag, ofReads);
+      else if (place === placeFailure) this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
+      else {
+        this.#reply(
+          caller,
+          tag,
+          { type: "failure", error: batch.isRead(place) ? ofReads : error },
+          !batch.isStep(place),
+        );
+      }
+    });
+  }
+
+  #answerFolded(caller: Caller, tag: number, place: number): void {
+    const run = this.#runs[place] as RunResult;
+    const ordinal = run.next++;
+    if (ordinal >= run.admitted) {
+      caller.deliver(tag, run.rejection);
+      return;
+    }
+    caller.deliverInteger(tag, valueAt(run.first, run.delta, ordinal));
+  }
+}
+
+/** Every item from `from` on, in order, with a flush after the last of each series of one caller. */
+function forEachItem(batch: Batch, from: number, answer: (caller: Caller, tag: number, place: number) => void): void {
+  const { itemCount } = batch;
+  for (let item = from; item < itemCount; item++) {
+    const caller = batch.caller(item);
+    answer(caller, batch.tag(item), batch.place(item));
+    if (item + 1 === itemCount || batch.caller(item + 1) !== caller) caller.flush();
+  }
+}
+
+/** The first, or only, caller of a run. */
+function answerFirst(caller: Caller, tag: number, run: RunOutcome): void {
+  if (run.admitted > 0) caller.deliverInteger(tag, run.first);
+  else caller.deliver(tag, refusal(run));
+}

@@ -1,0 +1,216 @@
+/**
+ * One batch: the commands of this node's callers that will become one record, and who waits for what.
+ *
+ * Kept as parallel arrays, not objects: a batch holds thousands of items and is filled and drained in one turn each.
+ */
+import type { QuipuError } from "@quipu/core";
+import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from "@quipu/state";
+import { tooLarge } from "../common/log-errors.ts";
+import type { Caller, OnceAddRequest, ReadRequest } from "../requests/caller.ts";
+
+/** `places[i]` when item i is not a command of the record. */
+export const placeRide = -1;
+export const placeRead = -2;
+export const placeFailure = -3;
+
+/** Whether other nodes write to the log too. Changes once from false to true, when the first other node joins the cell. */
+export interface LogSharing {
+  readonly isShared: boolean;
+}
+
+/** Items that a new batch has room for. */
+const firstItems = 256;
+
+export class Batch {
+  readonly builder: RecordBuilder;
+  // By item; only the first #itemCount are valid. Kept through reset: emptied arrays would have to grow anew each time.
+  #callers: (Caller | undefined)[] = new Array<Caller | undefined>(firstItems).fill(undefined);
+  #tags: Int32Array = new Int32Array(firstItems);
+  #places: Int32Array = new Int32Array(firstItems);
+  #itemCount = 0;
+  /** For the items at `placeRead` and `placeFailure`, in item order. */
+  readonly reads: ReadRequest[] = [];
+  readonly failures: QuipuError[] = [];
+  /** Places of steps of transactions: their answers have no order. */
+  readonly #steps = new Set<number>();
+  /** Places of reads that are logged, because this node has no replica: they change nothing. */
+  readonly #loggedReads = new Set<number>();
+  /** The finished record; set when the batch is closed, empty for a batch that logs nothing. */
+  record: Uint8Array = new Uint8Array(0);
+  /** The record's number under this incarnation; 0 while the batch is open or logs nothing. */
+  number = 0;
+  /** True once an append was tried whose outcome was not surely "not in the log". */
+  maybeInLog = false;
+  /** Set if the record is too large for this log, as after a switch to a service. Callers get this error, unless the record was written before. */
+  tooLarge: QuipuError | undefined;
+  /** Monotonic time at which its record was appended first. */
+  submittedMs = 0;
+  /** Monotonic time at which the log delivered its record. */
+  committedMs = 0;
+  /** Monotonic time at which its first item came. */
+  openedMs = 0;
+  /** Its callers were told that nobody knows; the record itself is repeated until it is applied. */
+  isGivenUp = false;
+
+  /** The sum of {@link costOf} of its commands and reads. */
+  cost = 0;
+
+  #readBytes = 0;
+
+  /** What the batch holds, in bytes: its commands, and the keys of its reads. */
+  get byteLength(): number {
+    return this.builder.byteLength + this.#readBytes;
+  }
+
+  readonly #sharing: LogSharing;
+
+  /** `seed`: see {@link RecordBuilder}. */
+  constructor(seed: number, sharing: LogSharing) {
+    this.builder = new RecordBuilder(seed);
+    this.#sharing = sharing;
+  }
+
+  get itemCount(): number {
+    return this.#itemCount;
+  }
+
+  get isEmpty(): boolean {
+    return this.#itemCount === 0;
+  }
+
+  caller(item: number): Caller {
+    return this.#callers[item] as Caller;
+  }
+
+  /** The caller's own word, a 32-bit integer. */
+  tag(item: number): number {
+    return this.#tags[item] as number;
+  }
+
+  /** Index of the item's command in the record (>= 0; folded adds share one), or one of the constants above. */
+  place(item: number): number {
+    return this.#places[item] as number;
+  }
+
+  /**
+   * True if there is anything to log. If other nodes write too, what is applied here may be behind what they have acknowledged. Then
+   * reads need a position in the log as well: that of an empty record.
+   */
+  get logs(): boolean {
+    return this.builder.commandCount > 0 || (this.#sharing.isShared && this.reads.length > 0);
+  }
+
+  push(caller: Caller, tag: number, place: number): void {
+    const item = this.#itemCount++;
+    if (item === this.#tags.length) this.#grow();
+    this.#callers[item] = caller;
+    this.#tags[item] = tag;
+    this.#places[item] = place;
+  }
+
+  #grow(): void {
+    const tags = new Int32Array(this.#tags.length * 2);
+    const places = new Int32Array(tags.length);
+    tags.set(this.#tags);
+    places.set(this.#places);
+    this.#tags = tags;
+    this.#places = places;
+  }
+
+  /** `forgetsRefusals`: all members know such a record. */
+  pushOnceAdd(caller: Caller, tag: number, request: OnceAddRequest): void {
+    const { id, retentionMs, bornAtMs, add } = request;
+    const { database, bytes, start, end, delta } = add;
+    const { builder } = this;
+    const { bytes: name, start: from, end: to } = id;
+    const place = builder.onceAdd(
+      name,
+      from,
+      to,
+      retentionMs,
+      bornAtMs,
+      database,
+      bytes,
+      start,
+      end,
+      delta,
+      caller.user,
+    );
+    this.push(caller, tag, place);
+  }
+
+  /** Any command; one whose encoding takes more than `bytesMax` is refused at its place. */
+  pushCommand(caller: Caller, tag: number, command: Command, bytesMax: number): void {
+    const place = this.builder.command(command, bytesMax, caller.user);
+    if (place < 0) return this.pushFailure(caller, tag, tooLarge(bytesMax));
+    this.cost += costOf(command);
+    if (isStep(command)) this.#steps.add(place);
+    this.push(caller, tag, place);
+  }
+
+  isStep(place: number): boolean {
+    return this.#steps.has(place);
+  }
+
+  /** A read that is evaluated where the record is applied. */
+  pushLoggedRead(caller: Caller, tag: number, operation: ReadOperation, bytesMax: number): void {
+    const place = this.builder.commandCount;
+    this.pushCommand(caller, tag, operation, bytesMax);
+    // If it was refused, the next command gets this place, and that may be a write.
+    if (this.builder.commandCount > place) this.#loggedReads.add(place);
+  }
+
+  isRead(place: number): boolean {
+    return this.#loggedReads.has(place);
+  }
+
+  pushRead(caller: Caller, tag: number, { type, operation, ifReserved }: ReadRequest): void {
+    // A later add must not be folded into a run before this place: the read would see it.
+    this.builder.endRuns();
+    this.cost += costOf(operation);
+    this.#readBytes += keyBytesOf(operation);
+    this.reads.push({ type, operation, ifReserved });
+    this.push(caller, tag, placeRead);
+  }
+
+  /** Refused, but in its place behind the caller's unfinished commands. */
+  pushFailure(caller: Caller, tag: number, error: QuipuError): void {
+    this.failures.push(error);
+    this.push(caller, tag, placeFailure);
+  }
+
+  /** All callers were answered before the record was applied. */
+  giveUp(): void {
+    this.isGivenUp = true;
+    this.#forgetItems();
+  }
+
+  /** Back to an open, empty batch. */
+  reset(): void {
+    this.builder.reset();
+    this.#forgetItems();
+    this.record = new Uint8Array(0);
+    this.number = 0;
+    this.maybeInLog = false;
+    this.tooLarge = undefined;
+    this.isGivenUp = false;
+    this.cost = 0;
+  }
+
+  #forgetItems(): void {
+    // A connection that is gone must not be kept alive by a spare batch.
+    this.#callers.fill(undefined, 0, this.#itemCount);
+    this.#itemCount = 0;
+    this.reads.length = 0;
+    this.#readBytes = 0;
+    this.failures.length = 0;
+    if (this.#steps.size > 0) this.#steps.clear();
+    if (this.#loggedReads.size > 0) this.#loggedReads.clear();
+  }
+}
+
+function keyBytesOf(operation: ReadOperation): number {
+  if ("keys" in operation) return operation.keys.reduce((sum, key) => sum + key.length, 0);
+  if ("key" in operation) return operation.key.length;
+  return "pattern" in operation ? (operation.pattern?.length ?? 0) : 0;
+}

@@ -1,0 +1,97 @@
+/**
+ * Linearizable reads that wait for prepared transactions (decision 0065). Another shard may already show its part of such a transaction, so the
+ * read must not miss the part on this one. A read waits only for the transactions that were prepared when it came, and delays nobody else.
+ */
+import { type Clock, QuipuError } from "@quipu/core";
+import type { CounterMachine, ReadOperation } from "@quipu/state";
+import type { Caller } from "../requests/caller.ts";
+
+/** As long as a write waits. If a coordinator dies, its transactions end earlier. */
+export const heldReadMsMax = 5_000;
+
+interface HeldRead {
+  readonly operation: ReadOperation;
+  /** The machine's `preparedCount` when the read came. */
+  readonly preparedCount: number;
+  readonly untilMs: number;
+  readonly end: (error?: QuipuError) => void;
+}
+
+interface HeldOfCaller {
+  /** The oldest first. */
+  reads: HeldRead[];
+  /** The machine's `finishedCount` when all of them were checked last. */
+  finishedCount: number;
+}
+
+export class HeldReads {
+  readonly #machine: CounterMachine;
+  readonly #clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  readonly #onLate: () => void;
+  readonly #byCaller = new Map<Caller, HeldOfCaller>();
+  #cancelTimer: (() => void) | undefined;
+
+  /** `onLate`: called after reads were refused because they have waited for too long. */
+  constructor(machine: CounterMachine, clock: Pick<Clock, "monotonicMs" | "setTimer">, onLate: () => void) {
+    this.#machine = machine;
+    this.#clock = clock;
+    this.#onLate = onLate;
+  }
+
+  mustWait(operation: ReadOperation): boolean {
+    return this.#machine.hasPreparedChange(operation);
+  }
+
+  /** Calls `end` when the transactions that are prepared now have finished, or with CONFLICT after {@link heldReadMsMax}. */
+  hold(caller: Caller, operation: ReadOperation, end: HeldRead["end"]): void {
+    const { preparedCount, finishedCount } = this.#machine;
+    const held = this.#byCaller.get(caller) ?? { reads: [], finishedCount };
+    this.#byCaller.set(caller, held);
+    held.reads.push({ operation, preparedCount, untilMs: this.#clock.monotonicMs() + heldReadMsMax, end });
+    this.#cancelTimer ??= this.#clock.setTimer(heldReadMsMax, () => this.#refuseLate());
+  }
+
+  /** Ends the caller's reads whose transactions have finished. Call it before the caller's next command is applied. */
+  release(caller: Caller): void {
+    const machine = this.#machine;
+    const held = this.#byCaller.get(caller);
+    if (held === undefined || held.finishedCount === machine.finishedCount) return;
+    held.finishedCount = machine.finishedCount;
+    this.#end(caller, held, ({ operation, preparedCount }) => !machine.hasPreparedChange(operation, preparedCount));
+  }
+
+  releaseAll(): void {
+    for (const caller of this.#byCaller.keys()) this.release(caller);
+  }
+
+  /** Forgets all reads. Their callers get their replies in another way. */
+  clear(): void {
+    this.#byCaller.clear();
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+  }
+
+  #end(caller: Caller, held: HeldOfCaller, isOver: (read: HeldRead) => boolean, error?: QuipuError): void {
+    const { reads } = held;
+    const over: HeldRead[] = [];
+    held.reads = [];
+    for (const read of reads) (isOver(read) ? over : held.reads).push(read);
+    if (held.reads.length === 0) this.#byCaller.delete(caller);
+    for (const { end } of over) end(error);
+  }
+
+  #refuseLate(): void {
+    const nowMs = this.#clock.monotonicMs();
+    const error = reservedError();
+    for (const [caller, held] of this.#byCaller) this.#end(caller, held, ({ untilMs }) => untilMs <= nowMs, error);
+    let nextMs = Infinity;
+    for (const { reads } of this.#byCaller.values()) nextMs = Math.min(nextMs, reads[0]?.untilMs ?? Infinity);
+    this.#cancelTimer =
+      nextMs === Infinity ? undefined : this.#clock.setTimer(Math.max(1, nextMs - nowMs), () => this.#refuseLate());
+    this.#onLate();
+  }
+}
+
+export function reservedError(): QuipuError {
+  return new QuipuError("CONFLICT", "a transaction over several shards has reserved the key, and has not ended; retry");
+}

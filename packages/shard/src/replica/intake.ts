@@ -1,0 +1,357 @@
+/**
+ * Takes the commands of this node's callers into batches and has each batch written as a record. Answers callers that have waited too long.
+ *
+ * A replica and a guest both use it. They differ in where the records go, and in where their outcomes come from.
+ */
+import { type Clock, InternalError, QuipuError } from "@quipu/core";
+import type { ReplicaLimits } from "../common/limits.ts";
+import { unknownToMembers } from "../common/log-errors.ts";
+import type { ReplicaMutation } from "../common/mutation.ts";
+import type { AddRequest, Caller, OnceAddRequest, ReadRequest, RideRequest, WriteRequest } from "../requests/caller.ts";
+import type { Admitted, WriteGate } from "../requests/write-gate.ts";
+import type { Answerer } from "./answerer.ts";
+import type { BatchQueue } from "./batch-queue.ts";
+import { type Batch, placeRide } from "./batch.ts";
+import type { GroupCommit } from "./group-commit.ts";
+import type { KnownLevel } from "./known-level.ts";
+import type { WriterIdentity } from "./replica-options.ts";
+import { Submitter, type SubmitterLog } from "./submitter.ts";
+import { requestsOf, type TakenBack } from "./taken-back.ts";
+
+type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
+
+export interface IntakeOptions {
+  readonly log: SubmitterLog;
+  readonly clock: Clock;
+  readonly identity: WriterIdentity;
+  readonly limits: ReplicaLimits;
+  readonly batches: BatchQueue;
+  readonly answerer: Answerer;
+  readonly knownLevel: Pick<KnownLevel, "knows">;
+  readonly groupCommit?: GroupCommit | undefined;
+  readonly mutation?: ReplicaMutation | undefined;
+  /** Stamps the batch and gives it to the submitter, which has room. */
+  readonly write: (batch: Batch) => void;
+  /** This node has no state to read from: reads in order are commands of the record. */
+  readonly logsReads?: boolean;
+  readonly gate?: WriteGate | undefined;
+  /** Another reason to refuse commands. Checked once per batch, not per command. */
+  readonly isBehind: () => boolean;
+  /** The definite error for callers whose command was not written in time. */
+  readonly late: (text: string) => QuipuError;
+  /** A record was refused, and its callers know. */
+  readonly onRefused?: () => void;
+}
+
+export class Intake implements Admitted {
+  readonly submitter: Submitter;
+  readonly #options: IntakeOptions;
+  readonly #clock: Clock;
+  readonly #limits: ReplicaLimits;
+  readonly #batches: BatchQueue;
+  readonly #answerer: Answerer;
+  readonly #gate: WriteGate | undefined;
+  /** The slower reasons to refuse, checked once per batch and not per command. */
+  #refusing = false;
+  #isCloseScheduled = false;
+  #cancelWatch: (() => void) | undefined;
+  #waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
+  /** Reasons to write no records now. */
+  #holds = 0;
+  #stoppedBecause: QuipuError | undefined;
+
+  constructor(options: IntakeOptions) {
+    this.#options = options;
+    this.#clock = options.clock;
+    this.#limits = options.limits;
+    this.#batches = options.batches;
+    this.#answerer = options.answerer;
+    this.#gate = options.gate;
+    const hooks = {
+      refused: (batch: Batch, error: QuipuError): void => {
+        this.#refuse(batch, error);
+        options.onRefused?.();
+      },
+      ready: (outage?: QuipuError): void => {
+        if (outage !== undefined) for (const batch of this.#batches.takeAll()) this.#refuse(batch, outage);
+        this.closeBatches();
+      },
+      inFlight: (change: number): void => options.groupCommit?.count(change),
+    };
+    const { log, clock, identity, limits, mutation } = options;
+    this.submitter = new Submitter(log, clock, identity, limits, hooks, mutation);
+  }
+
+  get overloaded(): boolean {
+    return this.#refusing || this.#batches.hasTooManyItems;
+  }
+
+  /** At its place behind the caller's unfinished commands. */
+  submit(caller: Caller, tag: number, request: OrderedRequest | RideRequest): void {
+    if (request.type === "ride") this.#batches.open.push(caller, tag, placeRide);
+    else if (this.#gate?.refusal !== undefined && this.#isOutside(caller, tag, request)) return;
+    else if (this.overloaded) this.#batches.open.pushFailure(caller, tag, this.#stoppedBecause ?? overloaded());
+    else this.#take(caller, tag, request);
+    this.#submitted();
+  }
+
+  /** True: the caller is told why this node accepts no changes. */
+  #isOutside(caller: Caller, tag: number, request: OrderedRequest): boolean {
+    const refusal = this.#gate?.refusalOf(request);
+    if (refusal === undefined) return false;
+    this.#batches.open.pushFailure(caller, tag, refusal);
+    this.#submitted();
+    return true;
+  }
+
+  /** Into the open batch. A request that cannot be encoded fails alone. */
+  #take(caller: Caller, tag: number, request: OrderedRequest): void {
+    try {
+      this.#encode(caller, tag, request);
+    } catch (error) {
+      const batch = this.#batches.open;
+      batch.builder.dropUnfinished();
+      batch.pushFailure(caller, tag, new InternalError(error, "definite"));
+    }
+  }
+
+  #encode(caller: Caller, tag: number, request: OrderedRequest): void {
+    const batch = this.#batches.open;
+    switch (request.type) {
+      case "add": {
+        const { database, bytes, start, end, delta } = request;
+        batch.push(caller, tag, batch.builder.add(database, bytes, start, end, delta, caller.user));
+        return;
+      }
+      case "onceAdd":
+        batch.pushOnceAdd(caller, tag, request);
+        return;
+      case "write":
+        if (request.command.type === "split") return this.#takeAlone(caller, tag, request);
+        if (!this.#options.knownLevel.knows(request.command)) batch.pushFailure(caller, tag, unknownToMembers());
+        else batch.pushCommand(caller, tag, request.command, this.#limits.commandBytesMax);
+        return;
+      default:
+        if (this.#options.logsReads !== true) batch.pushRead(caller, tag, request);
+        else batch.pushLoggedRead(caller, tag, request.operation, this.#limits.commandBytesMax);
+    }
+  }
+
+  /** A split has a record of its own. */
+  #takeAlone(caller: Caller, tag: number, { command }: WriteRequest): void {
+    this.#batches.closeOpen();
+    this.#batches.open.pushCommand(caller, tag, command, this.#limits.commandBytesMax);
+    this.#batches.isOpenFull = true;
+  }
+
+  #submitted(): void {
+    const batch = this.#batches.open;
+    if (batch.itemCount === 1) {
+      batch.openedMs = this.#clock.monotonicMs();
+      this.#watchDeadlines();
+    }
+    if (this.#batches.pushed()) this.#checkLimits();
+    this.closeLater();
+  }
+
+  // Batches
+
+  closeLater(): void {
+    if (this.#isCloseScheduled) return;
+    this.#isCloseScheduled = true;
+    const close = (): void => {
+      this.#isCloseScheduled = false;
+      this.closeBatches();
+    };
+    const { groupCommit } = this.#options;
+    if (groupCommit === undefined) this.#clock.endOfTurn(close);
+    else groupCommit.schedule(close);
+  }
+
+  /** Writes as many batches as there is room for. */
+  closeBatches(): void {
+    for (;;) {
+      const batch = this.#batches.next();
+      if (batch === undefined) return;
+      if (this.#stoppedBecause !== undefined) {
+        // Submitted after the end: refused, but still answered, and still in order.
+        this.#refuse(this.#batches.take(), this.#stoppedBecause);
+        continue;
+      }
+      if (this.#holds > 0 || (batch.logs && !this.submitter.hasRoom)) return;
+      // A batch that logs nothing still waits behind those in flight: its callers' replies have an order.
+      if (!batch.logs && this.submitter.inFlight > 0) return;
+      this.#batches.take();
+      if (batch.logs) this.#options.write(batch);
+      else this.finish(batch, () => this.#answerer.answerWithoutRecord(batch));
+    }
+  }
+
+  #checkLimits(): void {
+    this.#refusing =
+      this.#stoppedBecause !== undefined ||
+      this.#batches.hasTooManyBytes ||
+      this.#answerer.owed.size > this.#limits.queuedItemsMax ||
+      this.#options.isBehind();
+  }
+
+  /** The batch's items count as answered; `answer` does that. */
+  finish(batch: Batch, answer: () => void): void {
+    this.#batches.finished(batch);
+    this.#checkLimits();
+    answer();
+    this.#batches.recycle(batch);
+    this.checkDrained();
+  }
+
+  /** `ofReads`: definite, as a read changes nothing. */
+  #refuse(batch: Batch, error: QuipuError, ofReads: QuipuError = error): void {
+    this.finish(batch, () => this.#answerer.failAll(batch, error, ofReads));
+  }
+
+  // Splits
+
+  /** The shard was split. Returns everything that is on its way, in order. */
+  takeBack(epoch: number): readonly TakenBack[] {
+    const { node, incarnation } = this.submitter.identity;
+    const taken = [...this.#answerer.owed.takeBack()];
+    for (const batch of this.submitter.takeBack()) {
+      for (const request of requestsOf(batch, batch.record)) taken.push(request);
+      this.#batches.finished(batch);
+    }
+    for (const batch of this.#batches.takeAll()) {
+      const record = batch.builder.finish({ node, incarnation, number: 1, epoch }, 0);
+      for (const request of requestsOf(batch, record)) taken.push(request);
+      this.#batches.finished(batch);
+    }
+    this.#checkLimits();
+    this.checkDrained();
+    return taken;
+  }
+
+  // Life cycle
+
+  /** No record is in progress, and no command waits for one. */
+  get isIdle(): boolean {
+    return this.submitter.inFlight === 0 && this.#batches.isEmpty;
+  }
+
+  owesSince(ms: number): boolean {
+    const oldest = this.submitter.unresolved[0] ?? this.#batches.next();
+    return !this.#answerer.owed.isEmpty || (oldest !== undefined && oldest.openedMs <= ms);
+  }
+
+  /** No caller is owed a reply. */
+  get #isDrained(): boolean {
+    return this.isIdle && this.#answerer.owed.isEmpty;
+  }
+
+  /** After an answer that did not come through {@link Intake.finish}. */
+  checkDrained(): void {
+    if (this.#waiters.length === 0) return;
+    const done = this.#waiters.filter(({ isDone }) => isDone());
+    this.#waiters = this.#waiters.filter((waiter) => !done.includes(waiter));
+    for (const { resolve } of done) resolve();
+  }
+
+  /** Resolves when a reply or a record was the last one in progress. */
+  #when(isDone: () => boolean): Promise<void> {
+    return new Promise((resolve) => void this.#waiters.push({ isDone, resolve }));
+  }
+
+  /** Resolves once a record, or the last reply owed, has ended and nothing else is in progress. */
+  whenDrained(): Promise<void> {
+    return this.#when(() => this.#isDrained);
+  }
+
+  /** Resolves once everything submitted so far is answered. Doors have stopped submitting by then. */
+  async drain(): Promise<void> {
+    this.closeBatches();
+    if (!this.#isDrained && this.#stoppedBecause === undefined) await this.whenDrained();
+  }
+
+  /**
+   * Resolves once everything submitted so far is in the log and applied. Commands may still wait there for transactions: later ones on their
+   * keys wait behind them.
+   */
+  async flush(): Promise<void> {
+    this.closeBatches();
+    if (!this.isIdle && this.#stoppedBecause === undefined) await this.#when(() => this.isIdle);
+  }
+
+  // Another door takes over, or has to finish first
+
+  /** Accepts commands, but writes none until {@link Intake.resume}. Resolves when no record is in progress. */
+  async hold(): Promise<void> {
+    this.#holds += 1;
+    if (this.submitter.inFlight > 0) await this.#when(() => this.submitter.inFlight === 0);
+  }
+
+  resume(): void {
+    this.#holds -= 1;
+    this.closeLater();
+  }
+
+  /** Commands that were held, in order. Another intake answers them. */
+  handOver(): readonly Batch[] {
+    return this.#batches.handOver();
+  }
+
+  /** What another intake has handed over. Comes before everything that is submitted from now on. */
+  adopt(batches: readonly Batch[]): void {
+    for (const batch of batches) this.#batches.adopt(batch);
+    this.#checkLimits();
+    this.#watchDeadlines();
+    this.closeLater();
+  }
+
+  /** What is unanswered fails: INDOUBT where its record may be in the log, else with `error`, which is definite. */
+  stop(error: QuipuError): void {
+    this.#stoppedBecause = error;
+    this.#refusing = true;
+    this.#cancelWatch?.();
+    this.#gate?.admitted.delete(this);
+    const indoubt = new QuipuError("INDOUBT", `${error.message}; the change may have been made`, { cause: error });
+    this.#answerer.owed.giveUp(Infinity, indoubt, error);
+    for (const batch of this.submitter.close()) this.#refuse(batch, indoubt, error);
+    for (const batch of this.#batches.takeAll()) this.#refuse(batch, error);
+    for (const { resolve } of this.#waiters.splice(0)) resolve();
+  }
+
+  // Deadlines
+
+  /** Callers are not kept waiting by a log that makes no progress (promises P7, P9). */
+  #watchDeadlines(): void {
+    if (this.#cancelWatch !== undefined || this.#stoppedBecause !== undefined) return;
+    this.#gate?.admitted.add(this);
+    // Checked now and then only: an exact timer for each batch would cost more than it is worth.
+    this.#cancelWatch = this.#clock.setTimer(this.#limits.requestDeadlineMs / 4, () => {
+      this.#cancelWatch = undefined;
+      this.#giveUpLate();
+      if (this.#isDrained) this.#gate?.admitted.delete(this);
+      else this.#watchDeadlines();
+    });
+  }
+
+  /** Oldest first, so that each caller's replies keep their order. The records go on: a number left out voids the rest. */
+  #giveUpLate(): void {
+    const openedBeforeMs = this.#clock.monotonicMs() - this.#limits.requestDeadlineMs;
+    const text = `the log made no progress within ${this.#limits.requestDeadlineMs} ms`;
+    const ofReads = this.#options.late(text);
+    const ofWrites = new QuipuError("INDOUBT", `${text}; the change may have been made`);
+    this.#answerer.owed.giveUp(openedBeforeMs, ofWrites, ofReads);
+    for (const batch of [...this.submitter.unresolved]) {
+      if (batch.isEmpty || batch.openedMs > openedBeforeMs) continue;
+      this.#answerer.failAll(batch, ofWrites, ofReads);
+      this.#batches.giveUp(batch);
+    }
+    for (let next = this.#batches.next(); next !== undefined; next = this.#batches.next()) {
+      if (next.openedMs > openedBeforeMs) break;
+      this.#refuse(this.#batches.take(), this.#options.late(`${text}; nothing was changed`));
+    }
+  }
+}
+
+function overloaded(): QuipuError {
+  return new QuipuError("OVERLOADED", "too much is waiting for the log; nothing was changed, retry later");
+}

@@ -1,0 +1,245 @@
+/**
+ * Callers whose commands or reads wait behind a transaction over shards. What such a caller asked for later is answered behind it, so that its
+ * replies keep their order; but steps of transactions do not wait for other replies.
+ *
+ * A read behind a command that waits is made once that command, and all others that stand in line for its keys, were done: its
+ * caller has to see them. Where it names several keys it is made behind the last of them. Any read may also wait for
+ * prepared transactions (`held-reads.ts`).
+ */
+import { type Int64, InternalError, invariant, type QuipuError } from "@quipu/core";
+import { commandOf, type LinePlace, type OutcomeValue, type ReadOperation, type Resumed } from "@quipu/state";
+import type { Caller, ReadRequest } from "../requests/caller.ts";
+import { type RunResult, runResult, valueAt } from "../requests/run-result.ts";
+import type { AppliedCommands } from "./forwarded-results.ts";
+import { type HeldReads, reservedError } from "./held-reads.ts";
+import type { TakenBack } from "./taken-back.ts";
+
+/** What a caller gets at its place; undefined while it is not known. */
+export type Reply =
+  | { readonly type: "outcome"; readonly outcome: OutcomeValue }
+  | { readonly type: "integer"; readonly value: Int64 }
+  | { readonly type: "failure"; readonly error: QuipuError }
+  | { readonly type: "ride" }
+  /** The command is sent again, and its reply comes from there. */
+  | { readonly type: "none" };
+
+interface Owed {
+  readonly caller: Caller;
+  readonly tag: number;
+  /** Log may have it: INDOUBT if it is given up. Else it changes nothing. */
+  readonly isWrite: boolean;
+  readonly isInOrder: boolean;
+  readonly sinceMs: number;
+  reply: Reply | undefined;
+}
+
+interface WaitingRead {
+  readonly owed: Owed;
+  readonly request: ReadRequest;
+  /** Commands that it stands behind, and 1 more while it waits for prepared transactions. */
+  ahead: number;
+}
+
+export class OwedReplies {
+  readonly #machine: AppliedCommands;
+  readonly #nowMs: () => number;
+  /** Per caller, in the order of its requests; the first has no reply yet. */
+  readonly #queues = new Map<Caller, Owed[]>();
+  /** By place in the log: who waits for that command; folded adds have one each, in order. */
+  readonly #commands = new Map<string, Owed[]>();
+  readonly #reads = new Map<string, WaitingRead[]>();
+  /** Undefined at a guest, which has no state to read. */
+  readonly #heldReads: HeldReads | undefined;
+  /** Reads that wait for prepared transactions, the oldest first. */
+  readonly #held = new Set<WaitingRead>();
+  #size = 0;
+  /** Commands that a split has returned, in their order, each with the reads behind it. */
+  #takenBack: TakenBack[] = [];
+
+  constructor(machine: AppliedCommands, nowMs: () => number, heldReads: HeldReads | undefined) {
+    this.#heldReads = heldReads;
+    this.#machine = machine;
+    this.#nowMs = nowMs;
+  }
+
+  get isEmpty(): boolean {
+    return this.#size === 0;
+  }
+
+  /** Replies that are owed. */
+  get size(): number {
+    return this.#size;
+  }
+
+  owes(caller: Caller): boolean {
+    return this.#queues.has(caller);
+  }
+
+  /** The command at `place` waits. */
+  wait(place: LinePlace, caller: Caller, tag: number, isInOrder: boolean): void {
+    const owed = this.#owe(caller, tag, { isWrite: true, isInOrder });
+    append(this.#commands, placeText(place), owed);
+  }
+
+  /** Behind what the caller waits for. */
+  put(caller: Caller, tag: number, reply: Reply): void {
+    this.#owe(caller, tag, { isWrite: false, isInOrder: true }).reply = reply;
+  }
+
+  /** False: nothing delays the reply to this read, so the caller of this method gives it. */
+  takesRead(caller: Caller, tag: number, request: ReadRequest): boolean {
+    const { type, operation, ifReserved } = request;
+    const isReserved = ifReserved !== "ignore" && this.#heldReads?.mustWait(operation) === true;
+    const isBehind = this.#size > 0 && this.owes(caller);
+    if (!isReserved && !isBehind) return false;
+    const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
+    const places = isBehind && type === "readInOrder" ? this.#machine.lineBefore(operation) : [];
+    const read = { owed, request, ahead: places.length + 1 };
+    for (const place of places) append(this.#reads, placeText(place), read);
+    const end = (error?: QuipuError): void => {
+      this.#held.delete(read);
+      if (error !== undefined) owed.reply ??= { type: "failure", error };
+      this.#advance(read);
+      this.#deliver(owed);
+    };
+    if (!isReserved) end();
+    else if (ifReserved === "refuse") end(reservedError());
+    else {
+      this.#held.add(read);
+      this.#heldReads?.hold(caller, operation, end);
+    }
+    return true;
+  }
+
+  /** Makes the reads whose transactions have finished: those of one caller, or all. */
+  releaseReads(caller?: Caller): void {
+    if (this.#held.size === 0) return;
+    if (caller === undefined) this.#heldReads?.releaseAll();
+    else this.#heldReads?.release(caller);
+  }
+
+  /** One of the things for which the read waits is over. */
+  #advance(read: WaitingRead): void {
+    read.ahead -= 1;
+    // If it was given up meanwhile, it has a reply already.
+    if (read.ahead === 0) read.owed.reply ??= replyOfRead(this.#machine, read.request.operation);
+  }
+
+  #owe(caller: Caller, tag: number, what: { readonly isWrite: boolean; readonly isInOrder: boolean }): Owed {
+    const owed: Owed = { caller, tag, ...what, sinceMs: this.#nowMs(), reply: undefined };
+    this.#size += 1;
+    if (what.isInOrder) append(this.#queues, caller, owed);
+    return owed;
+  }
+
+  /** What a split has returned. Reads that waited for no command come first: commands on their keys are later ones. */
+  takeBack(): readonly TakenBack[] {
+    const reads = [...this.#held].filter(({ owed }) => owed.reply === undefined);
+    this.#forgetHeld();
+    for (const { owed } of reads) owed.reply = { type: "none" };
+    for (const { owed } of reads) this.#deliver(owed);
+    return [...reads.map(({ owed, request }) => ({ ...owed, request })), ...this.#takenBack.splice(0)];
+  }
+
+  #forgetHeld(): void {
+    this.#held.clear();
+    this.#heldReads?.clear();
+  }
+
+  #returned(text: string, bytes: Uint8Array): void {
+    const command = commandOf(bytes);
+    const callers = this.#commands.get(text) ?? [];
+    this.#commands.delete(text);
+    const reads = (this.#reads.get(text) ?? []).filter(({ owed }) => owed.reply === undefined);
+    this.#reads.delete(text);
+    for (const owed of callers) this.#takenBack.push({ ...owed, request: { type: "write", command } });
+    for (const { owed, request } of reads) this.#takenBack.push({ ...owed, request });
+    const gone = [...callers, ...reads.map(({ owed }) => owed)];
+    for (const owed of gone) owed.reply = { type: "none" };
+    for (const owed of gone) this.#deliver(owed);
+  }
+
+  /** A command that waited was done just now, and nothing behind it yet. */
+  resumed(resumed: Resumed): void {
+    const text = placeText(resumed);
+    if (resumed.type === "returned") return this.#returned(text, resumed.bytes);
+    const callers = this.#commands.get(text) ?? [];
+    this.#commands.delete(text);
+    const run = resumed.type === "run" ? runResult(resumed.run, 0) : undefined;
+    for (const [ordinal, owed] of callers.entries()) {
+      if (resumed.type === "outcome") owed.reply = { type: "outcome", outcome: resumed.outcome };
+      else if (run !== undefined) owed.reply = replyOfRun(run, ordinal);
+    }
+    const reads = this.#reads.get(text) ?? [];
+    this.#reads.delete(text);
+    for (const read of reads) this.#advance(read);
+    for (const owed of [...callers, ...reads.map((read) => read.owed)]) this.#deliver(owed);
+  }
+
+  /** Everything that is owed since `sinceMs` or longer: `ofWrites` where the log has the command, and may still bring it. */
+  giveUp(sinceMs: number, ofWrites: QuipuError, ofReads: QuipuError): void {
+    const late = (owed: Owed): boolean => owed.reply === undefined && owed.sinceMs <= sinceMs;
+    if (sinceMs === Infinity) this.#forgetHeld();
+    const given: Owed[] = [];
+    for (const [text, callers] of this.#commands) {
+      if (!callers.some(late)) continue;
+      this.#commands.delete(text);
+      for (const owed of callers) given.push(owed);
+    }
+    for (const queue of this.#queues.values()) for (const owed of queue) if (late(owed)) given.push(owed);
+    for (const owed of given) owed.reply ??= { type: "failure", error: owed.isWrite ? ofWrites : ofReads };
+    for (const owed of given) this.#deliver(owed);
+  }
+
+  /** What the caller may have now, in order. */
+  #deliver(owed: Owed): void {
+    const { caller } = owed;
+    if (!owed.isInOrder) {
+      this.#size -= 1;
+      tell(caller, owed.tag, owed.reply);
+      caller.flush();
+      return;
+    }
+    const queue = this.#queues.get(caller);
+    const ready = queue?.findIndex(({ reply }) => reply === undefined) ?? 0;
+    if (queue === undefined || ready === 0) return;
+    const told = queue.splice(0, ready < 0 ? queue.length : ready);
+    if (queue.length === 0) this.#queues.delete(caller);
+    this.#size -= told.length;
+    for (const { tag, reply } of told) tell(caller, tag, reply);
+    caller.flush();
+  }
+}
+
+export function tell(caller: Caller, tag: number, reply: Reply | undefined): void {
+  invariant(reply !== undefined, "told a reply that is not known");
+  if (reply.type === "outcome") caller.deliver(tag, reply.outcome);
+  else if (reply.type === "integer") caller.deliverInteger(tag, reply.value);
+  else if (reply.type === "failure") caller.fail(tag, reply.error);
+  else if (reply.type === "ride") caller.ride(tag);
+}
+
+/** Evaluates a read that is not logged. It changes nothing, so a bug in it fails only this request. */
+export function replyOfRead(machine: Pick<AppliedCommands, "read">, operation: ReadOperation): Reply {
+  try {
+    return { type: "outcome", outcome: machine.read(operation) };
+  } catch (error) {
+    return { type: "failure", error: new InternalError(error, "definite") };
+  }
+}
+
+/** What the caller number `ordinal` of a run gets, from 0. */
+export function replyOfRun({ first, delta, admitted, rejection }: RunResult, ordinal: number): Reply {
+  if (ordinal >= admitted) return { type: "outcome", outcome: rejection };
+  return { type: "integer", value: valueAt(first, delta, ordinal) };
+}
+
+function placeText({ lsn, command }: LinePlace): string {
+  return `${lsn}/${command}`;
+}
+
+function append<Key, Item>(lists: Map<Key, Item[]>, key: Key, item: Item): void {
+  const list = lists.get(key);
+  if (list === undefined) lists.set(key, [item]);
+  else list.push(item);
+}

@@ -1,0 +1,446 @@
+/**
+ * The replica: gathers commands into batches, appends them as records, sees every record come back in log order,
+ * applies it and answers its own callers.
+ *
+ * Synchronous between two callbacks: a call adds to the open batch; the end of the turn, or a finished record,
+ * closes it; a delivery applies and answers. No await stands between a check and its use.
+ */
+import { type Clock, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
+import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
+import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
+import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood, replicaStopped } from "../common/log-errors.ts";
+import type { Caller, DoorRequest, ReplicaDoor } from "../requests/caller.ts";
+import type { RecordTimes } from "../requests/write-times.ts";
+import { Answerer } from "./answerer.ts";
+import { BatchQueue } from "./batch-queue.ts";
+import type { Batch } from "./batch.ts";
+import { firstTail } from "./first-tail.ts";
+import { defaultHostLimits } from "./forwarding-limits.ts";
+import { HeldReads } from "./held-reads.ts";
+import { Intake } from "./intake.ts";
+import { KnownLevel } from "./known-level.ts";
+import { LogClock, type StampClock } from "./log-clock.ts";
+import { ReadQueue } from "./read-queue.ts";
+import { RememberedRecords } from "./remembered-records.ts";
+import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
+import { SplitPreparer } from "./split-preparer.ts";
+import { divideState, refuseAll } from "./taken-back.ts";
+import { refusedTickDelayMs, Ticker } from "./ticker.ts";
+
+export class Replica implements ReplicaDoor {
+  readonly machine: CounterMachine;
+  /** Outcomes for nodes without a replica. */
+  readonly remembered: RememberedRecords;
+  readonly splitPreparer: SplitPreparer;
+  readonly #log: VirtualLog;
+  readonly #clock: Clock;
+  readonly #newLogClock: () => LogClock;
+  #logClock: LogClock;
+  readonly #raiseIncarnation: ReplicaOptions["raiseIncarnation"];
+  readonly #limits: ReplicaLimits;
+  /** Records in flight once other nodes write to the log too. */
+  readonly #inFlightMaxShared: number;
+  readonly #onFatal: (error: unknown) => void;
+  readonly #onApplyFailure: ReplicaOptions["onApplyFailure"];
+  readonly #markVoided: ReplicaOptions["markVoided"];
+  readonly #onGap: ((trimmedUpTo: Lsn) => void) | undefined;
+  readonly #onApplied: ((position: Lsn) => void) | undefined;
+  readonly #onRecord: ReplicaOptions["onRecord"];
+  /** Of this replica and its batches. */
+  readonly #sharing: { isShared: boolean };
+  readonly #knownLevel: KnownLevel;
+  readonly #answerer: Answerer;
+  readonly #reads: ReadQueue;
+  readonly #intake: Intake;
+  #subscription: Subscription | undefined;
+  readonly #batches: BatchQueue;
+  /** First position that has not been delivered to us: everything below is applied. */
+  #nextPosition: number;
+  #deliveredUpTo = 0;
+  #deliveringLsn: Lsn = lsn(0);
+  readonly #ticker: Ticker;
+  /** False while the log is replayed: the first record must be the one that announces this incarnation. */
+  #isStarted = false;
+  readonly #onSplit: ReplicaOptions["onSplit"];
+  /** While the state is divided after a split, nothing is applied. */
+  #isDividing = false;
+  /** Records have taken many steps, so the next ones are applied in a later turn. */
+  #isPausing = false;
+  #stoppedBecause: QuipuError | undefined;
+  #recordsApplied = 0;
+  #recordBytesApplied = 0;
+  #startFailed: ((error: unknown) => void) | undefined;
+
+  constructor(options: ReplicaOptions) {
+    this.machine = options.machine;
+    this.#log = options.log;
+    this.#clock = options.clock;
+    this.#raiseIncarnation = options.raiseIncarnation;
+    const isShared = options.isShared === true;
+    this.#sharing = { isShared };
+    this.#limits = { ...(isShared ? sharedReplicaLimits : defaultReplicaLimits), ...options.limits };
+    this.#inFlightMaxShared = options.limits?.recordsInFlightMax ?? sharedReplicaLimits.recordsInFlightMax;
+    this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing);
+    this.#onFatal = options.onFatal;
+    this.#onApplyFailure = options.onApplyFailure;
+    this.#markVoided = options.markVoided;
+    this.#onSplit = options.onSplit;
+    this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
+    this.#onGap = options.onGap;
+    this.#onApplied = options.onApplied;
+    this.#onRecord = options.onRecord;
+    this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
+    this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
+    this.#logClock = this.#newLogClock();
+    options.machine.tellTime(() => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()));
+    const { log, clock, identity, groupCommit, mutation } = options;
+    const hostLimits = { ...defaultHostLimits, ...options.hostLimits };
+    this.remembered = new RememberedRecords(
+      options.machine,
+      hostLimits,
+      options.hostMutation === "guest-outcomes-without-number",
+    );
+    const heldReads = new HeldReads(options.machine, clock, () => this.#intake.checkDrained());
+    const nowMs = (): number => clock.monotonicMs();
+    this.#answerer = new Answerer(options.machine, nowMs, options.writeTimes, this.remembered, heldReads);
+    this.#intake = new Intake({
+      log,
+      clock,
+      identity,
+      limits: this.#limits,
+      batches: this.#batches,
+      answerer: this.#answerer,
+      knownLevel: this.#knownLevel,
+      groupCommit,
+      gate: options.gate,
+      mutation,
+      write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
+      isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
+      late: (text) => notInTime(log, text),
+      // It may have been a tick, and nothing else may come that would schedule the next.
+      onRefused: () => this.#ticker.schedule(refusedTickDelayMs),
+    });
+    const tail = (): Promise<{ readonly tail: Lsn }> =>
+      mutation === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
+    const late = (text: string): QuipuError => notInTime(log, text);
+    const { appliedLsn } = options.machine;
+    this.#reads = new ReadQueue(this.#answerer, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
+    this.#nextPosition = appliedLsn + (mutation === "snapshot-position-off-by-one" ? 2 : 1);
+    this.#ticker = new Ticker({
+      clock,
+      machine: options.machine,
+      nowMs: () => this.#logClock.nowMs(),
+      tick: (claims) => this.#tick(claims),
+      ...(isShared ? { shared: this.#forTicker } : {}),
+    });
+  }
+
+  get #forTicker(): { readonly turn: number; readonly knowsTime: () => boolean } {
+    return { turn: this.#intake.submitter.node, knowsTime: () => this.#logClock.knowsCell };
+  }
+
+  /**
+   * The first other node joins the cell. Must be called before it can write to the log: from then on, reads behind commands get a position
+   * in the log, and log time follows the clocks of all.
+   */
+  share(): void {
+    if (this.#sharing.isShared) return;
+    this.#sharing.isShared = true;
+    this.#intake.submitter.recordsInFlightMax = this.#inFlightMaxShared;
+    this.#ticker.share(this.#forTicker);
+    if (this.#isStarted) this.#logClock.share(this.machine.logTimeMs);
+  }
+
+  /**
+   * Replays the log above the machine's position, then announces this incarnation with a first, empty record,
+   * which voids whatever an older incarnation may still have under way. Resolves once that record is applied, or
+   * refused: on a full disk reads go on. A log without a quorum is waited for. Rejects where log and machine do
+   * not belong together, and with what {@link Replica.close} was given if that comes first.
+   */
+  start(): Promise<void> {
+    return new Promise<void>((resolve, reject) => {
+      // An error during the start rejects the promise and is not fatal.
+      this.#startFailed = reject;
+      this.#start().then(resolve, reject);
+    });
+  }
+
+  async #start(): Promise<void> {
+    const tail = await firstTail(this.#log, this.#clock, () => this.#throwIfStopped());
+    if (tail < this.#nextPosition) throw logTooShort(tail, this.machine.appliedLsn);
+    await new Promise<void>((resolve) => {
+      this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
+      this.#reads.whenApplied(tail, resolve);
+    });
+    this.#throwIfStopped();
+    await this.#intake.submitter.outrankEarlierLives(this.machine, this.#raiseIncarnation);
+    this.#throwIfStopped();
+    // Now that log time is known: stamps below it would let it stand still.
+    this.#logClock = this.#newLogClock();
+    // On a shared log it makes no claim about the time: our clock may be the one that is wrong.
+    this.#submit(this.#batches.spare(), this.#sharing.isShared ? this.machine.logTimeMs : this.#logClock.nowMs());
+    await this.#intake.whenDrained();
+    this.#throwIfStopped();
+    this.#startFailed = undefined;
+    this.#isStarted = true;
+    this.#ticker.start();
+  }
+
+  #throwIfStopped(): void {
+    if (this.#stoppedBecause !== undefined) throw this.#stoppedBecause;
+  }
+
+  // ReplicaDoor
+
+  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+    switch (request.type) {
+      case "read":
+        this.#reads.add(caller, tag, request);
+        return;
+      case "readAfter":
+        this.#reads.addAfter(caller, tag, request.position, request.operation);
+        return;
+      default:
+        this.#intake.submit(caller, tag, request);
+    }
+  }
+
+  readableNow(): CounterMachine | undefined {
+    if (this.#isOver || this.machine.claimedKeys > 0) return undefined;
+    const tail = this.#log.tailNow();
+    return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
+  }
+
+  get deliveringLsn(): Lsn {
+    return this.#deliveringLsn;
+  }
+
+  get deliveringTimes(): RecordTimes | undefined {
+    return this.#answerer.answering;
+  }
+
+  get overloaded(): boolean {
+    return this.#intake.overloaded;
+  }
+
+  stampNowMs(): number {
+    return this.#logClock.nowMs();
+  }
+
+  /** By which this replica stamps its records. Guests of this node use that of the first shard. */
+  get logClock(): StampClock {
+    return this.#logClock;
+  }
+
+  /** Every member understands `level`: the next record raises it; where none is under way, an empty one. */
+  raiseFeatureLevel(level: number): void {
+    if (!this.#isStarted || this.#stoppedBecause !== undefined) return;
+    this.#knownLevel.raise(level);
+    this.#tick();
+  }
+
+  /** Log time goes on now, even if no client writes. */
+  moveTime(): void {
+    if (this.#isStarted && this.#stoppedBecause === undefined) this.#tick();
+  }
+
+  // Life cycle and statistics
+
+  /** Every position below this is applied. */
+  get nextPosition(): Lsn {
+    return lsn(this.#nextPosition);
+  }
+
+  /** The log takes it for read up to here. While the state is divided after a split, less is applied. */
+  get deliveredUpTo(): number {
+    return this.#deliveredUpTo;
+  }
+
+  get statistics(): ReplicaStatistics {
+    return {
+      queuedBytes: this.#batches.queuedBytes,
+      queuedItems: this.#batches.queuedItems,
+      commandsAnswered: this.#batches.finishedItems + this.#reads.answered,
+      recordsApplied: this.#recordsApplied,
+      recordBytesApplied: this.#recordBytesApplied,
+      clockDoubt: this.#logClock.doubt,
+      clockOffsetMs: this.#logClock.aheadMs,
+    };
+  }
+
+  /** Resolves once everything submitted so far is answered. Doors have stopped submitting by then. */
+  drain(): Promise<void> {
+    return this.#intake.drain();
+  }
+
+  /** See {@link Intake.flush}. */
+  flush(): Promise<void> {
+    return this.#intake.flush();
+  }
+
+  /** Commands that a guest has held: this node has a replica now. */
+  adopt(batches: readonly Batch[], seenElsewhere: () => number): void {
+    this.#reads.follow(seenElsewhere);
+    this.#intake.adopt(batches);
+  }
+
+  /** Stops. What is unanswered fails: INDOUBT where its record may be in the log, else with `reason`, a definite error. */
+  close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
+    this.#stop(reason);
+  }
+
+  // The log
+
+  /** Records that come now are read again later, or never. */
+  get #isOver(): boolean {
+    return this.#stoppedBecause !== undefined || this.#isDividing || this.#isPausing;
+  }
+
+  #delivered(delivery: LogDelivery): void {
+    if (delivery.type === "records") this.#deliveredUpTo = delivery.first + delivery.records.length - 1;
+    if (this.#isOver) return;
+    try {
+      if (delivery.type === "gap") {
+        const isStarting = this.#startFailed !== undefined;
+        if (this.#onGap === undefined) throw gapWithoutPeers(delivery.trimmedUpTo, this.machine.appliedLsn, isStarting);
+        this.#stop(new QuipuError("OVERLOADED", "this node lacks a part of the log and fetches the state instead"));
+        this.#onGap(delivery.trimmedUpTo);
+        return;
+      }
+      let position: number = delivery.first;
+      const pauseAtSteps = this.machine.spentSteps + stepsPerTurn;
+      for (const record of delivery.records) {
+        const at = lsn(position++);
+        this.#apply(at, this.#markVoided?.(at, record) ?? record);
+        // The callback may have found the state wrong and stopped the replica.
+        if (this.#isOver) return;
+        if (this.machine.spentSteps < pauseAtSteps) continue;
+        this.#pause();
+        break;
+      }
+      if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(this.machine.logTimeMs);
+      this.#reads.advance(this.#nextPosition);
+      if (this.#sharing.isShared) this.#intake.closeLater(); // What other shards, and callers who go on, submit in this turn leaves together.
+      else this.#intake.closeBatches();
+      this.#ticker.schedule();
+    } catch (error) {
+      this.#failed(error);
+    }
+  }
+
+  /** Stops the replica: a record was applied only in part. */
+  #failed(error: unknown): void {
+    if (error instanceof ApplyFailure && this.#onApplyFailure !== undefined) {
+      this.#onApplyFailure(error);
+      return this.#stop(replicaStopped(error));
+    }
+    const startFailed = this.#startFailed;
+    startFailed?.(error);
+    this.#startFailed = undefined;
+    this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped on an internal error", { cause: error }));
+    if (startFailed === undefined) this.#onFatal(error);
+  }
+
+  #pause(): void {
+    this.#isPausing = true;
+    this.#clock.setTimer(1, () => {
+      this.#isPausing = false;
+      if (!this.#isOver) this.#readAgain();
+    });
+  }
+
+  /** What was delivered meanwhile was passed over. */
+  #readAgain(): void {
+    this.#subscription?.close();
+    this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
+  }
+
+  #apply(position: Lsn, record: Uint8Array): void {
+    invariant(position >= this.#nextPosition, `the log went back: ${this.#nextPosition} -> ${position}`);
+    this.#deliveringLsn = position;
+    const id = readRecordId(record, this.machine.featureLevelMax);
+    // Passing over what somebody acknowledged would lose it: a later version of Quipu has written here.
+    if (id === undefined) throw recordNotUnderstood(position, record, this.machine.featureLevelMax);
+    const verdict = this.machine.beginRecord(position, record);
+    const { submitter } = this.#intake;
+    const own = submitter.ownNumber(id);
+    const isOthersWord = id.node !== submitter.node && !id.isClockHeard;
+    if (this.#isStarted && isOthersWord) this.#logClock.heard(id.node, id.clockMs || id.stampMs);
+    if (verdict === "apply") {
+      if (own === undefined) {
+        if (id.isGuest) this.remembered.apply(id, position);
+        this.#answerer.applyUnanswered();
+        this.#intake.checkDrained();
+        if (this.#isStarted && id.number === 1 && !id.isGuest) this.#ticker.tellNewcomer();
+      } else {
+        const batch = submitter.resolve(own);
+        // How long it was on its way is known.
+        if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(id.stampMs, batch.submittedMs);
+        if (!this.#batches.isEmpty) submitter.gather();
+        const { cost } = batch;
+        const { spentSteps } = this.machine;
+        // Its callers may have been answered long ago.
+        this.#intake.finish(batch, () =>
+          batch.isGivenUp ? this.#answerer.applyUnanswered() : this.#answerer.applyAndAnswer(batch, position),
+        );
+        this.#batches.noteSteps(cost, this.machine.spentSteps - spentSteps);
+      }
+    } else if (id.isGuest) this.remembered.passed(id, verdict);
+    submitter.checkAlone(this.machine);
+    this.#nextPosition = position + 1;
+    this.#recordsApplied += 1;
+    this.#recordBytesApplied += record.length;
+    this.#onApplied?.(position);
+    this.#onRecord?.(record);
+    if (this.machine.division !== undefined) this.#divide();
+  }
+
+  /** The record has split the shard. */
+  #divide(): void {
+    this.#isDividing = true;
+    void this.#intake.hold();
+    this.#reads.hold();
+    const { machine } = this;
+    const { split } = machine.division as NonNullable<CounterMachine["division"]>;
+    const takenBack = [...this.#intake.takeBack(split.epoch), ...this.#reads.takeBack()];
+    const child = divideState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
+      (error: unknown): undefined => {
+        this.#failed(machine.failed("the split of the shard", error));
+      },
+    );
+    if (this.#onSplit !== undefined) this.#onSplit({ split, takenBack, child });
+    else refuseAll(takenBack);
+    void child.then(() => this.#divided());
+  }
+
+  #divided(): void {
+    if (this.#stoppedBecause !== undefined) return;
+    this.#isDividing = false;
+    this.#intake.resume();
+    this.#readAgain();
+    this.#reads.resume(this.#nextPosition);
+    this.#ticker.schedule();
+  }
+
+  #tick(claims: boolean = true): boolean {
+    if (!this.#intake.isIdle || !this.#intake.submitter.hasRoom) return false;
+    this.#submit(this.#batches.spare(), claims ? this.#logClock.nowMs() : this.machine.logTimeMs);
+    return true;
+  }
+
+  #submit(batch: Batch, stampMs: number): void {
+    const { level } = this.#knownLevel;
+    this.#intake.submitter.submit(batch, stampMs, { level, epoch: this.machine.epoch }, this.#logClock);
+  }
+
+  #stop(error: QuipuError): void {
+    if (this.#stoppedBecause !== undefined) return;
+    this.#stoppedBecause = error;
+    this.#ticker.stop();
+    this.#subscription?.close();
+    this.#intake.stop(error);
+    this.#reads.close(error);
+    this.#startFailed?.(error);
+  }
+}

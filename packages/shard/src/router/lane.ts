@@ -1,0 +1,352 @@
+/**
+ * The requests of one caller that are in progress on several shards. Shards answer in any order; the caller gets the replies in the order of
+ * its requests. Every addition takes this path, so it allocates nothing.
+ *
+ *   place   0 1 2 3 4 5
+ *   shard   a b a c b a       answers so far: 1 2 4  →  when 0 comes, the caller gets 0 1 2
+ */
+import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
+import type { SlotSet } from "@quipu/routing";
+import type { OnceCommand, OutcomeValue } from "@quipu/state";
+import type { TakenBack } from "../replica/taken-back.ts";
+import type { Caller, DoorRequest, OneShardDoor } from "../requests/caller.ts";
+import { Copier } from "../transactions/flat-transaction.ts";
+import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
+import { Crossings, slotNone } from "./crossings.ts";
+import { OpenReads } from "./open-reads.ts";
+import { isFencedOnce } from "./requests.ts";
+
+export interface LaneOwner {
+  /** The slot of the request whose reply is being delivered. */
+  deliveringSlot: number;
+  /**
+   * Replies were delivered, and more requests are in progress. Flushes at the end of this turn, because other shards
+   * may answer until then.
+   */
+  flushLater(lane: Lane): void;
+  /** See {@link Router.sendAgain}. */
+  sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void;
+  /** Gives the request at `place` to the coordinator. */
+  coordinate(lane: Lane, place: number, command: OnceCommand): void;
+}
+
+const ride = Symbol("ride");
+type Answer = Int64 | OutcomeValue | QuipuError | typeof ride;
+
+/** Requests for which a new lane has room. Always a power of two. An HTTP request needs one. */
+const firstPlaces = 4;
+/** Places start again after this one, because a tag has 32 bits. A multiple of every possible size of a lane. */
+const placeMask = 2 ** 30 - 1;
+
+const ignore = (): void => undefined;
+
+export class Lane implements Caller {
+  /** After {@link Lane.abort}, nobody. */
+  #caller: Caller;
+  readonly #owner: LaneOwner;
+  // Rings, indexed by `place & #mask`.
+  #tags: number[] = new Array<number>(firstPlaces).fill(0);
+  #slots: number[] = new Array<number>(firstPlaces).fill(slotNone);
+  /** Answers that came before it was their turn. */
+  #answers: (Answer | undefined)[] = new Array<Answer | undefined>(firstPlaces).fill(undefined);
+  #mask = firstPlaces - 1;
+  /** The oldest place without a reply; equal to `#next` if there is none. */
+  #head = 0;
+  #next = 0;
+  #owesFlush = false;
+  /** Set only while a command over several shards is in progress. */
+  #crossings: Crossings | undefined;
+  /** Set from the first read in order on. */
+  #openReads: OpenReads | undefined;
+  /** Copies of the requests that a shard may answer with stored outcomes ({@link isFencedOnce}), by place. */
+  #fenced: Map<number, OnceCommand> | undefined;
+  /** Commands behind one that is sent alone, in their order. */
+  #waiting: { readonly place: number; readonly send: () => void }[] = [];
+  /** Those that are sent alone, by place. Undefined: it has been sent. */
+  readonly #alone = new Map<number, (() => void) | undefined>();
+
+  constructor(caller: Caller, owner: LaneOwner) {
+    this.#caller = caller;
+    this.#owner = owner;
+  }
+
+  get user(): string | undefined {
+    return this.#caller.user;
+  }
+
+  get owner(): LaneOwner {
+    return this.#owner;
+  }
+
+  /** The place that the next request gets. */
+  get nextPlace(): number {
+    return this.#next;
+  }
+
+  /**
+   * After an exception while a request was routed. It is unknown what was sent, and what waits for it, so every request
+   * without a reply fails as in doubt. Later requests of the caller get a new lane.
+   */
+  abort(cause: unknown): void {
+    // Later, because the caller may be submitting a request just now.
+    queueMicrotask(() => {
+      const caller = this.#caller;
+      const tags: number[] = [];
+      for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
+        tags.push(this.#tags[place & this.#mask] as number);
+      }
+      if (caller.routing === this) caller.routing = undefined;
+      const { user } = caller;
+      this.#caller = { user, deliverInteger: ignore, deliver: ignore, fail: ignore, ride: ignore, flush: ignore };
+      const error = new InternalError(cause, "unknown");
+      const answers = tags.map((_, step) => this.#answers[(this.#head + step) & this.#mask]);
+      for (const [step, tag] of tags.entries()) {
+        if (answers[step] === ride) caller.ride(tag);
+        else caller.fail(tag, error);
+      }
+      caller.flush();
+    });
+  }
+
+  /** Returns a place for the next request, which is also its tag at the shard. `slot`: what it touches. */
+  take(tag: number, slot: number): number {
+    const place = this.#next;
+    if (((place - this.#head) & placeMask) > this.#mask) this.#grow();
+    const at = place & this.#mask;
+    this.#tags[at] = tag;
+    this.#slots[at] = slot;
+    this.#next = (place + 1) & placeMask;
+    return place;
+  }
+
+  /** True if a request on `slot` may go to its shard at once. If not, call {@link Lane.park}. */
+  admits(slot: number): boolean {
+    if (this.#crossings === undefined || slot <= slotNone) return true;
+    return this.#alone.size === 0 && this.#crossings.admits(slot);
+  }
+
+  /** Sends the request at `place` to the only shard that it needs. */
+  send(door: OneShardDoor, place: number, request: DoorRequest<Lsn>): void {
+    const slot = this.#slots[place & this.#mask] as number;
+    if (request.type === "readInOrder") {
+      if (request.ifReserved === undefined)
+        (this.#openReads ??= new OpenReads()).add(place, this.user, door, slot, request.operation);
+    } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
+    if (request.type === "write" && isFencedOnce(request.command)) {
+      (this.#fenced ??= new Map()).set(place, new Copier().copy(request.command));
+    }
+    door.submit(this, place, request);
+  }
+
+  /** Keeps a write on `slot` from overtaking earlier reads. {@link Lane.send} does this itself. */
+  beforeWrite(slot: number): void {
+    this.#openReads?.beforeWrite(slot);
+  }
+
+  /** True if commands over several shards are in progress or waiting. */
+  get hasCrossings(): boolean {
+    return this.#crossings !== undefined;
+  }
+
+  /** Calls `submit` when it is the request's turn. */
+  park(slot: number, submit: () => void): void {
+    this.#openCrossings().park(slot, submit);
+  }
+
+  /**
+   * Begins a command over several shards when all earlier commands on its slots have their answers. Later ones wait for
+   * it. Commands that commute do not wait for each other.
+   */
+  cross(slots: readonly number[], begin: () => void, commutes = false): void {
+    this.#openCrossings().cross(slots, begin, commutes);
+  }
+
+  /** See {@link Crossings.crossLater}. */
+  crossLater(): (slots: readonly number[], begin: () => void) => void {
+    return this.#openCrossings().crossLater();
+  }
+
+  /** The command over these slots has its answer. */
+  crossed(slots: readonly number[]): void {
+    const crossings = this.#crossings;
+    if (crossings === undefined) return;
+    try {
+      crossings.crossed(slots);
+      this.#closeCrossings();
+    } catch (error) {
+      this.abort(error);
+    }
+  }
+
+  // Commands that a split has sent back
+
+  /**
+   * Sends the command at `place`, or a part of it, when no earlier one is sent alone. For commands that were sent back,
+   * and for those that had to wait for their turn.
+   */
+  sendInTurn(place: number, send: () => void): void {
+    const next = this.#waiting[0];
+    if (!this.#isBehindAlone(place) && (next === undefined || this.#isBefore(place, next.place))) return send();
+    const last = this.#waiting.at(-1);
+    if (last === undefined || !this.#isBefore(place, last.place)) return void this.#waiting.push({ place, send });
+    // A part may come back after later commands.
+    const later = this.#waiting.findIndex((other) => this.#isBefore(place, other.place));
+    this.#waiting.splice(later, 0, { place, send });
+  }
+
+  /**
+   * The command at `place` was for one shard and is for several now, or does not name all its keys. It is sent when all
+   * earlier ones have their answers, and later ones wait until it has its own: they may be on the same keys.
+   */
+  sendAlone(place: number, send: () => void): void {
+    this.#openCrossings();
+    this.#alone.set(place, send);
+    this.#beginAlone();
+  }
+
+  #beginAlone(): void {
+    const send = this.#alone.get(this.#head);
+    if (send === undefined) return;
+    this.#alone.set(this.#head, undefined);
+    send();
+  }
+
+  #sendWaiting(): void {
+    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+      if (this.#isBehindAlone(next.place)) return;
+      this.#waiting.shift();
+      next.send();
+    }
+  }
+
+  #isBehindAlone(place: number): boolean {
+    for (const alone of this.#alone.keys()) if (this.#isBefore(alone, place)) return true;
+    return false;
+  }
+
+  #isBefore(left: number, right: number): boolean {
+    return ((left - this.#head) & placeMask) < ((right - this.#head) & placeMask);
+  }
+
+  deliverInteger(place: number, value: Int64): void {
+    if (place !== this.#head || this.#crossings !== undefined) return this.#answer(place, value);
+    const tag = this.#passHead();
+    this.#caller.deliverInteger(tag, value);
+    // Without crossings, no request waits to be sent.
+    this.#handOn();
+  }
+
+  deliver(place: number, outcome: OutcomeValue): void {
+    const fenced = this.#fenced?.get(place);
+    this.#fenced?.delete(place);
+    if (fenced !== undefined && hasStoredOutcomes(outcome)) return this.#owner.coordinate(this, place, fenced);
+    this.#answer(place, this.#openReads?.end(place) ?? outcome);
+  }
+
+  fail(place: number, error: QuipuError): void {
+    this.#openReads?.end(place);
+    this.#fenced?.delete(place);
+    this.#answer(place, error);
+  }
+
+  ride(place: number): void {
+    this.#answer(place, ride);
+  }
+
+  flush(): void {
+    if (!this.#owesFlush) return;
+    if (this.#head === this.#next) this.flushNow();
+    else this.#owner.flushLater(this);
+  }
+
+  flushNow(): void {
+    if (!this.#owesFlush) return;
+    this.#owesFlush = false;
+    this.#caller.flush();
+  }
+
+  /** An answer lets waiting requests go to their shards. An exception there must not reach the replica that answers. */
+  #answer(place: number, answer: Answer): void {
+    try {
+      this.#takeAnswer(place, answer);
+    } catch (error) {
+      this.abort(error);
+    }
+  }
+
+  #takeAnswer(place: number, answer: Answer): void {
+    const at = place & this.#mask;
+    this.#answers[at] = answer;
+    // Before the reply is delivered: the caller may then submit a command that needs new crossings, which count what is
+    // in progress.
+    if (this.#crossings !== undefined) this.#leave(this.#slots[at] as number);
+    if (this.#alone.size > 0 && this.#alone.delete(place)) {
+      this.#sendWaiting();
+      this.#closeCrossings();
+    }
+    if (place === this.#head) this.#handOn();
+  }
+
+  /** Delivers replies up to the first request without an answer. The caller may submit more requests meanwhile. */
+  #handOn(): void {
+    for (;;) {
+      const at = this.#head & this.#mask;
+      const answer = this.#answers[at];
+      if (answer === undefined) return this.#beginAlone();
+      this.#answers[at] = undefined;
+      const tag = this.#passHead();
+      if (typeof answer === "number" || typeof answer === "bigint") this.#caller.deliverInteger(tag, answer);
+      else if (answer === ride) this.#caller.ride(tag);
+      else if (answer instanceof QuipuError) this.#caller.fail(tag, answer);
+      else this.#caller.deliver(tag, answer);
+    }
+  }
+
+  /** Returns the caller's tag of the request whose reply comes next. */
+  #passHead(): number {
+    const at = this.#head & this.#mask;
+    this.#head = (this.#head + 1) & placeMask;
+    this.#owesFlush = true;
+    this.#owner.deliveringSlot = this.#slots[at] as number;
+    return this.#tags[at] as number;
+  }
+
+  #grow(): void {
+    const size = this.#mask + 1;
+    const rotate = <T>(ring: readonly T[], empty: T): T[] => {
+      const grown = new Array<T>(size * 2).fill(empty);
+      for (let step = 0; step < size; step++) {
+        const place = this.#head + step;
+        grown[place & (size * 2 - 1)] = ring[place & (size - 1)] as T;
+      }
+      return grown;
+    };
+    this.#tags = rotate(this.#tags, 0);
+    this.#slots = rotate(this.#slots, slotNone);
+    this.#answers = rotate(this.#answers, undefined);
+    this.#mask = size * 2 - 1;
+  }
+
+  // Order of commands on the same keys
+
+  #openCrossings(): Crossings {
+    if (this.#crossings !== undefined) return this.#crossings;
+    const crossings = new Crossings();
+    for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
+      const at = place & this.#mask;
+      if (this.#answers[at] === undefined) crossings.foundUnderWay(this.#slots[at] as number);
+    }
+    this.#crossings = crossings;
+    return crossings;
+  }
+
+  #leave(slot: number): void {
+    const crossings = this.#crossings as Crossings;
+    crossings.left(slot);
+    this.#closeCrossings();
+  }
+
+  #closeCrossings(): void {
+    if (this.#alone.size === 0 && this.#crossings?.isOver === true) this.#crossings = undefined;
+  }
+}

@@ -1,0 +1,32 @@
+/** What the requests of a door ask for. */
+import type { Lsn } from "@quipu/core";
+import type { Command, OnceCommand, Operation, TransactionCommand } from "@quipu/state";
+import type { DoorRequest } from "../requests/caller.ts";
+import type { Request } from "./reach.ts";
+
+export type TransactionalCommand = Operation | TransactionCommand | OnceCommand;
+
+/** Those that consist of numbers and views become commands, with the same views. */
+export function commandOf(request: Exclude<DoorRequest<Lsn>, { readonly type: "ride" }>): Request {
+  if (request.type === "write") return request.command as Exclude<Command, { readonly type: "split" }> as Request;
+  if (request.type === "add") {
+    const { database, bytes, start, end, delta } = request;
+    return { type: "add", database, key: bytes.subarray(start, end), delta };
+  }
+  if (request.type === "onceAdd") {
+    const { id, retentionMs, bornAtMs, add } = request;
+    const name = id.bytes.subarray(id.start, id.end);
+    const command = commandOf(add) as Operation;
+    return { type: "once", id: name, retentionMs, bornAtMs, forgetsRefusals: true, command };
+  }
+  return request.operation;
+}
+
+/**
+ * True for a request with an idempotency key and a lock. It may repeat one that had a lock on another shard, because locks
+ * are not part of the fingerprint. A coordinator has stored the outcomes then, and only a coordinator can make the reply.
+ */
+export function isFencedOnce(command: Command): command is OnceCommand {
+  if (command.type !== "once" || command.command.type !== "transaction") return false;
+  return command.command.conditions.some(({ type }) => type === "locked");
+}

@@ -1,0 +1,606 @@
+/**
+ * The door of a cell with several shards. Clients use it like the replica of a single shard (decision 0019).
+ *
+ *   keys on one shard             → to this shard
+ *   keys on several shards        → a transaction over them (decision 0018)
+ *   a batch of an SDK session     → its share to each shard
+ *   DBSIZE, SCAN, FLUSHALL …      → to every shard, not atomic
+ *
+ * A caller gets its replies in the order of its requests (`lane.ts`), and its commands on one key run in that order (`order.ts`, `crossings.ts`).
+ */
+import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { keySlot, type ShardMap, SlotSet } from "@quipu/routing";
+import {
+  type Command,
+  type CounterMachine,
+  type DatabaseOperation,
+  isRead,
+  isStep,
+  type KeyName,
+  type OnceCommand,
+  operationsOf,
+  type OutcomeValue,
+  type ReadOperation,
+  type SessionCommand,
+} from "@quipu/state";
+import type { TakenBack } from "../replica/taken-back.ts";
+import {
+  type AddRequest,
+  type Caller,
+  type CounterDoor,
+  type DoorRequest,
+  type OnceAddRequest,
+  type OneShardDoor,
+  type ReadRequest,
+  type ShardPositions,
+  type ShardSummary,
+  summaryOf,
+} from "../requests/caller.ts";
+import { SentBack } from "../requests/sent-back.ts";
+import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
+import type { ShardSet } from "../requests/shard-set.ts";
+import type { RecordTimes } from "../requests/write-times.ts";
+import { Copier } from "../transactions/flat-transaction.ts";
+import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
+import type { TransactionRunner } from "../transactions/runner.ts";
+import { askingAgain, joinShares } from "./asking-again.ts";
+import { placedSlot, slotMany, slotNone, unordered } from "./crossings.ts";
+import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
+import { Lane, type LaneOwner } from "./lane.ts";
+import { commutes, holdsLookedAtMax, slotsWithHolds } from "./order.ts";
+import { ParkedCommands } from "./parked-commands.ts";
+import { isOnOneKey, isWhole, onlyShard, type Reach, reachOf, shardOfKey, slotOf, systemShard } from "./reach.ts";
+import { commandOf, type TransactionalCommand } from "./requests.ts";
+import type { RouterOptions, Submit, SubmitRead } from "./router-options.ts";
+import { resend, sendAgain, type Ways } from "./sending-again.ts";
+import { joinReads, readShares, sessionShares, type Share } from "./shares.ts";
+import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
+import { type Spread, spread } from "./whole-operations.ts";
+
+const severalKeysInBatch =
+  "in a cell with several shards, each operation of a batch names keys of one shard; use a transaction for others";
+
+const noSlots = SlotSet.of([]);
+
+export class Router implements CounterDoor, LaneOwner {
+  readonly #options: RouterOptions;
+  readonly #shards: ShardSet;
+  readonly #transactions: TransactionRunner;
+  readonly #clock: Pick<Clock, "endOfTurn">;
+  readonly #parked = new ParkedCommands();
+  deliveringSlot: number = slotNone;
+  #unflushed: Lane[] = [];
+  /** The doors of the shards in `#map`. */
+  #doors: readonly OneShardDoor[] = [];
+  #map: ShardMap | undefined;
+
+  constructor(options: RouterOptions) {
+    const { shards, transactions, clock } = options;
+    this.#options = options;
+    this.#shards = shards;
+    this.#transactions = transactions;
+    this.#clock = clock;
+  }
+
+  /**
+   * A door to the same shards that covers the keys of some only. Redis Cluster clients ask all masters and combine the
+   * replies.
+   */
+  askingOnly(asked: () => ReadonlySet<number>): Router {
+    return new Router({ ...this.#options, asked });
+  }
+
+  #laneOf(caller: Caller): Lane {
+    // Only the router writes this field.
+    return (caller.routing ??= new Lane(caller, this)) as Lane;
+  }
+
+  // CounterDoor
+
+  submit(caller: Caller, tag: number, request: DoorRequest): void {
+    const lane = this.#laneOf(caller);
+    const place = lane.nextPlace;
+    try {
+      this.#route(caller, tag, request);
+    } catch (error) {
+      if (lane.nextPlace !== place) return lane.abort(error);
+      // Nothing was sent, so the caller's other requests go on.
+      lane.fail(lane.take(tag, slotNone), new InternalError(error, "definite"));
+      lane.flush();
+    }
+  }
+
+  #route(caller: Caller, tag: number, request: DoorRequest): void {
+    switch (request.type) {
+      case "add":
+      case "onceAdd":
+        return this.#add(caller, tag, request);
+      case "write":
+        return this.#write(caller, tag, request.command);
+      case "ride":
+        return this.#ride(caller, tag);
+      case "read":
+        return this.#readAmongReads(caller, tag, request.operation, this.#read);
+      case "readInOrder":
+        return this.#readInOrder(caller, tag, request);
+      case "readAfter":
+        return this.#readAfter(caller, tag, request.position, request.operation);
+    }
+  }
+
+  #add(caller: Caller, tag: number, request: AddRequest | OnceAddRequest): void {
+    const { database, bytes, start, end } = request.type === "add" ? request : request.add;
+    const lane = this.#laneOf(caller);
+    const slot = keySlot(bytes, start, end);
+    const place = lane.take(tag, slot);
+    if (lane.admits(slot)) lane.send(this.#doorOf(database, slot), place, request);
+    else this.#park(lane, place, slot, commandOf(request));
+  }
+
+  #write(caller: Caller, tag: number, command: Command): void {
+    const lane = this.#laneOf(caller);
+    if (isOnOneKey(command)) {
+      const slot = keySlot(command.key);
+      const shard = shardOfKey(this.#presentMap(), command.database, slot);
+      return this.#writeTo(shard, lane, lane.take(tag, slot), slot, command);
+    }
+    if (isWhole(command)) {
+      this.#spreadInOrder(lane, lane.take(tag, slotMany), command);
+      return;
+    }
+    invariant(
+      !isStep(command) && command.type !== "split",
+      `the router was given a command for a shard: ${command.type}`,
+    );
+    const reach = reachOf(this.#presentMap(), command);
+    // A batch takes only holds whose counters are in the slot of their id.
+    if (command.type !== "session") {
+      if (reach.isWhole) return this.#alone(lane, lane.take(tag, slotNone), command);
+      const onHolds = operationsOf(command).filter(isHoldCommand);
+      if (onHolds.length > 0) return this.#writeOnHolds(lane, tag, command, reach, onHolds);
+    }
+    const only = onlyShard(reach);
+    if (only !== undefined) {
+      const slot = slotOf(reach);
+      if (slot === slotMany && lane.hasCrossings) return this.#crossWithin(lane, tag, command, reach.slots);
+      this.#writeTo(only, lane, lane.take(tag, slot), slot, command);
+    } else if (command.type === "session") {
+      this.#writeSession(lane, tag, command);
+    } else {
+      this.#cross(lane, lane.take(tag, slotNone), command, reach.slots);
+    }
+  }
+
+  /** A command that changes counters which it does not name: see `order.ts`. */
+  #writeOnHolds(lane: Lane, tag: number, command: TransactionalCommand, reach: Reach, names: readonly KeyName[]): void {
+    if (names.length > holdsLookedAtMax) return this.#alone(lane, lane.take(tag, slotNone), command);
+    const holds = names.flatMap((name) => {
+      const door = this.#doorOf(name.database, keySlot(name.key));
+      return lastingHold(door.machine?.read(askHold(name)), door.stampNowMs()) ?? [];
+    });
+    if (holds.length < names.length) return this.#askForHolds(lane, lane.take(tag, slotNone), command, reach, names);
+    const slots = slotsWithHolds(reach.slots, holds);
+    const slot = slotOf({ slots });
+    // A repetition must go the same way as the first request, whatever is known of the hold by then.
+    const needsCoordinator = command.type === "once" || holds.some(({ parts }) => parts.length > 0);
+    const only = needsCoordinator || (slot === slotMany && lane.hasCrossings) ? undefined : onlyShard(reach);
+    if (only === undefined) this.#cross(lane, lane.take(tag, slotNone), command, slots);
+    else this.#writeTo(only, lane, lane.take(tag, slot), slot, command);
+  }
+
+  /** This node does not know the holds. Later commands wait for the answers, but the questions of a pipeline travel together. */
+  #askForHolds(
+    lane: Lane,
+    place: number,
+    command: TransactionalCommand,
+    reach: Reach,
+    names: readonly KeyName[],
+  ): void {
+    const take = this.#parked.keep(command);
+    const cross = lane.crossLater();
+    const finish = (answers: readonly ShardAnswer[]): void => {
+      const holds = answers.flatMap(({ shard, outcome }) =>
+        outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#presentDoor(shard).stampNowMs()) ?? []),
+      );
+      if (holds.length === names.length) {
+        const slots = slotsWithHolds(reach.slots, holds);
+        const begin = (): void => this.#run(lane, place, take(), () => lane.crossed(slots));
+        return cross(slots, () => lane.sendInTurn(place, begin));
+      }
+      const copy = take();
+      // If a shard does not answer, the caller's commands on its holds should not find that out one after another.
+      const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
+      if (failure === undefined || failure instanceof SentBack) this.#alone(lane, place, copy);
+      else lane.fail(place, failure);
+      cross([], () => lane.crossed([]));
+    };
+    const requests = names.map(({ database, key }) => ({
+      shard: shardOfKey(this.#presentMap(), database, keySlot(key)),
+      request: askHold({ database, key: key.slice() }),
+    }));
+    new Gathering(requests, guarded(lane, finish), () => lane.flush()).ask(lane.user, (shard, from, request) =>
+      this.#read(shard, from, 0, request),
+    );
+  }
+
+  #ride(caller: Caller, tag: number): void {
+    const lane = this.#laneOf(caller);
+    lane.ride(lane.take(tag, slotNone));
+    lane.flush();
+  }
+
+  #readInOrder(caller: Caller, tag: number, request: ReadRequest): void {
+    const { operation, ifReserved } = request;
+    const lane = this.#laneOf(caller);
+    if (isWhole(operation)) return this.#spreadInOrder(lane, lane.take(tag, slotMany), operation);
+    const reach = reachOf(this.#presentMap(), operation);
+    const only = onlyShard(reach);
+    if (only === undefined) return this.#cross(lane, lane.take(tag, slotNone), operation, reach.slots);
+    const slot = slotOf(reach);
+    const place = lane.take(tag, slot);
+    if (lane.admits(slot)) return lane.send(this.#presentDoor(only), place, request);
+    this.#parked.park(lane, slot, operation, (copy) =>
+      lane.sendInTurn(place, () =>
+        resend(this.#ways, lane, place, { type: "readInOrder", operation: copy, ifReserved }),
+      ),
+    );
+  }
+
+  readonly #read: SubmitRead = (shard, caller, tag, operation) => {
+    this.#presentDoor(shard).submit(caller, tag, { type: "read", operation });
+  };
+
+  /** Each shard answers for itself: these read modes do not promise one moment for all keys. */
+  #readAfter(caller: Caller, tag: number, position: Lsn | ShardPositions, operation: ReadOperation): void {
+    // What the caller has seen is in a shard of which this node has not heard yet. It has by the time of the log's tail.
+    if (typeof position !== "number" && !this.#knowsAll(position)) {
+      return this.#readAmongReads(caller, tag, operation, this.#read);
+    }
+    const submit: SubmitRead = (shard, from, fromTag, of) => {
+      const after = typeof position === "number" ? position : (position.get(shard) ?? lsn(0));
+      this.#presentDoor(shard).submit(from, fromTag, { type: "readAfter", position: after, operation: of });
+    };
+    const shares = "keys" in operation ? readShares(this.#presentMap(), operation) : [];
+    if (shares.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
+    const lane = this.#laneOf(caller);
+    this.#gather(
+      lane,
+      lane.take(tag, slotNone),
+      shares,
+      (shard, from, request) => submit(shard, from, 0, request),
+      (answers) => joinAnswers(answers, false, (outcomes) => joinReads(shares, outcomes)),
+    );
+  }
+
+  #knowsAll(positions: ShardPositions): boolean {
+    this.#presentMap();
+    return [...positions.keys()].every((shard) => this.#doors[shard] !== undefined);
+  }
+
+  /** Only a single log can have a tail that is known without asking. */
+  readableNow(): undefined {
+    return undefined;
+  }
+
+  get machine(): undefined {
+    return undefined;
+  }
+
+  get machines(): readonly CounterMachine[] {
+    const { shards } = this.#presentMap();
+    return shards.flatMap((shard) => this.#doors[shard]?.machine ?? []);
+  }
+
+  get summaries(): readonly ShardSummary[] {
+    return this.#presentMap().shards.map((shard) => summaryOf(this.#doors[shard] as OneShardDoor));
+  }
+
+  searchElsewhere(search: ShardSearch): Promise<readonly SearchResult[]> {
+    const { shards } = this.#presentMap();
+    return Promise.all(shards.flatMap((shard) => this.#doors[shard]?.search?.(search) ?? []));
+  }
+
+  /** Exact for a caller with one request in progress; 0 for a request that several shards executed. */
+  get deliveringLsn(): Lsn {
+    const slot = placedSlot(this.deliveringSlot);
+    return slot === undefined ? lsn(0) : this.#doorOf(0, slot).deliveringLsn;
+  }
+
+  get deliveringShard(): number {
+    const slot = placedSlot(this.deliveringSlot);
+    return slot === undefined ? systemShard : this.#presentMap().shardOf(slot);
+  }
+
+  get deliveringTimes(): RecordTimes | undefined {
+    const slot = placedSlot(this.deliveringSlot);
+    return slot === undefined ? undefined : this.#doorOf(0, slot).deliveringTimes;
+  }
+
+  /** A shard that is overloaded refuses its own commands; the others continue. */
+  get overloaded(): boolean {
+    return this.#parked.areTooMany;
+  }
+
+  /** The earliest time of all shards, so that a time computed from it is not far ahead for any of them. */
+  stampNowMs(): number {
+    this.#presentMap();
+    return this.#doors.reduce((earliest, door) => Math.min(earliest, door.stampNowMs()), Infinity);
+  }
+
+  // LaneOwner
+
+  flushLater(lane: Lane): void {
+    if (this.#unflushed.push(lane) > 1) return;
+    this.#clock.endOfTurn(() => {
+      const lanes = this.#unflushed;
+      this.#unflushed = [];
+      for (const each of lanes) each.flushNow();
+    });
+  }
+
+  coordinate(lane: Lane, place: number, command: OnceCommand): void {
+    this.#run(lane, place, command, () => undefined);
+  }
+
+  /** What was on its way to a shard that was split. The map is the new one by now; `slots`: those of the old one. */
+  sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void {
+    sendAgain(this.#ways, takenBack, slots);
+  }
+
+  /** For parts of the command at `place`, if their shards are split meanwhile. */
+  #askAgain(lane: Lane, place: number): AskAgain {
+    const options = {
+      map: () => this.#presentMap(),
+      submit: (shard: number, from: Caller, request: DoorRequest<Lsn>) =>
+        this.#presentDoor(shard).submit(from, 0, request),
+      transactions: this.#transactions,
+      user: lane.user,
+    };
+    return askingAgain(options, (ask) => lane.sendInTurn(place, ask));
+  }
+
+  readonly #ways: Ways = {
+    map: () => this.#presentMap(),
+    laneOf: (caller) => this.#laneOf(caller),
+    owner: this,
+    submit: (caller, tag, request) => this.submit(caller, tag, request),
+    toShard: (shard, lane, place, request) => lane.send(this.#presentDoor(shard), place, request),
+    toEveryShard: (lane, place, operation) => this.#spread(lane, place, operation, this.#inOrder),
+    asShares: (lane, place, command) => {
+      const shares = sessionShares(this.#presentMap(), command);
+      if (shares === undefined) this.#refuse(lane, place, severalKeysInBatch);
+      else this.#writeShares(lane, place, shares);
+    },
+    asTransaction: (lane, place, command) => this.#runAlone(lane, place, command),
+  };
+
+  // Shards and their doors
+
+  #presentMap(): ShardMap {
+    const { map } = this.#shards;
+    if (map === this.#map) return map;
+    const doors: OneShardDoor[] = [];
+    for (const shard of map.shards) doors[shard] = this.#shards.door(shard);
+    this.#doors = doors;
+    this.#map = map;
+    return map;
+  }
+
+  #doorOf(database: number, slot: number): OneShardDoor {
+    return this.#presentDoor(shardOfKey(this.#presentMap(), database, slot));
+  }
+
+  /** A command may have waited since its shard was chosen, and the replica may have moved meanwhile. */
+  #presentDoor(shard: number): OneShardDoor {
+    this.#presentMap();
+    return this.#doors[shard] as OneShardDoor;
+  }
+
+  #writeTo(shard: number, lane: Lane, place: number, slot: number, command: Command): void {
+    if (lane.admits(slot)) lane.send(this.#presentDoor(shard), place, { type: "write", command });
+    else this.#park(lane, place, slot, command);
+  }
+
+  /** The shard of its keys may be split until it begins. */
+  #park(lane: Lane, place: number, slot: number, command: Command): void {
+    this.#parked.park(lane, slot, command, (copy) =>
+      lane.sendInTurn(place, () => resend(this.#ways, lane, place, { type: "write", command: copy })),
+    );
+  }
+
+  /** The caller has only reads in progress, so their order does not matter. */
+  #readAmongReads(caller: Caller, tag: number, operation: ReadOperation, submit: SubmitRead): void {
+    const lane = this.#laneOf(caller);
+    if (isWhole(operation)) {
+      const place = lane.take(tag, slotNone);
+      return this.#spread(lane, place, operation, (shard, from, of) => submit(shard, from, 0, of as ReadOperation));
+    }
+    const reach = reachOf(this.#presentMap(), operation);
+    const only = onlyShard(reach);
+    const place = lane.take(tag, only === undefined ? slotNone : unordered(slotOf(reach)));
+    if (only !== undefined) return submit(only, lane, place, operation);
+    this.#run(lane, place, operation, () => undefined);
+  }
+
+  // Commands over several shards
+
+  #cross(lane: Lane, place: number, command: TransactionalCommand, slots: readonly number[]): void {
+    let take = (): TransactionalCommand => command;
+    let hasBegun = false;
+    const begin = (): void => {
+      hasBegun = true;
+      this.#run(lane, place, take(), () => lane.crossed(slots));
+    };
+    lane.cross(slots, () => lane.sendInTurn(place, begin), commutes(command));
+    // The command may have views of a buffer that the caller uses again after this call.
+    if (!hasBegun) take = this.#parked.keep(command);
+  }
+
+  /** For a command that may be on any key. */
+  #alone(lane: Lane, place: number, command: TransactionalCommand): void {
+    const take = this.#parked.keep(command);
+    lane.sendAlone(place, () => this.#runAlone(lane, place, take()));
+  }
+
+  #runAlone(lane: Lane, place: number, command: TransactionalCommand): void {
+    const hasWhole = command.type === "transaction" && command.operations.some(isWhole);
+    const divided = hasWhole ? divideMulti(new Copier().copy(command)) : undefined;
+    // The coordinator refuses what cannot be divided.
+    if (divided === undefined) return this.#run(lane, place, command, () => undefined);
+    const ways: MultiWays = {
+      toEveryShard: (operations, answered) => {
+        const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(operation));
+        const finish = guarded(lane, (answers) => {
+          if (answers.some(({ outcome }) => outcome instanceof SentBack)) ways.toEveryShard(operations, answered);
+          else answered(joinAnswers(answers, !operations.every(isRead), combine));
+        });
+        new Gathering(requests, finish, () => undefined, this.#askAgain(lane, place)).ask(lane.user, this.#submitShare);
+      },
+      asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, lane.user),
+    };
+    runDivided(divided, ways, (outcome) => {
+      if (outcome instanceof QuipuError) lane.fail(place, outcome);
+      else lane.deliver(place, outcome);
+      lane.flush();
+    });
+  }
+
+  #refuse(lane: Lane, place: number, why: string): void {
+    lane.fail(place, new QuipuError("INVALID_ARGUMENT", why));
+    lane.flush();
+  }
+
+  /**
+   * A command on several slots of one shard, while other commands cross. It waits in the lines of its slots only. As a
+   * command on any slot, it would wait until no crossing is in progress, and delay all later commands.
+   */
+  #crossWithin(lane: Lane, tag: number, command: Command, slots: readonly number[]): void {
+    const place = lane.take(tag, slotNone);
+    let take = (): Command => command;
+    let hasBegun = false;
+    const answered = (outcome: OutcomeValue | QuipuError): void => {
+      lane.crossed(slots);
+      if (outcome instanceof QuipuError) lane.fail(place, outcome);
+      else lane.deliver(place, outcome);
+      lane.flush();
+    };
+    const begin = (): void => {
+      hasBegun = true;
+      // The shard may be split by now.
+      this.#askAgain(lane, place)({ type: "write", command: take() }, noSlots, answered);
+    };
+    lane.cross(slots, () => lane.sendInTurn(place, begin));
+    if (!hasBegun) take = this.#parked.keep(command);
+  }
+
+  #run(lane: Lane, place: number, command: TransactionalCommand, onDone: () => void): void {
+    this.#transactions.run(
+      command,
+      (outcome) => {
+        onDone();
+        lane.deliver(place, outcome);
+        lane.flush();
+      },
+      (error) => {
+        onDone();
+        lane.fail(place, error);
+        lane.flush();
+      },
+      lane.user,
+    );
+  }
+
+  readonly #inOrder: Submit = (shard, caller, operation) => {
+    const door = this.#doors[shard] as OneShardDoor;
+    if (isRead(operation)) door.submit(caller, 0, { type: "readInOrder", operation });
+    else door.submit(caller, 0, { type: "write", command: operation });
+  };
+
+  #spreadInOrder(lane: Lane, place: number, operation: DatabaseOperation): void {
+    if (lane.admits(slotMany)) this.#spread(lane, place, operation, this.#inOrder);
+    else {
+      this.#parked.park(lane, slotMany, operation, (copy) =>
+        lane.sendInTurn(place, () => this.#spread(lane, place, copy, this.#inOrder)),
+      );
+    }
+  }
+
+  #spread(lane: Lane, place: number, operation: DatabaseOperation, submit: Submit): void {
+    const { requests, combine } = this.#spreadOf(operation);
+    const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError =>
+      joinAnswers(answers, !isRead(operation), combine);
+    this.#gather(lane, place, requests, submit, join, () => this.#spread(lane, place, operation, submit));
+  }
+
+  #spreadOf(operation: DatabaseOperation): Spread {
+    const sizeOf = (shard: number): number => this.#sizeOf(shard, operation.database ?? 0);
+    return spread(this.#presentMap(), this.#asked(operation), operation, sizeOf);
+  }
+
+  /** Changes go to every shard. */
+  #asked(operation: DatabaseOperation): readonly number[] {
+    const { shards } = this.#presentMap();
+    const asked = isRead(operation) ? this.#options.asked?.() : undefined;
+    return asked === undefined || asked.size === 0 ? shards : shards.filter((shard) => asked.has(shard));
+  }
+
+  /** The size that this replica has applied: good enough to guess how many shards a SCAN needs. */
+  #sizeOf(shard: number, database: number): number {
+    const door = this.#doors[shard] as OneShardDoor;
+    const size = door.machine?.read({ type: "databaseSize", database });
+    if (size?.type === "integer") return Number(size.value);
+    return summaryOf(door).databases.find((each) => each.database === database)?.keys ?? 0;
+  }
+
+  #writeSession(lane: Lane, tag: number, command: SessionCommand): void {
+    const shares = sessionShares(this.#presentMap(), command);
+    if (shares === undefined) return this.#refuse(lane, lane.take(tag, slotNone), severalKeysInBatch);
+    const place = lane.take(tag, slotMany);
+    if (lane.admits(slotMany)) this.#writeShares(lane, place, shares);
+    else {
+      this.#parked.park(lane, slotMany, command, (copy) =>
+        lane.sendInTurn(place, () => this.#ways.asShares(lane, place, copy)),
+      );
+    }
+  }
+
+  readonly #submitShare = (shard: number, from: Caller, command: Command): void =>
+    this.#presentDoor(shard).submit(from, 0, { type: "write", command });
+
+  #writeShares(lane: Lane, place: number, shares: readonly Share<SessionCommand>[]): void {
+    lane.beforeWrite(slotMany);
+    this.#gather(lane, place, shares, this.#submitShare, (answers) => joinShares(shares, answers));
+  }
+
+  /** Sends each request to its shard, and makes one reply of the answers. */
+  #gather<Request>(
+    lane: Lane,
+    place: number,
+    requests: readonly { readonly shard: number; readonly request: Request }[],
+    submit: (shard: number, from: Caller, request: Request) => void,
+    join: (answers: readonly ShardAnswer[]) => OutcomeValue | QuipuError,
+    again?: () => void,
+  ): void {
+    const finish = guarded(lane, (answers) => {
+      // One of the shards was split.
+      if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
+      const joined = join(answers);
+      if (joined instanceof QuipuError) lane.fail(place, joined);
+      else lane.deliver(place, joined);
+    });
+    new Gathering(requests, finish, () => lane.flush(), this.#askAgain(lane, place)).ask(lane.user, submit);
+  }
+}
+
+type Finish = (answers: readonly ShardAnswer[]) => void;
+
+/** An exception must not reach the replica that gives the last answer. */
+function guarded(lane: Lane, finish: Finish): Finish {
+  return (answers) => {
+    try {
+      finish(answers);
+    } catch (error) {
+      lane.abort(error);
+    }
+  };
+}

@@ -1,0 +1,132 @@
+/**
+ * Publishes state snapshots in a repository as the log grows. Several nodes may do this. Each node checks the existing
+ * snapshots, waits while another node is publishing, and only then creates its own.
+ */
+import { type Clock, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { Recurring } from "../common/recurring.ts";
+import type { SnapshotRepository } from "./repository.ts";
+import type { OfferedSnapshot } from "./source.ts";
+
+export interface PublisherSettings {
+  /**
+   * Publish a new snapshot after this many bytes of records. If half of the last snapshot is larger, that size counts
+   * instead.
+   */
+  readonly logBytesMin: number;
+  /**
+   * The same limit as a number of records, because many small records take long to read. It grows with the snapshot in the
+   * same way.
+   */
+  readonly logRecordsMin: number;
+  /** Interval between two checks; the real pause is at least half of it. */
+  readonly lookMs: number;
+}
+
+const mebibyte = 1024 * 1024;
+
+export const defaultPublisherSettings: PublisherSettings = {
+  // A new node reads this much log in a second or two. ZooKeeper holds all of it in memory, twice.
+  logBytesMin: 8 * mebibyte,
+  logRecordsMin: 20_000,
+  lookMs: 2_000,
+};
+
+export interface PublisherOptions {
+  readonly repository: SnapshotRepository;
+  readonly clock: Pick<Clock, "setTimer">;
+  readonly random: Random;
+  /**
+   * Position of this node's state, and the total size of the records that it has applied. Undefined if it has no state at the
+   * moment.
+   */
+  readonly applied: () => { readonly position: Lsn; readonly recordBytes: number } | undefined;
+  /** Creates a snapshot; undefined if that is not possible at the moment. Never rejects. */
+  readonly make: () => Promise<OfferedSnapshot | undefined>;
+  /** Called when a snapshot at `position` is published, by any node. Only the log after it is still needed. */
+  readonly onPublished: (position: Lsn) => Promise<void>;
+  /** Called when publishing fails temporarily. */
+  readonly onFailure?: (error: QuipuError) => void;
+  /** Called for a broken invariant. */
+  readonly onFatal: (error: unknown) => void;
+  readonly settings?: Partial<PublisherSettings>;
+}
+
+export class SnapshotPublisher {
+  readonly #options: PublisherOptions;
+  readonly #settings: PublisherSettings;
+  /** Position of the newest published snapshot that this node knows; never decreases. */
+  #publishedUpTo: Lsn = lsn(0);
+  /** Total size of the applied records when this node found that snapshot. */
+  #recordBytesThen = 0;
+  /** Size of the last snapshot that this node created. */
+  #snapshotBytes = 0;
+  #published = 0;
+  readonly #looks: Recurring;
+
+  constructor(options: PublisherOptions) {
+    this.#options = options;
+    this.#settings = { ...defaultPublisherSettings, ...options.settings };
+    const { clock, random } = options;
+    this.#looks = new Recurring({ clock, random, everyMs: this.#settings.lookMs, run: () => this.#look() });
+  }
+
+  get publishedUpTo(): Lsn {
+    return this.#publishedUpTo;
+  }
+
+  /** Number of snapshots published by this node. */
+  get published(): number {
+    return this.#published;
+  }
+
+  close(): Promise<void> {
+    return this.#looks.close();
+  }
+
+  async #look(): Promise<void> {
+    try {
+      const stored = await this.#options.repository.survey();
+      await this.#seen(stored.findLast(({ isPublished }) => isPublished)?.position ?? lsn(0));
+      if (this.#looks.isClosed || !this.#isDue) return;
+      if (stored.some((each) => this.#options.repository.isGrowing(each))) return;
+      await this.#publish();
+    } catch (error) {
+      // The service is unreachable or full. The next check may succeed.
+      if (error instanceof QuipuError) this.#options.onFailure?.(error);
+      else this.#options.onFatal(error);
+    }
+  }
+
+  get #isDue(): boolean {
+    const applied = this.#options.applied();
+    if (applied === undefined || applied.position <= this.#publishedUpTo) return false;
+    const { logBytesMin, logRecordsMin } = this.#settings;
+    const bytes = applied.recordBytes - this.#recordBytesThen;
+    const records = applied.position - this.#publishedUpTo;
+    // Do not write a large state again after only little new log.
+    const factor = Math.max(1, this.#snapshotBytes / 2 / logBytesMin);
+    return bytes >= logBytesMin * factor || records >= logRecordsMin * factor;
+  }
+
+  async #publish(): Promise<void> {
+    const { repository, make } = this.#options;
+    const snapshot = await make();
+    if (snapshot === undefined) return;
+    this.#snapshotBytes = snapshot.bytes.totalBytes;
+    try {
+      if (this.#looks.isClosed || !(await repository.publish(snapshot))) return;
+    } finally {
+      await snapshot.bytes.close();
+    }
+    this.#published += 1;
+    await this.#seen(snapshot.bytes.position);
+    await repository.tidy();
+  }
+
+  async #seen(position: Lsn): Promise<void> {
+    if (position <= this.#publishedUpTo) return;
+    this.#publishedUpTo = position;
+    this.#recordBytesThen = this.#options.applied()?.recordBytes ?? 0;
+    await this.#options.onPublished(position);
+  }
+}

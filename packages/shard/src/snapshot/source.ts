@@ -1,0 +1,237 @@
+/**
+ * Sends state snapshots to members that need one. Each request gets one chunk, so the receiver sets the pace. A snapshot is
+ * created when a member asks and no existing one fits, and is deleted some time after its last use.
+ */
+import type { MemberId } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
+import type { SnapshotChunk, SnapshotRefused, SnapshotRequest } from "@quipu/protocol";
+import { isSameSnapshot, type SnapshotBytes } from "../checkpoint/snapshot-format.ts";
+import type { SnapshotLink, SnapshotSettings } from "./settings.ts";
+
+/** A snapshot with the log start that belongs to it. */
+export interface OfferedSnapshot {
+  readonly bytes: SnapshotBytes;
+  readonly logStart: Uint8Array;
+  /** Total size of the records applied before the snapshot; shows how much log was added since. */
+  readonly recordBytesBefore: number;
+}
+
+export interface SnapshotSourceOptions {
+  readonly shard: number;
+  readonly link: Pick<SnapshotLink, "send">;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  readonly settings: SnapshotSettings;
+  /** Creates a snapshot at this position or later; undefined if that is not possible at the moment. Never rejects. */
+  readonly make: (atLeast: number) => Promise<OfferedSnapshot | undefined>;
+  /** Returns whether the log still contains all records after this position. Otherwise, a snapshot at it is useless. */
+  readonly isUseful: (position: number) => boolean;
+  /** Called if a snapshot cannot be read any more. The member that asked turns to another one. */
+  readonly onUnreadable: (error: unknown) => void;
+}
+
+interface Transfer {
+  lastMs: number;
+  /** The snapshot that this member is receiving. */
+  snapshot: OfferedSnapshot | undefined;
+  /** A request that waits until a snapshot is created. */
+  waiting: SnapshotRequest | undefined;
+  /** Offsets of the chunks that are being read from the store. At most `windowChunks`. */
+  readonly reading: Set<number>;
+}
+
+export class SnapshotSource {
+  readonly #options: SnapshotSourceOptions;
+  /** Oldest first. */
+  #kept: OfferedSnapshot[] = [];
+  readonly #transfers: Map<MemberId, Transfer> = new Map();
+  #isMaking = false;
+  #cancelSweep: (() => void) | undefined;
+  #closed = false;
+  #made = 0;
+  #chunksSent = 0;
+
+  constructor(options: SnapshotSourceOptions) {
+    this.#options = options;
+  }
+
+  get statistics(): { readonly made: number; readonly chunksSent: number; readonly kept: number } {
+    return { made: this.#made, chunksSent: this.#chunksSent, kept: this.#kept.length };
+  }
+
+  /** Snapshots that a member is currently fetching. */
+  get served(): readonly OfferedSnapshot[] {
+    const snapshots = [...this.#transfers.values()].map(({ snapshot }) => snapshot);
+    return snapshots.filter((snapshot) => snapshot !== undefined);
+  }
+
+  onRequest(from: MemberId, request: SnapshotRequest): void {
+    if (request.shard !== this.#options.shard || this.#closed) return;
+    const transfer = this.#admit(from);
+    if (transfer === undefined) {
+      this.#refuse(from, request, "busy");
+      return;
+    }
+    const snapshot = this.#find(request, transfer);
+    if (snapshot !== undefined) void this.#sendChunk(from, request, transfer, snapshot);
+    else if (request.totalBytes > 0) this.#refuse(from, request, "unavailable");
+    else {
+      transfer.waiting = request;
+      this.#make(request.atLeast);
+    }
+  }
+
+  /** Deletes all snapshots, because the state that they were created from is wrong. */
+  forget(): void {
+    this.#drop(this.#kept);
+    this.#transfers.clear();
+  }
+
+  /** Deletes everything. Later requests get no answer, so the other members turn to another source. */
+  close(): void {
+    this.#closed = true;
+    this.forget();
+    this.#cancelSweep?.();
+  }
+
+  #drop(snapshots: readonly OfferedSnapshot[]): void {
+    this.#kept = this.#kept.filter((kept) => !snapshots.includes(kept));
+    for (const { bytes } of snapshots) bytes.close().catch((error: unknown) => this.#options.onUnreadable(error));
+  }
+
+  #admit(from: MemberId): Transfer | undefined {
+    const lastMs = this.#options.clock.monotonicMs();
+    const known = this.#transfers.get(from);
+    if (known !== undefined) {
+      known.lastMs = lastMs;
+      return known;
+    }
+    if (this.#transfers.size >= this.#options.settings.transfersMax) return undefined;
+    const transfer: Transfer = { lastMs, snapshot: undefined, waiting: undefined, reading: new Set() };
+    this.#transfers.set(from, transfer);
+    this.#sweepLater();
+    return transfer;
+  }
+
+  /** Returns the snapshot that the request continues, or for a new transfer the newest useful one. */
+  #find(request: SnapshotRequest, transfer: Transfer): OfferedSnapshot | undefined {
+    if (request.totalBytes === 0) {
+      return this.#kept.findLast(
+        ({ bytes }) => bytes.position >= request.atLeast && this.#options.isUseful(bytes.position),
+      );
+    }
+    const wanted = { ...request, position: request.position as SnapshotBytes["position"] };
+    const candidates = transfer.snapshot === undefined ? this.#kept : [transfer.snapshot, ...this.#kept];
+    return candidates.find(({ bytes }) => isSameSnapshot(bytes, wanted));
+  }
+
+  /** Never rejects. */
+  async #sendChunk(
+    from: MemberId,
+    request: SnapshotRequest,
+    transfer: Transfer,
+    snapshot: OfferedSnapshot,
+  ): Promise<void> {
+    const { bytes, logStart } = snapshot;
+    if (request.offset >= bytes.totalBytes) return; // Quipu's own fetcher never requests this.
+    transfer.snapshot = snapshot;
+    transfer.waiting = undefined;
+    const { reading } = transfer;
+    const { chunkBytes, windowChunks } = this.#options.settings;
+    // The member repeats requests that got no answer.
+    if (reading.has(request.offset) || reading.size >= windowChunks) return;
+    reading.add(request.offset);
+    let data: Uint8Array;
+    try {
+      data = await bytes.read(request.offset, chunkBytes);
+    } catch (error) {
+      this.#lose(snapshot, error);
+      if (!this.#closed) this.#refuse(from, request, "unavailable");
+      return;
+    } finally {
+      reading.delete(request.offset);
+    }
+    if (this.#transfers.get(from)?.snapshot !== snapshot) return;
+    this.#chunksSent += 1;
+    const chunk: SnapshotChunk = {
+      type: "snapshotChunk",
+      shard: request.shard,
+      transfer: request.transfer,
+      position: bytes.position,
+      totalBytes: bytes.totalBytes,
+      checksum: bytes.checksum,
+      logStart,
+      offset: request.offset,
+      data,
+    };
+    this.#options.link.send(from, chunk);
+  }
+
+  /** The store was opened again, or is damaged. A snapshot that was deleted in the meantime is no failure. */
+  #lose(snapshot: OfferedSnapshot, error: unknown): void {
+    if (!this.#kept.includes(snapshot)) return;
+    this.#drop([snapshot]);
+    for (const transfer of this.#transfers.values()) {
+      if (transfer.snapshot === snapshot) transfer.snapshot = undefined;
+    }
+    this.#options.onUnreadable(error);
+  }
+
+  #refuse(from: MemberId, request: SnapshotRequest, reason: SnapshotRefused["reason"]): void {
+    const { shard, transfer } = request;
+    this.#options.link.send(from, { type: "snapshotRefused", shard, transfer, reason });
+  }
+
+  #make(atLeast: number): void {
+    if (this.#isMaking) return;
+    this.#isMaking = true;
+    void this.#options.make(atLeast).then((snapshot) => {
+      this.#isMaking = false;
+      if (this.#closed) {
+        if (snapshot !== undefined) this.#drop([snapshot]);
+        return;
+      }
+      if (snapshot !== undefined) this.#made += 1;
+      const isKept = snapshot !== undefined && this.#keep(snapshot);
+      for (const [from, transfer] of this.#transfers) {
+        const request = transfer.waiting;
+        if (request === undefined) continue;
+        transfer.waiting = undefined;
+        if (snapshot === undefined || snapshot.bytes.position < request.atLeast) {
+          this.#refuse(from, request, "unavailable");
+        } else if (isKept) void this.#sendChunk(from, request, transfer, snapshot);
+        else this.#refuse(from, request, "busy");
+      }
+    });
+  }
+
+  /** Keeps a snapshot, and deletes unused ones if there are too many. Returns false if all existing ones are in use. */
+  #keep(snapshot: OfferedSnapshot): boolean {
+    const inUse = new Set([...this.#transfers.values()].map((transfer) => transfer.snapshot));
+    while (this.#kept.length >= this.#options.settings.snapshotsMax) {
+      const victim = this.#kept.find((kept) => !inUse.has(kept));
+      this.#drop([victim ?? snapshot]);
+      if (victim === undefined) return false;
+    }
+    this.#kept.push(snapshot);
+    // Start the timer here too: if the member that asked is gone and no other comes, nothing else would delete the snapshot.
+    this.#sweepLater();
+    return true;
+  }
+
+  #sweepLater(): void {
+    this.#cancelSweep ??= this.#options.clock.setTimer(this.#options.settings.idleMs / 2, () => {
+      this.#cancelSweep = undefined;
+      this.#sweep();
+    });
+  }
+
+  #sweep(): void {
+    const { clock, settings } = this.#options;
+    const idleSinceMs = clock.monotonicMs() - settings.idleMs;
+    for (const [from, transfer] of this.#transfers) {
+      if (transfer.lastMs <= idleSinceMs) this.#transfers.delete(from);
+    }
+    if (this.#transfers.size > 0) this.#sweepLater();
+    else this.#drop(this.#kept);
+  }
+}

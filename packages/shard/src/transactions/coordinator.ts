@@ -1,0 +1,236 @@
+/**
+ * Runs commands whose keys are on several shards (decision 0018), and answers as one state machine would.
+ *
+ *   MSET a 1 b 2                   a is on shard 1 (the anchor: it has the lowest slot), b on shard 2
+ *
+ *   flat-transaction.ts            SET a 1 · SET b 2                 operations on one key each
+ *   branches.ts                    branch of 1: SET a 1              branch of 2: SET b 2
+ *
+ *   two-phase.ts         time      log of shard 1                    log of shard 2
+ *                          │                                         prepare   reserves b, votes yes
+ *                          │       decide    sets a, commits
+ *                          ▼                                         finish    sets b
+ *   reply-plan.ts        reply     OK · OK  →  OK
+ *   tidying.ts             ▼       complete                          forget
+ *
+ * `request.ts` makes attempts until one succeeds or is refused. The coordinator stores nothing that is needed later: the logs of the
+ * shards have all of it, so if the coordinator dies, other nodes complete its transactions (`recovery.ts`).
+ */
+import { type Clock, InternalError, NumberMap, QuipuError, type Random } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import {
+  type CommitProtocol,
+  fingerprintOf,
+  firstKeyOf,
+  scopeOf,
+  type OnceCommand,
+  type Operation,
+  type OutcomeValue,
+  type TransactionCommand,
+  type TransactionOnce,
+} from "@quipu/state";
+import type { WriterIdentity } from "../replica/replica-options.ts";
+import type { ShardSet } from "../requests/shard-set.ts";
+import { carryOn } from "./carry-on.ts";
+import { HoldParts } from "./hold-parts.ts";
+import { isImpossible, replyToImpossible, unknownReply } from "./impossible.ts";
+import { type CoordinatorLimits, defaultCoordinatorLimits } from "./limits.ts";
+import { findInProgress, listInProgress, type ListedTransaction } from "./listing.ts";
+import { Recovery } from "./recovery.ts";
+import { Request } from "./request.ts";
+import type { TransactionRunner } from "./runner.ts";
+import { Steps } from "./steps.ts";
+import { Tidying } from "./tidying.ts";
+
+export interface CoordinatorOptions {
+  readonly shards: ShardSet;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The node and its present incarnation, which are part of transaction ids. */
+  readonly identity: WriterIdentity;
+  /** For transactions that do not choose one. */
+  readonly protocol: CommitProtocol;
+  /** The position of this node among those that look after the abandoned transactions of a shard: 0 for its leader. */
+  readonly rankOf?: (shard: number) => number;
+  readonly limits?: Partial<CoordinatorLimits>;
+}
+
+export class Coordinator implements TransactionRunner {
+  readonly #options: CoordinatorOptions;
+  readonly #limits: CoordinatorLimits;
+  readonly #steps: Steps;
+  readonly #tidying: Tidying;
+  readonly #recovery: Recovery;
+  readonly #holdParts: HoldParts;
+  /** By number. They all have the same time, so the lowest number ends first. */
+  readonly #requests = new NumberMap<Request>();
+  #lastRequest = 0;
+  /** No request has a lower number. */
+  #oldestRequest = 1;
+  #bytes = 0;
+  #lastNumber = 0;
+  #cancelWatch: (() => void) | undefined;
+  #closedBecause: QuipuError | undefined;
+
+  constructor(options: CoordinatorOptions) {
+    this.#options = options;
+    this.#limits = { ...defaultCoordinatorLimits, ...options.limits };
+    this.#steps = new Steps(options.shards, options.clock, this.#limits.repeatMs);
+    this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
+    const { clock, random, rankOf = () => 0 } = options;
+    this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf });
+    this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf });
+  }
+
+  run(
+    command: Operation | TransactionCommand | OnceCommand,
+    answer: (outcome: OutcomeValue) => void,
+    fail: (error: QuipuError) => void,
+    user?: string,
+  ): void {
+    try {
+      this.#begin(command, answer, fail, user);
+    } catch (error) {
+      if (!(error instanceof QuipuError)) queueMicrotask(() => fail(new InternalError(error, "definite")));
+      else if (command.type === "once" && isImpossible(error)) {
+        this.#refuse(command, error, answer, fail).catch((bug: unknown) => fail(new InternalError(bug, "unknown")));
+      } else queueMicrotask(() => fail(error));
+    }
+  }
+
+  async #refuse(
+    command: OnceCommand,
+    refusal: QuipuError,
+    answer: (outcome: OutcomeValue) => void,
+    fail: (error: QuipuError) => void,
+  ): Promise<void> {
+    const { clock, identity } = this.#options;
+    const once = onceOf(command);
+    const transaction = { anchorSlot: keySlot(once.first.key), ...identity, number: ++this.#lastNumber };
+    const untilMs = clock.monotonicMs() + this.#limits.requestMs;
+    const known = await replyToImpossible(this.#steps, once, transaction, refusal, untilMs);
+    if (known instanceof QuipuError) fail(known);
+    // The command cannot be divided, so only a single shard can have done it, and that has stored the reply itself.
+    else if (known.type === "replied") answer(known.reply);
+    else fail(unknownReply(refusal));
+  }
+
+  #begin(
+    command: Operation | TransactionCommand | OnceCommand,
+    answer: (outcome: OutcomeValue) => void,
+    fail: (error: QuipuError) => void,
+    user: string | undefined,
+  ): void {
+    if (this.#closedBecause !== undefined) throw this.#closedBecause;
+    if (this.#requests.size >= this.#limits.inFlightMax || this.#bytes >= this.#limits.inFlightBytesMax) {
+      throw new QuipuError(
+        "OVERLOADED",
+        "too many transactions over several shards are in progress; nothing was changed",
+      );
+    }
+    const { clock, random, protocol, identity } = this.#options;
+    const inner = command.type === "once" ? command.command : command;
+    const request = new Request({
+      steps: this.#steps,
+      tidying: this.#tidying,
+      clock,
+      random,
+      limits: this.#limits,
+      protocol: (inner.type === "transaction" ? inner.protocol : undefined) ?? protocol,
+      once: command.type === "once" ? onceOf(command) : null,
+      command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
+      user,
+      nextId: (anchorSlot) => ({ anchorSlot, ...identity, number: ++this.#lastNumber }),
+      answer,
+      fail,
+    });
+    const place = ++this.#lastRequest;
+    this.#requests.set(place, request);
+    this.#bytes += request.bytes;
+    this.#watch();
+    void request.run().finally(() => {
+      this.#requests.delete(place);
+      this.#bytes -= request.bytes;
+    });
+  }
+
+  #oldest(): Request | undefined {
+    for (; this.#oldestRequest <= this.#lastRequest; this.#oldestRequest++) {
+      const request = this.#requests.get(this.#oldestRequest);
+      if (request !== undefined) return request;
+    }
+    return undefined;
+  }
+
+  /** Waits for the end of the oldest request only, because all have the same time. */
+  #watch(): void {
+    const oldest = this.#cancelWatch === undefined ? this.#oldest() : undefined;
+    if (oldest === undefined) return;
+    const { clock } = this.#options;
+    this.#cancelWatch = clock.setTimer(Math.max(0, oldest.untilMs - clock.monotonicMs()), () => {
+      this.#cancelWatch = undefined;
+      const nowMs = clock.monotonicMs();
+      for (let late = this.#oldest(); late !== undefined && late.untilMs <= nowMs; late = this.#oldest()) {
+        late.giveUp();
+        this.#requests.delete(this.#oldestRequest);
+      }
+      this.#watch();
+    });
+  }
+
+  /** Number of transactions that wait for their answer or their last steps. */
+  get inFlight(): number {
+    return this.#requests.size;
+  }
+
+  /** Answers all callers with what is known. Other nodes complete the transactions after their deadlines. */
+  close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
+    if (this.#closedBecause !== undefined) return;
+    this.#closedBecause = reason;
+    this.#cancelWatch?.();
+    for (const request of this.#requests.values()) request.giveUp();
+    this.#tidying.flush();
+    this.#steps.close();
+    void this.#recovery.close();
+    void this.#holdParts.close();
+  }
+
+  /** The transactions that the replicas of this node know, of all coordinators. */
+  list(countMax: number): readonly ListedTransaction[] {
+    return listInProgress(this.#steps, countMax);
+  }
+
+  /**
+   * Ends a transaction without waiting for its deadline: commits it everywhere if it is decided, otherwise aborts it.
+   * Rejects with NOT_FOUND if this node does not know it, and with NOQUORUM or OVERLOADED if the shards do not answer.
+   */
+  async resolve(id: string): Promise<void> {
+    const found = findInProgress(this.#steps, id);
+    if (found === undefined) throw new QuipuError("NOT_FOUND", `no transaction ${id} is in progress`);
+    const { clock, random } = this.#options;
+    const untilMs = clock.monotonicMs() + this.#limits.requestMs / 2;
+    const isPreparedHere = found.state === "prepared";
+    if (await carryOn(found, { steps: this.#steps, clock, random, untilMs, isPreparedHere })) return;
+    const code = this.#steps.isLeaderless(found.participants) ? "NOQUORUM" : "OVERLOADED";
+    throw new QuipuError(code, `shards of transaction ${id} do not answer; try again`);
+  }
+}
+
+/**
+ * One shard describes the counter after the command. Here that is the last operation of the transaction. A command that is described has only
+ * one counter, so it is on several shards only as a transaction with a lock.
+ */
+function withDescription(command: Operation | TransactionCommand): TransactionCommand {
+  const name = firstKeyOf(command);
+  if (command.type !== "transaction" || name === undefined) {
+    throw new QuipuError("INVALID_ARGUMENT", "only a transaction over several shards can describe its first counter");
+  }
+  return { ...command, operations: [...command.operations, { type: "describe", ...name }] };
+}
+
+function onceOf({ id, retentionMs, bornAtMs, forgetsRefusals, describes, command }: OnceCommand): TransactionOnce {
+  const terms = { ...(forgetsRefusals && { forgetsRefusals }), ...(describes && { describes }) };
+  const { database, key } = scopeOf(command) ?? { database: 0, key: new Uint8Array(0) };
+  const first = { database, key: key.slice() };
+  return { id: id.slice(), retentionMs, bornAtMs, ...terms, first, fingerprint: fingerprintOf(command) };
+}

@@ -1,0 +1,153 @@
+/**
+ * Completes transactions of coordinators that did not finish them in time. Every node with a replica of a shard does
+ * this for the shard, its leader first. Nothing is decided here (`carry-on.ts`), so several nodes may work on the same
+ * transaction.
+ */
+import type { Clock, Random } from "@quipu/core";
+import type { TransactionInProgress } from "@quipu/state";
+import { Recurring } from "../common/recurring.ts";
+import { carryOn, type CarryOnOptions } from "./carry-on.ts";
+import { transactionText } from "./listing.ts";
+import type { Steps } from "./steps.ts";
+
+/** With this and two rounds of the log, reservations end at most 2 s after their deadline. */
+const lookMs = 300;
+/**
+ * A coordinator that has just decided needs this time to finish. If another node is faster, the coordinator does not
+ * get the reply.
+ */
+const graceMs = 400;
+/** Each further node waits longer by this time. */
+const staggerMs = 400;
+/** Transactions that one node completes at a time. After a node has died, its transactions need several rounds. */
+const underWayMax = 512;
+/** How long the node repeats steps to a shard that does not answer. */
+const patienceMs = 2_000;
+/**
+ * Then it pauses before the next try, each time twice as long. Otherwise thousands of transactions of one shard without
+ * a majority would leave no room for others.
+ */
+const restMs = 250;
+const restMsMax = 8_000;
+
+/** A transaction that could not be completed yet. */
+interface Resting {
+  readonly untilMs: number;
+  readonly restedMs: number;
+}
+
+export interface RecoveryOptions {
+  readonly steps: Steps;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The position of this node among those that look after the shard: 0 for its leader. */
+  readonly rankOf: (shard: number) => number;
+}
+
+export class Recovery {
+  readonly #options: RecoveryOptions;
+  readonly #looks: Recurring;
+  /** By shard: `shard:transaction` of those that are being completed. */
+  readonly #underWay = new Map<number, Set<string>>();
+  /** By the same text. Deleted if the transaction is not tried again. */
+  readonly #resting = new Map<string, Resting>();
+
+  constructor(options: RecoveryOptions) {
+    this.#options = options;
+    const { clock, random } = options;
+    const run = async (): Promise<void> => this.look();
+    this.#looks = new Recurring({ clock, random, everyMs: lookMs, run });
+  }
+
+  close(): Promise<void> {
+    return this.#looks.close();
+  }
+
+  /** Starts to complete what is overdue in the log time of its shard. */
+  look(): void {
+    const { steps, clock } = this.#options;
+    const nowMs = clock.monotonicMs();
+    for (const [name, { untilMs }] of this.#resting) if (nowMs > untilMs + restMsMax) this.#resting.delete(name);
+    const { shards } = steps.map;
+    // Each shard has its share, so that no shard uses up all places.
+    const share = Math.max(1, Math.floor(underWayMax / shards.length));
+    for (const shard of shards) this.#lookAt(shard, share, nowMs);
+  }
+
+  #lookAt(shard: number, share: number, nowMs: number): void {
+    const { steps, rankOf } = this.#options;
+    const door = steps.doorOfShard(shard);
+    const { machine } = door;
+    // A node may have hundreds of shards without transactions. Shards without a replica here are looked after by other nodes.
+    if (machine?.hasTransactions !== true) return;
+    const overdueMs = door.stampNowMs() - graceMs - rankOf(shard) * staggerMs;
+    let left = share - (this.#underWay.get(shard)?.size ?? 0);
+    // First those that were not tried yet.
+    for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {
+      for (const entry of machine.transactions) {
+        if (left <= 0) return;
+        if (entry.deadlineMs > overdueMs) continue;
+        const name = `${shard}:${transactionText(entry.transaction)}`;
+        const resting = this.#resting.get(name);
+        if ((resting !== undefined) !== isRetry || nowMs < (resting?.untilMs ?? 0)) continue;
+        const underWay = this.#underWay.get(shard) ?? new Set();
+        if (underWay.has(name)) continue;
+        this.#underWay.set(shard, underWay.add(name));
+        left -= 1;
+        void this.#carryOn(shard, entry).finally(() => this.#tried(shard, name));
+      }
+    }
+  }
+
+  /** Notes a pause if the transaction is not complete. */
+  #tried(shard: number, name: string): void {
+    this.#underWay.get(shard)?.delete(name);
+    const restedMs = Math.min(restMsMax, 2 * (this.#resting.get(name)?.restedMs ?? restMs / 2));
+    this.#resting.set(name, { untilMs: this.#options.clock.monotonicMs() + restedMs, restedMs });
+  }
+
+  async #carryOn(shard: number, entry: TransactionInProgress): Promise<void> {
+    const { steps, clock, random } = this.#options;
+    const untilMs = clock.monotonicMs() + patienceMs;
+    const options: CarryOnOptions = { steps, clock, random, untilMs, isPreparedHere: entry.state === "prepared" };
+    const { transaction, protocol, slot: here } = entry;
+    const isAnchor = steps.shardOf(transaction.anchorSlot) === shard;
+    if (isAnchor && entry.state !== "prepared") await carryOn(entry, options);
+    else if (entry.state === "finished") await forgetIfComplete(entry, here, options);
+    else if (protocol === "three") await carryOn(entry, options);
+    else await finishHere(entry, here, options);
+  }
+}
+
+/** Ends the transaction on this shard only. Nodes look after the other shards in the same way. */
+async function finishHere(
+  entry: TransactionInProgress,
+  here: number,
+  { steps, untilMs }: CarryOnOptions,
+): Promise<void> {
+  const { transaction, deadlineMs } = entry;
+  const decision = await steps.insist(transaction.anchorSlot, { type: "resolve", transaction, deadlineMs }, untilMs);
+  const commit = decision.type === "committed";
+  // "unknown": if it were committed, it could not be forgotten before this shard has finished.
+  if (!commit && decision.type !== "aborted" && decision.type !== "unknown") return;
+  const decidedAtMs = commit ? decision.decidedAtMs : 0;
+  await steps.insist(here, { type: "finish", transaction, commit, decidedAtMs, deadlineMs }, untilMs);
+}
+
+/**
+ * The shard remembers outcomes until the anchor has the reply. If the anchor does not know the transaction any more, it
+ * has the reply.
+ */
+async function forgetIfComplete(
+  entry: TransactionInProgress,
+  here: number,
+  { steps, untilMs }: CarryOnOptions,
+): Promise<void> {
+  const { transaction, protocol, deadlineMs, decidedAtMs } = entry;
+  const question =
+    protocol === "two"
+      ? ({ type: "resolve", transaction, deadlineMs } as const)
+      : ({ type: "finish", transaction, commit: true, decidedAtMs, deadlineMs } as const);
+  const answer = await steps.insist(transaction.anchorSlot, question, untilMs);
+  if (answer.type === "unknown") await steps.send(here, { type: "forget", transactions: [transaction] });
+}

@@ -1,0 +1,239 @@
+/** Sends the steps of transactions to their shards, and returns the answers. */
+import { type Clock, type Int64, InternalError, type QuipuError } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
+import {
+  decodeStepAnswer,
+  type Operation,
+  type OutcomeValue,
+  type StepAnswer,
+  type TransactionCommand,
+  type TransactionStep,
+} from "@quipu/state";
+import { type Caller, type OneShardDoor, summaryOf } from "../requests/caller.ts";
+import { SentBack } from "../requests/sent-back.ts";
+import type { ShardSet } from "../requests/shard-set.ts";
+
+export type StepResult =
+  | StepAnswer
+  /** The shard did not answer. `error.outcome` says whether it may still execute the step. */
+  | { readonly type: "lost"; readonly error: QuipuError };
+
+/** The step is too long for a record, so it would fail again. */
+export function isTooLong(result: StepResult): boolean {
+  return result.type === "lost" && result.error.code === "VALUE_TOO_LARGE";
+}
+
+/** The shard was split, and the step was surely not done. */
+export function isSentBack(result: StepResult): boolean {
+  return result.type === "lost" && result.error instanceof SentBack;
+}
+
+/** Takes the answer to one step. Outcomes never change, so the answer may be kept. */
+class StepCaller implements Caller {
+  readonly user: string | undefined;
+  readonly #answered: (outcome: OutcomeValue) => void;
+  readonly #failed: (error: QuipuError) => void;
+
+  constructor(answered: (outcome: OutcomeValue) => void, failed: (error: QuipuError) => void, user?: string) {
+    this.user = user;
+    this.#answered = answered;
+    this.#failed = failed;
+  }
+
+  deliverInteger(_tag: number, value: Int64): void {
+    this.#answered({ type: "integer", value });
+  }
+
+  deliver(_tag: number, outcome: OutcomeValue): void {
+    this.#answered(outcome);
+  }
+
+  fail(_tag: number, error: QuipuError): void {
+    this.#failed(error);
+  }
+
+  ride(): void {}
+
+  flush(): void {}
+
+  /** Other shards may have its keys now, so the transaction is divided anew. */
+  sentBack(): void {
+    this.#failed(new SentBack());
+  }
+}
+
+/** Called by a replica in the middle of a record, so it does not throw. */
+function resultOf(outcome: OutcomeValue): StepResult {
+  try {
+    return decodeStepAnswer(outcome);
+  } catch (error) {
+    return { type: "lost", error: new InternalError(error, "unknown") };
+  }
+}
+
+/** Keys of the steps of large transactions that are sent together: some ten milliseconds of work. A smaller transaction never waits. */
+export const keysPerTurn = 2_048;
+/** A step that takes longer waits for something else, such as the network or another transaction. Then the next ones go. */
+const turnMsMax = 40;
+
+export class Steps {
+  readonly #shards: ShardSet;
+  readonly #clock: Clock;
+  readonly #repeatMs: number;
+  /** Steps of large transactions, in the order of arrival. Each calls `end` when it has its answer. */
+  readonly #waiting: { readonly keys: number; readonly start: (end: () => void) => void }[] = [];
+  #isTakingTurns = false;
+  #isClosed = false;
+  /** Number of steps sent, for documentation and statistics. */
+  sent = 0;
+
+  constructor(shards: ShardSet, clock: Clock, repeatMs: number) {
+    this.#shards = shards;
+    this.#clock = clock;
+    this.#repeatMs = repeatMs;
+  }
+
+  /** Stops repeating steps. */
+  close(): void {
+    this.#isClosed = true;
+  }
+
+  get map(): ShardMap {
+    return this.#shards.map;
+  }
+
+  shardOf(slot: number): number {
+    return this.#shards.map.shardOf(slot);
+  }
+
+  doorOf(slot: number): OneShardDoor {
+    return this.doorOfShard(this.shardOf(slot));
+  }
+
+  doorOfShard(shard: number): OneShardDoor {
+    return this.#shards.door(shard);
+  }
+
+  /** True if one of these shards has no leader, so that it does not answer. */
+  isLeaderless(slots: readonly number[]): boolean {
+    return slots.some((slot) => this.#shards.isLeaderless?.(this.shardOf(slot)) === true);
+  }
+
+  send(slot: number, step: TransactionStep, user?: string): Promise<StepResult> {
+    this.sent += 1;
+    return new Promise((resolve) => {
+      const caller = new StepCaller(
+        (outcome) => resolve(resultOf(outcome)),
+        (error) => resolve({ type: "lost", error }),
+        user,
+      );
+      this.doorOf(slot).submit(caller, 0, { type: "write", command: step });
+    });
+  }
+
+  /**
+   * Sends a step with the work of a branch. If its slots are on several shards by now, no single one can do the work: it comes
+   * back as if the shard had been split on the way.
+   */
+  sendWork(slots: readonly number[], step: TransactionStep, user: string | undefined): Promise<StepResult> {
+    const [slot] = slots;
+    const isWhole = slot !== undefined && slots.every((other) => this.shardOf(other) === this.shardOf(slot));
+    return isWhole ? this.send(slot, step, user) : Promise.resolve({ type: "lost", error: new SentBack() });
+  }
+
+  /**
+   * Calls `send` for a step of a large transaction, with about so many keys, after those that wait already. Between them, the
+   * commands of other clients get into the logs. Otherwise they would wait for all shards and phases together (decision 0063).
+   */
+  async inTurn<Result>(keys: number, send: () => Promise<Result>): Promise<Result> {
+    const end = await new Promise<() => void>((start) => {
+      this.#waiting.push({ keys, start });
+      if (!this.#isTakingTurns) void this.#takeTurns();
+    });
+    return await send().finally(end);
+  }
+
+  async #takeTurns(): Promise<void> {
+    this.#isTakingTurns = true;
+    while (this.#waiting.length > 0) {
+      // After long work, the first timer is due before the sockets are read.
+      await this.pause(1);
+      await this.pause(1);
+      let keys = 0;
+      const beyond = this.#waiting.findIndex((step, at) => (keys += step.keys) > keysPerTurn && at > 0);
+      const steps = this.#waiting.splice(0, beyond < 0 ? this.#waiting.length : beyond);
+      const answered = Promise.all(steps.map(({ start }) => new Promise<void>((end) => start(end))));
+      await Promise.race([answered, this.pause(turnMsMax)]);
+    }
+    this.#isTakingTurns = false;
+  }
+
+  /** Sends a command to one shard. Undefined: no answer. */
+  ask(slot: number, command: Operation | TransactionCommand): Promise<OutcomeValue | undefined> {
+    return new Promise((resolve) => {
+      this.doorOf(slot).submit(new StepCaller(resolve, () => resolve(undefined)), 0, { type: "write", command });
+    });
+  }
+
+  /** The slots in groups, one for each shard that has some of them. */
+  byShard(slots: readonly number[]): readonly (readonly [first: number, ...others: number[]])[] {
+    const groups = new Map<number, [number, ...number[]]>();
+    for (const slot of slots) {
+      const group = groups.get(this.shardOf(slot));
+      if (group === undefined) groups.set(this.shardOf(slot), [slot]);
+      else group.push(slot);
+    }
+    return [...groups.values()];
+  }
+
+  /** Sends a step until the shard answers or `untilMs` (monotonic) is reached. The step must be repeatable. */
+  async insist(slot: number, step: TransactionStep, untilMs: number): Promise<StepResult> {
+    for (;;) {
+      const result = await this.#repeat(slot, step, untilMs);
+      if (!isSentBack(result)) return result;
+      await this.pause(0);
+    }
+  }
+
+  /**
+   * The same for every shard that has some of the slots. If one is split meanwhile, both halves get the step: each has a
+   * part of the branch.
+   */
+  async insistAll(slots: readonly number[], step: TransactionStep, untilMs: number): Promise<readonly StepResult[]> {
+    const results = this.byShard(slots).map(async (own): Promise<readonly StepResult[]> => {
+      const result = await this.#repeat(own[0], step, untilMs);
+      if (!isSentBack(result)) return [result];
+      await this.pause(0);
+      return await this.insistAll(own, step, untilMs);
+    });
+    return (await Promise.all(results)).flat();
+  }
+
+  /** Ends also if the shard was split. */
+  async #repeat(slot: number, step: TransactionStep, untilMs: number): Promise<StepResult> {
+    for (;;) {
+      const result = await this.send(slot, step);
+      if (isSentBack(result)) return result;
+      if ((result.type !== "lost" && result.type !== "failed") || isTooLong(result)) return result;
+      if (this.#isClosed || this.#clock.monotonicMs() + this.#repeatMs > untilMs) return result;
+      await this.pause(this.#repeatMs);
+    }
+  }
+
+  pause(ms: number): Promise<void> {
+    return new Promise((resolve) => void this.#clock.setTimer(ms, resolve));
+  }
+
+  /**
+   * The latest log time of these shards, as far as this node has applied their logs or heard of them. It covers all
+   * answers that the node has received.
+   */
+  logTimeMs(slots: readonly number[]): number {
+    return slots.reduce((latest, slot) => Math.max(latest, summaryOf(this.doorOf(slot)).logTimeMs), 0);
+  }
+
+  /** About the log time of the next records of these shards. */
+  stampNowMs(slots: readonly number[]): number {
+    return slots.reduce((latest, slot) => Math.max(latest, this.doorOf(slot).stampNowMs()), 0);
+  }
+}

@@ -1,0 +1,243 @@
+import {
+  DiskError,
+  InvariantViolation,
+  type KeyValueBatch,
+  type KeyValueStore,
+  type KeyValueView,
+  type Lsn,
+  QuipuError,
+} from "@quipu/core";
+import { CounterMachine, RecordBuilder } from "@quipu/state";
+import { expect, test } from "vitest";
+import { Checkpointer, loadMachine } from "../src/mod.ts";
+import { ManualClock } from "../src/testing/manual-clock.ts";
+import { ScriptedLog } from "./scripted-log.ts";
+
+const diskFull = (): QuipuError => new QuipuError("DISK_FULL", "no space");
+
+/** Like LevelDB: after a failed batch, it accepts no more until it is reopened. */
+class BrittleStore implements KeyValueStore {
+  readonly entriesByKey = new Map<string, Uint8Array>();
+  /** The errors of the next batch and of the next reopening. */
+  failure: Error | undefined;
+  reopened = 0;
+  #broken = false;
+
+  get(key: Uint8Array): Promise<Uint8Array | undefined> {
+    return Promise.resolve(this.entriesByKey.get(String(key)));
+  }
+
+  batch(): KeyValueBatch {
+    if (this.#broken) throw new InvariantViolation("a batch after a failed one");
+    const changes: [string, Uint8Array | undefined][] = [];
+    return {
+      put: (key, value) => void changes.push([String(key), value.slice()]),
+      delete: (key) => void changes.push([String(key), undefined]),
+      write: async () => {
+        await Promise.resolve();
+        this.#broken = this.failure !== undefined;
+        if (this.failure !== undefined) throw this.failure;
+        for (const [key, value] of changes) {
+          if (value === undefined) this.entriesByKey.delete(key);
+          else this.entriesByKey.set(key, value);
+        }
+      },
+      abandon: () => Promise.resolve(),
+    };
+  }
+
+  async *entries(from: Uint8Array, to: Uint8Array): AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]> {
+    await Promise.resolve();
+    const all = [...this.entriesByKey].map(([key, value]) => [Uint8Array.from(key.split(","), Number), value] as const);
+    yield all.filter(([key]) => Buffer.compare(key, from) >= 0 && Buffer.compare(key, to) < 0);
+  }
+
+  view(): KeyValueView {
+    return { entries: (from, to) => this.entries(from, to), close: () => Promise.resolve() };
+  }
+
+  async reopen(): Promise<void> {
+    await Promise.resolve();
+    if (this.failure !== undefined) throw this.failure;
+    this.reopened += 1;
+    this.#broken = false;
+  }
+
+  close(): Promise<void> {
+    return Promise.resolve();
+  }
+}
+
+class TrimmedLog extends ScriptedLog {
+  readonly trims: number[] = [];
+  failure: Error | undefined;
+  /** Trims wait for an answer that never arrives. */
+  isSilent = false;
+
+  override trim(upTo?: Lsn): Promise<void> {
+    if (this.isSilent) return new Promise(() => undefined);
+    if (this.failure !== undefined) return Promise.reject(this.failure);
+    this.trims.push(upTo as number);
+    return Promise.resolve();
+  }
+}
+
+class World {
+  readonly store = new BrittleStore();
+  readonly log = new TrimmedLog();
+  readonly clock = new ManualClock();
+  readonly machine = new CounterMachine();
+  readonly fatal: unknown[] = [];
+  readonly givenUp: QuipuError[] = [];
+  /** What the log says of how it goes on; undefined: its next segment is not open yet. */
+  logStart: Uint8Array | undefined = Uint8Array.of(1);
+  readonly checkpointer = new Checkpointer({
+    store: this.store,
+    log: this.log,
+    clock: this.clock,
+    machine: this.machine,
+    logStart: { member: 1, at: () => this.logStart, stored: undefined },
+    onFatal: (error) => this.fatal.push(error),
+    onGivenUp: (error) => this.givenUp.push(error),
+  });
+  #number = 0;
+
+  write(key: string): void {
+    const builder = new RecordBuilder();
+    const bytes = new TextEncoder().encode(key);
+    builder.add(0, bytes, 0, bytes.length, 1);
+    const number = ++this.#number;
+    this.machine.apply(number as Lsn, builder.finish({ node: 1, incarnation: 1, number }, 0));
+  }
+
+  async interval(): Promise<void> {
+    this.clock.advance(6_000);
+    await this.clock.settle();
+  }
+
+  async stored(): Promise<string> {
+    const copy = new CounterMachine();
+    await loadMachine(this.store, copy, { endOfTurn: queueMicrotask });
+    return copy.stateHash();
+  }
+}
+
+test("a checkpoint on a full disk is abandoned and repeated later; the log is not trimmed until then", async () => {
+  const world = new World();
+  const { store, log, checkpointer, machine } = world;
+  checkpointer.start();
+  world.write("a");
+  store.failure = diskFull();
+  await world.interval();
+  expect(world.givenUp).toHaveLength(1);
+  expect(log.trims).toEqual([]);
+  expect(machine.dirtyCount).toBe(2); // The key, and the writer of its record.
+  world.write("b");
+  await world.interval();
+  expect(world.givenUp).toHaveLength(2);
+  store.failure = undefined;
+  await world.interval();
+  expect(store.reopened).toBe(1);
+  expect(log.trims).toEqual([2]);
+  expect(await world.stored()).toBe(machine.stateHash());
+  expect(world.fatal).toEqual([]);
+  await checkpointer.stop();
+});
+
+test.each([
+  ["NOQUORUM", "the service is away"],
+  ["INVALID_CONFIGURATION", "the service refuses the password"],
+  ["LOG_FULL", "the service has no space"],
+] as const)("a trim that ends with %s is repeated at the next checkpoint, and is not fatal", async (code, text) => {
+  const world = new World();
+  world.checkpointer.start();
+  world.write("a");
+  world.log.failure = new QuipuError(code, text);
+  await world.interval();
+  expect(world.fatal).toEqual([]);
+  world.log.failure = undefined;
+  await world.interval();
+  expect(world.log.trims).toEqual([1]);
+  await world.checkpointer.stop();
+});
+
+test("the last checkpoint does not wait for trims", async () => {
+  const world = new World();
+  const { checkpointer, log, machine } = world;
+  log.isSilent = true;
+  checkpointer.start();
+  world.write("a");
+  await world.interval();
+  world.write("b");
+  await checkpointer.lastCheckpoint();
+  expect(await world.stored()).toBe(machine.stateHash());
+  expect(log.trims).toEqual([]);
+  await checkpointer.retire();
+});
+
+test("a trim that fails on a full disk is repeated even without new writes", async () => {
+  const world = new World();
+  world.checkpointer.start();
+  world.write("a");
+  world.log.failure = diskFull();
+  await world.interval();
+  expect(world.givenUp).toHaveLength(1);
+  world.log.failure = undefined;
+  await world.interval();
+  expect(world.log.trims).toEqual([1]);
+  expect(world.checkpointer.statistics.checkpoints).toBe(1);
+});
+
+test("a stored state gets the start of the log when the log knows it, also if no record comes after it", async () => {
+  const world = new World();
+  const { checkpointer } = world;
+  world.write("a");
+  world.logStart = undefined;
+  expect((await checkpointer.viewState()).logStart).toBeUndefined();
+  world.logStart = Uint8Array.of(2);
+  expect(await checkpointer.viewState()).toMatchObject({ position: 1, logStart: Uint8Array.of(2) });
+});
+
+test("any other failure is fatal", async () => {
+  const world = new World();
+  world.checkpointer.start();
+  world.write("a");
+  world.store.failure = new DiskError("EIO", "store", "write");
+  await world.interval();
+  expect(world.fatal).toEqual([world.store.failure]);
+});
+
+test("simultaneous checkpoints run one after another; stop waits for them and ignores their errors", async () => {
+  const world = new World();
+  const { checkpointer, store } = world;
+  world.write("a");
+  await Promise.all([checkpointer.checkpoint(), checkpointer.checkpoint(), checkpointer.checkpoint()]);
+  expect(checkpointer.statistics.checkpoints).toBe(1);
+  world.write("b");
+  store.failure = diskFull();
+  const failing = expect(checkpointer.checkpoint()).rejects.toThrow("no space");
+  await checkpointer.stop();
+  await failing;
+});
+
+test("a state store that has lost the hash of its state, or has that of an earlier one, is refused", async () => {
+  const hashKey = Uint8Array.of(0xff, ...new TextEncoder().encode("hash"));
+  const world = new World();
+  const { store, checkpointer } = world;
+  checkpointer.start();
+  world.write("a");
+  await world.interval();
+  const earlier = (await store.get(hashKey)) as Uint8Array;
+  world.write("b");
+  await world.interval();
+  const replaceHash = (change: (batch: KeyValueBatch) => void): Promise<void> => {
+    const batch = store.batch();
+    change(batch);
+    return batch.write({ sync: true });
+  };
+  await replaceHash((batch) => batch.put(hashKey, earlier));
+  await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  await replaceHash((batch) => batch.delete(hashKey));
+  await expect(world.stored()).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  await checkpointer.stop();
+});

@@ -1,0 +1,224 @@
+/**
+ * Replicas of one shard on a common log in memory, and guests that reach them over a network that loses, repeats and reorders messages. The seed
+ * decides; time passes only when the test says so.
+ */
+import { memberId, type MemberId } from "@quipu/consensus";
+import { type Random, SeededRandom } from "@quipu/core";
+import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/protocol";
+import { CounterMachine } from "@quipu/state";
+import type { ReplicaLimits } from "../../src/common/limits.ts";
+import type { GuestMutation, HostMutation } from "../../src/common/mutation.ts";
+import { Guest } from "../../src/forwarding/guest.ts";
+import { Host } from "../../src/forwarding/host.ts";
+import { Replica, type SnapshotLink } from "../../src/mod.ts";
+import type { GuestLimits, HostLimits } from "../../src/replica/forwarding-limits.ts";
+import type { OneShardDoor } from "../../src/requests/caller.ts";
+import { ManualClock } from "../../src/testing/manual-clock.ts";
+import { CellLog, CommonLog } from "../cell-log.ts";
+
+export interface GuestWorldOptions {
+  readonly seed?: number;
+  readonly hosts?: number;
+  /** Of 100 messages. */
+  readonly lost?: number;
+  readonly repeated?: number;
+  /** Longest delay of a message: those that take longer are overtaken. */
+  readonly delayMsMax?: number;
+  readonly limits?: Partial<ReplicaLimits>;
+  readonly guestLimits?: Partial<GuestLimits>;
+  readonly hostLimits?: Partial<HostLimits>;
+  readonly hostMutation?: HostMutation;
+  readonly guestMutation?: GuestMutation;
+}
+
+/** A node with a replica. */
+export interface HostNode {
+  readonly member: MemberId;
+  readonly log: CellLog;
+  replica: Replica | undefined;
+  incarnation: number;
+}
+
+type Handler = (from: MemberId, message: PeerMessage) => void;
+
+const shard = 3;
+const firstGuest = 101;
+
+export class GuestWorld {
+  readonly clock = new ManualClock();
+  readonly random: Random;
+  readonly common = new CommonLog();
+  readonly hosts: HostNode[] = [];
+  readonly fatal: unknown[] = [];
+  /** Under which guests send. */
+  epoch = 1;
+  /** Of records that hosts have refused because of a split. */
+  readonly epochsRefused: number[] = [];
+  /** As the hosts tell it. */
+  leader: MemberId | undefined;
+  /** Of all messages. */
+  readonly sent: string[] = [];
+  /** Changes what is lost, by message. */
+  filter: (from: MemberId, to: MemberId, message: PeerMessage) => boolean = () => true;
+  readonly #options: GuestWorldOptions;
+  readonly #handlers = new Map<string, Handler>();
+  readonly #down = new Set<MemberId>();
+
+  private constructor(options: GuestWorldOptions) {
+    this.#options = options;
+    this.random = new SeededRandom(options.seed ?? 1);
+  }
+
+  static async open(options: GuestWorldOptions = {}): Promise<GuestWorld> {
+    const world = new GuestWorld(options);
+    for (let number = 1; number <= (options.hosts ?? 3); number++) {
+      const host = { member: memberId(number), log: new CellLog(world.common), replica: undefined, incarnation: 0 };
+      world.hosts.push(host);
+      world.#serve(host);
+      await world.start(host);
+    }
+    return world;
+  }
+
+  /** The node's host, over all lives of its replica. */
+  #serve(node: HostNode): void {
+    const { hostLimits, hostMutation } = this.#options;
+    const options = {
+      shard,
+      link: this.link(node.member),
+      clock: this.clock,
+      random: this.random,
+      log: {
+        append: (records: readonly Uint8Array[]) => node.log.append(records),
+        isLeaderless: () => !node.log.connected,
+      },
+      leaderOf: () => this.leader,
+      ...(hostLimits === undefined ? {} : { host: hostLimits }),
+      ...(hostMutation === undefined ? {} : { hostMutation }),
+    };
+    const host = new Host(options, doorOf(node), () => node.replica?.remembered);
+    this.#hosts.set(node.member, host);
+  }
+
+  readonly #hosts = new Map<MemberId, Host>();
+
+  /** A new process, which reads the whole log. */
+  async start(node: HostNode): Promise<void> {
+    const { hostMutation, hostLimits, limits } = this.#options;
+    node.log.connected = true;
+    const replica = new Replica({
+      log: node.log,
+      machine: new CounterMachine(),
+      clock: this.clock,
+      identity: { node: node.member, incarnation: ++node.incarnation },
+      isShared: true,
+      hostLimits,
+      hostMutation,
+      ...(limits === undefined ? {} : { limits }),
+      onFatal: (error) => this.fatal.push(error),
+    });
+    replica.remembered.listener = this.#hosts.get(node.member);
+    const started = replica.start();
+    await this.clock.settle();
+    await started;
+    node.replica = replica;
+    this.#down.delete(node.member);
+  }
+
+  /** The process ends: what it had in memory is gone. */
+  kill(node: HostNode): void {
+    this.#down.add(node.member);
+    const { replica } = node;
+    node.replica = undefined;
+    replica?.close();
+    this.#serveAnew(node);
+  }
+
+  #serveAnew(node: HostNode): void {
+    this.#handlers.delete(`hostRequest ${node.member}`);
+    this.#serve(node);
+  }
+
+  guest(number = 0, incarnation = 1): Guest {
+    const member = memberId(firstGuest + number);
+    const { limits, guestLimits, guestMutation } = this.#options;
+    return new Guest({
+      shard,
+      link: this.link(member),
+      clock: this.clock,
+      random: this.random,
+      identity: () => Promise.resolve({ node: member, incarnation }),
+      logClock: () => ({ nowMs: () => this.clock.wallMs(), clockMs: () => 0, isClockHeard: false }),
+      hosts: () => this.hosts.map((host) => host.member),
+      epoch: () => this.epoch,
+      onSentBack: (epoch) => this.epochsRefused.push(epoch),
+      onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
+      limits,
+      guestLimits,
+      mutation: guestMutation,
+    });
+  }
+
+  link(member: MemberId): SnapshotLink {
+    const peers = (): readonly MemberId[] =>
+      this.hosts.map((host) => host.member).filter((host) => host !== member && !this.#down.has(host));
+    return {
+      member,
+      peers,
+      near: peers,
+      send: (to, message) => this.#send(member, to, message),
+      handle: (type, handler) => void this.#handlers.set(`${type} ${member}`, handler as Handler),
+    };
+  }
+
+  #send(from: MemberId, to: MemberId, message: PeerMessage): void {
+    const { lost = 0, repeated = 0, delayMsMax = 0 } = this.#options;
+    this.sent.push(`${from} to ${to}: ${message.type}`);
+    if (this.#down.has(from) || !this.filter(from, to, message)) return;
+    const bytes = encodePeerFrame({ cell: 1, from, to, message });
+    const copies = this.random.chance(lost, 100) ? 0 : this.random.chance(repeated, 100) ? 2 : 1;
+    for (let copy = 0; copy < copies; copy++) {
+      const delayMs = delayMsMax === 0 ? 0 : this.random.uint32() % delayMsMax;
+      // A repeated message may come much later.
+      this.clock.setTimer(copy === 0 ? delayMs : delayMs * 20, () => this.#deliver(bytes));
+    }
+  }
+
+  #deliver(bytes: Uint8Array): void {
+    const frame = decodePeerFrame(bytes.slice());
+    if (frame === undefined) throw new Error("a frame does not decode");
+    if (this.#down.has(frame.to)) return;
+    this.#handlers.get(`${frame.message.type} ${frame.to}`)?.(frame.from, frame.message);
+  }
+
+  /** Lets time pass, in steps of a millisecond. */
+  async pass(ms: number, until: () => boolean = () => false): Promise<void> {
+    await this.clock.settle();
+    for (let passed = 0; passed < ms && !until(); passed++) {
+      this.clock.advance(1);
+      await this.clock.settle();
+    }
+  }
+}
+
+/** Of whichever replica the node runs. */
+function doorOf(node: HostNode): OneShardDoor & { readonly machine: CounterMachine } {
+  const present = (): Replica => {
+    if (node.replica === undefined) throw new Error(`node ${node.member} has no replica`);
+    return node.replica;
+  };
+  return {
+    get machine() {
+      return present().machine;
+    },
+    get deliveringLsn() {
+      return present().deliveringLsn;
+    },
+    get overloaded() {
+      return present().overloaded;
+    },
+    submit: (caller, tag, request) => present().submit(caller, tag, request),
+    readableNow: () => present().readableNow(),
+    stampNowMs: () => present().stampNowMs(),
+  };
+}

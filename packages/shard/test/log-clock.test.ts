@@ -1,0 +1,235 @@
+/** Log time if wall clocks are wrong for a moment, after a pause, or are set while the server runs. */
+import { describe, expect, test } from "vitest";
+import { LogClock } from "../src/mod.ts";
+import { ManualClock } from "../src/testing/manual-clock.ts";
+
+const secondMs = 1_000;
+const minuteMs = 60_000;
+const hourMs = 3_600_000;
+const dayMs = 24 * hourMs;
+
+class SleepyClock extends ManualClock {
+  sleptMs = 0;
+
+  asleepMs(): number {
+    return this.sleptMs;
+  }
+}
+
+/** Reads the time every second, like a server with clients. */
+function run(clock: ManualClock, logClock: LogClock, ms: number): void {
+  for (let leftMs = ms; leftMs > 0; leftMs -= secondMs) {
+    clock.advance(Math.min(secondMs, leftMs));
+    logClock.nowMs();
+  }
+}
+
+function running(): { readonly clock: SleepyClock; readonly logClock: LogClock; readonly aheadMs: () => number } {
+  const clock = new SleepyClock();
+  const logClock = new LogClock(clock, 0, minuteMs);
+  run(clock, logClock, 2 * minuteMs);
+  const originMs = clock.wallMs() - clock.monotonicMs();
+  return { clock, logClock, aheadMs: () => logClock.nowMs() - originMs - clock.monotonicMs() };
+}
+
+describe("while the server runs", () => {
+  test("a clock that is two days ahead for ten seconds moves log time by one second, temporarily", () => {
+    const { clock, logClock, aheadMs } = running();
+    clock.wallOffsetMs += 2 * dayMs;
+    run(clock, logClock, 10 * secondMs);
+    expect(aheadMs()).toBeLessThanOrEqual(secondMs);
+    expect(logClock.doubt).toMatchObject({ believedInMs: null });
+    expect(logClock.clockMs()).toBe(0);
+    clock.wallOffsetMs -= 2 * dayMs;
+    run(clock, logClock, 15 * secondMs);
+    expect(aheadMs()).toBe(0);
+    expect(logClock.doubt).toBeUndefined();
+  });
+
+  test("a clock jump that is noticed after hours without a request counts from then on", () => {
+    const { clock, aheadMs } = running();
+    clock.advance(10 * hourMs);
+    clock.wallOffsetMs += 2 * dayMs;
+    expect(aheadMs()).toBe(0);
+  });
+
+  test("a correct step of five minutes is followed within an hour", () => {
+    const { clock, logClock, aheadMs } = running();
+    clock.wallOffsetMs += 5 * minuteMs;
+    run(clock, logClock, 10 * minuteMs);
+    expect(aheadMs()).toBeLessThanOrEqual(minuteMs);
+    run(clock, logClock, 45 * minuteMs);
+    expect(aheadMs()).toBe(5 * minuteMs);
+  });
+
+  test("if a clock is set back, log time slows down but never decreases", () => {
+    const { clock, logClock, aheadMs } = running();
+    const beforeMs = logClock.nowMs();
+    clock.wallOffsetMs -= minuteMs;
+    expect(logClock.nowMs()).toBeGreaterThanOrEqual(beforeMs);
+    run(clock, logClock, 5 * minuteMs);
+    expect(aheadMs()).toBeCloseTo(-30 * secondMs, -3);
+    run(clock, logClock, 6 * minuteMs);
+    expect(aheadMs()).toBe(-minuteMs);
+  });
+
+  test("log time follows the hours for which the machine was suspended, but no further jump of its clock", () => {
+    const { clock, logClock, aheadMs } = running();
+    clock.sleptMs += 8 * hourMs;
+    clock.wallOffsetMs += 8 * hourMs + dayMs;
+    run(clock, logClock, secondMs);
+    expect(aheadMs()).toBeGreaterThanOrEqual(8 * hourMs);
+    expect(aheadMs()).toBeLessThan(8 * hourMs + secondMs);
+  });
+});
+
+describe("after a start", () => {
+  /** The log time is that of the previous night. */
+  function afterANight(probationMs = minuteMs): { readonly clock: ManualClock; readonly logClock: LogClock } {
+    const clock = new ManualClock();
+    return { clock, logClock: new LogClock(clock, clock.wallMs() - 8 * hourMs, probationMs) };
+  }
+
+  test("a clock that is hours ahead of the log is trusted after a minute, and new lifetimes use it at once", () => {
+    const { clock, logClock } = afterANight();
+    expect(logClock.nowMs()).toBe(clock.wallMs() - 8 * hourMs);
+    run(clock, logClock, 59 * secondMs);
+    expect(logClock.nowMs()).toBe(clock.wallMs() - 8 * hourMs);
+    expect(logClock.clockMs()).toBe(clock.wallMs());
+    expect(logClock.doubt).toEqual({ aheadMs: 8 * hourMs, believedInMs: secondMs });
+    run(clock, logClock, secondMs);
+    expect(logClock.nowMs()).toBe(clock.wallMs());
+    expect(logClock.clockMs()).toBe(0);
+    expect(logClock.doubt).toBeUndefined();
+  });
+
+  test("a clock that is corrected within the minute has no effect", () => {
+    const { clock, logClock } = afterANight();
+    run(clock, logClock, 30 * secondMs);
+    clock.wallOffsetMs -= 8 * hourMs;
+    run(clock, logClock, 2 * minuteMs);
+    expect(logClock.nowMs()).toBe(clock.wallMs());
+  });
+
+  test("each jump restarts the minute", () => {
+    const { clock, logClock } = afterANight();
+    run(clock, logClock, 50 * secondMs);
+    clock.wallOffsetMs += hourMs;
+    run(clock, logClock, 50 * secondMs);
+    expect(logClock.nowMs()).toBe(clock.wallMs() - 9 * hourMs);
+    run(clock, logClock, 11 * secondMs);
+    expect(logClock.nowMs()).toBe(clock.wallMs());
+  });
+
+  test("a clock that starts at the last shutdown or in 1970, and is then set by a time server, is trusted", () => {
+    for (const floorMs of [0, 1_700_000_000_000]) {
+      const clock = new ManualClock();
+      const rightMs = clock.wallOffsetMs + dayMs;
+      clock.wallOffsetMs = floorMs;
+      const logClock = new LogClock(clock, floorMs, minuteMs);
+      run(clock, logClock, 70 * secondMs * (floorMs === 0 ? 1 : 0) + 20 * secondMs);
+      clock.wallOffsetMs = rightMs;
+      run(clock, logClock, 62 * secondMs);
+      expect(logClock.nowMs()).toBe(clock.wallMs());
+    }
+  });
+
+  test("--trust-clock trusts the clock at once", () => {
+    const { clock, logClock } = afterANight(0);
+    expect(logClock.nowMs()).toBe(clock.wallMs());
+    expect(logClock.clockMs()).toBe(0);
+  });
+});
+
+describe("after all nodes of a cell were down", () => {
+  const floorMs = 1_700_000_000_000;
+
+  /** How far each node's clock is ahead of the log, and whether the first node trusts its clock. */
+  test.each([
+    ["the other clocks agree", [8, 8, 8], true],
+    ["its own clock is wrong", [56, 8, 8], false],
+    ["another clock is wrong", [8, 56, 8], true],
+    ["another clock was never set", [8, -9_000, 8], true],
+    ["its own clock was never set", [-9_000, 8, 8], false],
+    ["one of two nodes, whose clock was never set", [-9_000, 8], false],
+    ["one of two nodes, with the later clock", [56, 8], false],
+    ["one of two nodes, with the earlier clock", [8, 56], true],
+  ])("%s", (_, hours, isBelieved) => {
+    const clock = new ManualClock();
+    clock.wallOffsetMs = floorMs + (hours[0] as number) * hourMs;
+    const logClock = new LogClock(clock, floorMs, minuteMs);
+    for (const [node, ahead] of hours.entries()) {
+      if (node > 0) logClock.heard(node + 1, floorMs + ahead * hourMs + clock.monotonicMs());
+    }
+    logClock.observe(floorMs + 1);
+    run(clock, logClock, 61 * secondMs);
+    expect(logClock.nowMs() > floorMs + hourMs).toBe(isBelieved);
+    // New lifetimes count from the log time that is about to apply.
+    if (!isBelieved) expect(logClock.clockMs()).toBe(floorMs + 8 * hourMs + clock.monotonicMs());
+    expect(logClock.isClockHeard).toBe(!isBelieved);
+  });
+});
+
+describe("in a cell whose log has no records for two seconds", () => {
+  /** Nodes with correct clocks that have run for a while, and how far the log time of each is behind. */
+  function cellOf(count: number): {
+    readonly clock: ManualClock;
+    readonly write: (node: number, latencyMs: number) => void;
+    readonly writeTogether: (latencyMs: number) => void;
+    readonly behindMs: () => number;
+  } {
+    const clock = new ManualClock();
+    const nodes = Array.from({ length: count }, () => new LogClock(clock, 0, minuteMs));
+    const arrive = (writer: LogClock, stampMs: number, stampedMs: number): void => {
+      writer.observe(stampMs, stampedMs);
+      for (const node of nodes) node.observe(stampMs);
+    };
+    const write = (node: number, latencyMs: number): void => {
+      const writer = nodes[node] as LogClock;
+      const stampMs = writer.nowMs();
+      const stampedMs = clock.monotonicMs();
+      clock.advance(latencyMs);
+      arrive(writer, stampMs, stampedMs);
+    };
+    const writeTogether = (latencyMs: number): void => {
+      const records = nodes.map((writer) => {
+        clock.advance(1);
+        return [writer, writer.nowMs(), clock.monotonicMs()] as const;
+      });
+      clock.advance(latencyMs);
+      for (const record of records) arrive(...record);
+    };
+    for (let count = 0; count < 1_000; count++) write(count % nodes.length, 100);
+    return {
+      clock,
+      write,
+      writeTogether,
+      behindMs: () => clock.wallMs() - Math.max(...nodes.map((node) => node.nowMs())),
+    };
+  }
+
+  test("log time is correct again at once, and runs at the normal speed, if one node writes continuously", () => {
+    const { write, behindMs } = cellOf(2);
+    write(0, 2_000);
+    expect(behindMs()).toBeLessThan(10);
+    for (let count = 0; count < 12_000; count++) write(0, 5);
+    expect(behindMs()).toBeLessThan(10);
+  });
+
+  test("the same if all nodes had records in progress, whichever writes next", () => {
+    const { write, writeTogether, behindMs } = cellOf(3);
+    for (const node of [0, 1, 2, 0]) {
+      writeTogether(2_000);
+      for (let count = 0; count < 100; count++) write(node, 5);
+      expect(behindMs()).toBeLessThan(500);
+    }
+  });
+
+  test("if all clocks are set back by a minute, log time follows, even with one record in two seconds", () => {
+    const { clock, write, behindMs } = cellOf(2);
+    for (let count = 0; count < 50; count++) write(count % 2, secondMs);
+    clock.wallOffsetMs -= minuteMs;
+    for (let count = 0; count < 400; count++) write(count % 2, 2 * secondMs);
+    expect(Math.abs(behindMs())).toBeLessThan(secondMs);
+  });
+});

@@ -1,0 +1,108 @@
+/** The name of a caller's user reaches the log on every way: through the router, transactions, splits and guests. */
+import { lsn, SeededRandom } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
+import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/state";
+import { expect, test } from "vitest";
+import { Coordinator, type CounterDoor, Router } from "../src/mod.ts";
+import { RecordingCaller } from "../src/testing/recording-caller.ts";
+import { GuestWorld } from "./forwarding/guest-world.ts";
+import { memoryShards } from "./memory-shards.ts";
+import { text } from "./replica-world.ts";
+
+const add = (key: string, delta: number): Operation => ({ type: "add", database: 0, key: text(key), delta });
+
+function send(
+  door: Pick<CounterDoor, "submit">,
+  user: string | undefined,
+  commands: readonly Command[],
+): RecordingCaller {
+  const caller = Object.assign(new RecordingCaller(), { user });
+  for (const command of commands) door.submit(caller, 0, { type: "write", command });
+  return caller;
+}
+
+/** The value and the user of each change. `logs`: by shard; the key begins on `shard`. */
+function told(key: string, logs: readonly (readonly Uint8Array[])[], shard = 0): string[] {
+  const lines: string[] = [];
+  const history = new KeyHistory(new CounterMachine(), {
+    name: { database: 0, key: text(key) },
+    isWhole: true,
+    take: ({ after, cause }) => lines.push(`${String(after)} ${cause.user ?? "-"}`),
+  });
+  history.finishLoad();
+  const follow = (records: readonly Uint8Array[] = []): void => {
+    for (const record of records) {
+      history.apply(lsn(history.machine.appliedLsn + 1), record);
+      const child = history.followSplit();
+      if (child !== undefined) return follow(logs[child]);
+    }
+  };
+  follow(logs[shard]);
+  return lines;
+}
+
+const session = { type: "session", session: text("app"), expiresAtMs: 0, number: 1, lowestOpen: 1 } as const;
+
+// The keys `a` and `b` are in different halves of the slots.
+test.each([
+  ["two shards", "two"],
+  ["two shards", "three"],
+  ["a shard that is split on their way", "two"],
+] as const)("commands to %s have their user (%s phases)", async (where, protocol) => {
+  const isSplit = where !== "two shards";
+  const shards = await memoryShards(isSplit ? 1 : 2);
+  const { clock } = shards;
+  const identity = { node: 1, incarnation: 1 };
+  const transactions = new Coordinator({ shards, clock, random: new SeededRandom(1), identity, protocol });
+  const router = new Router({ shards, transactions, clock });
+  let sentAgain = 0;
+  shards.sendAgain = (takenBack, slots): void => {
+    sentAgain += takenBack.length;
+    router.sendAgain(takenBack, slots);
+  };
+  if (isSplit) shards.split(0, SlotSet.of([[8_192, 16_383]]));
+  const commandsOf = (user: string): readonly Command[] => {
+    const both = (delta: number): Operation[] => [add(`{a}${user}`, delta), add(`{b}${user}`, delta)];
+    return [
+      ...both(1),
+      { type: "transaction", watches: [], conditions: [], atomicity: "all", operations: both(10) },
+      // These wait in the router for the transaction.
+      ...both(-100),
+      { ...session, session: text(user), expiresAtMs: clock.wallMs() + 60_000, operations: both(1_000) },
+    ];
+  };
+  const users = ["ann", "bob"];
+  const callers = users.map((user) => send(router, user, commandsOf(user)));
+  const settle = async (isDone: () => boolean): Promise<void> => {
+    for (let turn = 0; turn < 2_000 && !isDone(); turn++) {
+      await clock.settle();
+      clock.advance(1);
+    }
+  };
+  await settle(() => callers.every(({ replies }) => replies.length === 6));
+  const flusher = send(router, "eve", [{ type: "flush", database: 0 }]);
+  await settle(() => flusher.replies.length === 1);
+  transactions.close();
+  expect([shards.fatal, sentAgain]).toEqual([[], isSplit ? 12 : 0]);
+  const logs = shards.logs.map(({ records }) => records);
+  for (const user of users) {
+    const lines = [...[1, 11, -89, 911].map((value) => `${value} ${user}`), "null eve"];
+    expect(told(`{a}${user}`, logs, isSplit ? 0 : 1)).toEqual(lines);
+    expect(told(`{b}${user}`, logs)).toEqual(lines);
+  }
+});
+
+test("commands through a node without a replica have their user", async () => {
+  const world = await GuestWorld.open();
+  const guest = world.guest();
+  const bytes = text("a");
+  const callers = ["ann", "bob", undefined].map((user) => {
+    const caller = Object.assign(new RecordingCaller(), { user });
+    guest.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: 1, delta: 1 });
+    return caller;
+  });
+  await world.pass(100, () => callers.every(({ replies }) => replies.length === 1));
+  const records = world.common.entries.filter((record) => record !== undefined);
+  expect(told("a", [records])).toEqual(["1 ann", "2 bob", "3 -"]);
+  expect(world.fatal).toEqual([]);
+});

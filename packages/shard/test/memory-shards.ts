@@ -1,0 +1,121 @@
+/** Several shards in memory: one replica each, on a log that the test can delay, all on one clock that the test controls. */
+import { ShardMap, type SlotSet } from "@quipu/routing";
+import { CounterMachine, type MachineOptions } from "@quipu/state";
+import { Replica, type ReplicaLimits, type ShardSet } from "../src/mod.ts";
+import type { SplitApplied, TakenBack } from "../src/replica/taken-back.ts";
+import { ManualClock } from "../src/testing/manual-clock.ts";
+import { RecordingCaller } from "../src/testing/recording-caller.ts";
+import { ScriptedLog } from "./scripted-log.ts";
+
+export interface MemoryShards extends ShardSet {
+  readonly clock: ManualClock;
+  /** By shard, like the next two. */
+  readonly replicas: readonly Replica[];
+  readonly machines: readonly CounterMachine[];
+  readonly logs: readonly ScriptedLog[];
+  /** Broken invariants; tests expect none. */
+  readonly fatal: readonly unknown[];
+  door(shard: number): Replica;
+  /** Appends a split of the shard to its log. */
+  split(shard: number, leaving: SlotSet): void;
+  /** The router: gets what was on its way when a shard was split. */
+  sendAgain: (takenBack: readonly TakenBack[], slots: SlotSet) => void;
+}
+
+export interface MemoryShardsOptions {
+  readonly limits?: Partial<ReplicaLimits>;
+  readonly machine?: MachineOptions;
+  /** True: other nodes may write to the logs too, as in a cell. This is the default. */
+  readonly isShared?: boolean;
+}
+
+/** Keeps what comes before there is a replica. */
+class WaitingDoor {
+  readonly #waiting: (() => void)[] = [];
+  #replica: Replica | undefined;
+
+  get machine(): CounterMachine | undefined {
+    return this.#replica?.machine;
+  }
+
+  readonly summary = { databases: [], logTimeMs: 0 };
+
+  stampNowMs(): number {
+    return this.#replica?.stampNowMs() ?? 0;
+  }
+
+  submit(...request: Parameters<Replica["submit"]>): void {
+    if (this.#replica !== undefined) this.#replica.submit(...request);
+    else this.#waiting.push(() => this.submit(...request));
+  }
+
+  open(replica: Replica): void {
+    this.#replica = replica;
+    for (const submit of this.#waiting) submit();
+  }
+}
+
+/** Starts `count` shards with equal numbers of slots. `clock.settle()` lets them work until nothing is left to do. */
+export async function memoryShards(count: number, options: MemoryShardsOptions = {}): Promise<MemoryShards> {
+  const clock = new ManualClock();
+  const fatal: unknown[] = [];
+  const logs = Array.from({ length: count }, () => new ScriptedLog());
+  const machines = logs.map(() => new CounterMachine(options.machine));
+  const doors: (Replica | WaitingDoor)[] = [];
+  let map = ShardMap.even(count);
+
+  const replicaOf = (shard: number): Replica =>
+    new Replica({
+      log: logs[shard] as ScriptedLog,
+      machine: machines[shard] as CounterMachine,
+      clock,
+      identity: { node: 1, incarnation: 1 },
+      isShared: options.isShared ?? true,
+      ...(options.limits === undefined ? {} : { limits: options.limits }),
+      onSplit: (applied) => divided(applied),
+      onFatal: (error) => fatal.push(error),
+    });
+  const replicas = logs.map((_, shard) => replicaOf(shard));
+  doors.push(...replicas);
+
+  const divided = ({ split: { child, base, leaving, staying }, takenBack, child: state }: SplitApplied): void => {
+    const door = new WaitingDoor();
+    doors[child] = door;
+    map = map.divide(child);
+    shards.sendAgain(takenBack, leaving.with(staying));
+    void state.then(async (machine) => {
+      machines[child] = machine as CounterMachine;
+      const log = new ScriptedLog(base);
+      logs[child] = log;
+      const replica = replicaOf(child);
+      replicas[child] = replica;
+      await replica.start();
+      log.automatic = logs[0]?.automatic ?? true;
+      door.open(replica);
+    });
+  };
+
+  const shards: MemoryShards = {
+    get map() {
+      return map;
+    },
+    clock,
+    replicas,
+    machines,
+    logs,
+    fatal,
+    door: (shard) => doors[shard] as Replica,
+    split(shard, leaving) {
+      const staying = map.slotsOf(shard).without(leaving);
+      map = map.announce(shard, leaving);
+      const { child, epoch } = map.splitOf(shard) as NonNullable<ReturnType<ShardMap["splitOf"]>>;
+      const command = { type: "split", child, epoch, base: epoch * 2 ** 36, leaving, staying } as const;
+      replicas[shard]?.submit(new RecordingCaller(), 0, { type: "write", command });
+    },
+    sendAgain: () => undefined,
+  };
+  const started = Promise.all(replicas.map((replica) => replica.start()));
+  await clock.settle();
+  await started;
+  return shards;
+}

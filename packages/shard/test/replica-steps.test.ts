@@ -1,0 +1,46 @@
+/** Many costly requests do not add up to one long pause, and none of them fails for that (decision 0063). */
+import { scriptOf } from "@quipu/state/testing";
+import { expect, test } from "vitest";
+import { RecordingCaller } from "../src/testing/recording-caller.ts";
+import { type World, world } from "./replica-world.ts";
+
+/** Takes 600,000 steps, and little time. */
+const costly = scriptOf("local s = ('x'):rep(1e6) for i = 1, 19 do s:len() end return 1");
+const cheap = scriptOf("return 1");
+const replies = (count: number): string[] => Array.from({ length: count }, (_, tag) => `${tag}:":1\r\n"`);
+
+/** Submits the scripts, and returns how many of them were answered in each turn. */
+async function turnsOf(
+  { replica, clock }: World,
+  type: "write" | "read",
+  count: number,
+  call = costly,
+): Promise<number[]> {
+  const caller = new RecordingCaller();
+  for (let tag = 0; tag < count; tag++) {
+    if (type === "write") replica.submit(caller, tag, { type, command: { type: "runScript", ...call } });
+    else replica.submit(caller, tag, { type, operation: { type: "readScript", ...call } });
+  }
+  const turns: number[] = [];
+  for (let before = 0; turns.length <= count && before < count; before = caller.replies.length) {
+    clock.advance(1);
+    await clock.settle();
+    turns.push(caller.replies.length - before);
+  }
+  expect(caller.replies).toEqual(replies(count));
+  return turns;
+}
+
+test("after a costly record, scripts get a record and a turn each, until they are cheap again", async () => {
+  const made = await world();
+  await turnsOf(made, "write", 1);
+  expect(await turnsOf(made, "write", 5)).toEqual([1, 1, 1, 1, 1]);
+  await turnsOf(made, "write", 10, cheap);
+  const before = made.log.records.length;
+  await turnsOf(made, "write", 128, cheap);
+  expect(made.log.records.length - before).toBe(2);
+});
+
+test("costly reads that waited together are made in several turns", async () => {
+  expect(await turnsOf(await world(), "read", 4)).toEqual([1, 1, 1, 1]);
+});

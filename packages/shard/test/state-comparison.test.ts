@@ -1,0 +1,88 @@
+/** Finds out which replica differs, and informs the others. */
+import { type Configuration, memberOf } from "@quipu/consensus";
+import type { Lsn } from "@quipu/core";
+import type { StateHashes } from "@quipu/protocol";
+import { CounterMachine, RecordBuilder } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+import { StateComparison } from "../src/agreement/comparison.ts";
+import { HashBook } from "../src/agreement/hash-book.ts";
+import { ManualClock } from "../src/testing/manual-clock.ts";
+
+const [first, second, third] = [memberOf(1, 0), memberOf(2, 0), memberOf(3, 0)];
+const configuration: Configuration = {
+  voters: [first, second, third],
+  outgoing: [],
+  learners: [],
+  learnersNext: [],
+};
+
+const otherHash = "00000000000000aa";
+
+test("a replica that detects that it differs sends its hash to the others before it ends", () => {
+  const events: unknown[] = [];
+  const comparison = new StateComparison({
+    shard: 0,
+    link: {
+      member: third,
+      near: () => [first, second],
+      send: (to, message) => events.push([to, (message as StateHashes).hashes]),
+    },
+    clock: new ManualClock(),
+    configuration: () => configuration,
+    onDiverged: () => {
+      events.push("diverged");
+      comparison.end();
+    },
+    onReport: ({ whose }) => events.push(whose),
+    onFeatureLevel: () => undefined,
+    onRound: () => undefined,
+  });
+  const machine = new CounterMachine();
+  comparison.begin(machine, 5);
+  // The others reached this position first.
+  const hashes = [{ position: 1, hash: otherHash }];
+  for (const from of [first, second]) {
+    comparison.onMessage(from, { type: "stateHash", shard: 0, incarnation: 1, featureLevelMax: 1, hashes });
+  }
+  events.length = 0;
+  machine.apply(1 as Lsn, new RecordBuilder().finish({ node: 1, incarnation: 1, number: 1 }, 5_000));
+  comparison.applied(1 as Lsn);
+  const own = [{ position: 1, hash: machine.stateHash() }];
+  expect(events).toEqual([[first, own], [second, own], "ours", "diverged"]);
+});
+
+describe("a majority that has continued", () => {
+  /** The hashes of a node that was at 10, 15 and 20, and of one that was at 10 and 20. */
+  const goneOn = (): HashBook => {
+    const book = new HashBook();
+    for (const [position, hash] of [
+      [10, "a"],
+      [20, "b"],
+    ] as const) {
+      book.addOwn(position, hash);
+      book.addOther(second, 1, [{ position, hash }]);
+      if (position === 10) book.addOwn(15, "c");
+    }
+    return book;
+  };
+
+  test("still learns that a slow replica differed, until that replica has a new state", () => {
+    const book = goneOn();
+    book.addOther(third, 1, [{ position: 10, hash: otherHash }]);
+    expect(book.judge(configuration, first)).toEqual({ type: "agreed", position: 20, differing: [third] });
+    book.addOther(third, 2, []);
+    expect(book.judge(configuration, first)).toEqual({ type: "agreed", position: 20, differing: [] });
+  });
+
+  test("does not report a replica that agrees again, or one that differed at a position without a majority", () => {
+    const book = goneOn();
+    book.addOther(third, 1, [
+      { position: 10, hash: otherHash },
+      { position: 20, hash: "b" },
+    ]);
+    expect(book.judge(configuration, first)).toMatchObject({ differing: [] });
+    const early = goneOn();
+    early.addOther(third, 1, [{ position: 15, hash: otherHash }]);
+    expect(early.judge(configuration, first)).toMatchObject({ position: 20, differing: [] });
+  });
+});

@@ -1,0 +1,49 @@
+/** Shards for tests of coordinators: real state machines whose content the test can read. */
+import { keySlot, ShardMap, type SlotSet } from "@quipu/routing";
+import type { TransactionInProgress } from "@quipu/state";
+import type { ShardSet } from "../../src/mod.ts";
+import { ManualClock } from "../../src/testing/manual-clock.ts";
+import { describe } from "../../src/testing/recording-caller.ts";
+import { MachineDoor } from "./machine-door.ts";
+import { bytes } from "./random-commands.ts";
+
+export interface TestShards extends ShardSet {
+  readonly clock: ManualClock;
+  readonly machines: readonly MachineDoor[];
+  read(key: string): string;
+  /** Sum over all shards. */
+  inProgress(): readonly TransactionInProgress[];
+  /** These slots of the shard get a shard of their own. */
+  split(shard: number, leaving: SlotSet): void;
+}
+
+export function testShards(count: number): TestShards {
+  const clock = new ManualClock();
+  let map = ShardMap.even(count);
+  const machines = Array.from({ length: count }, () => new MachineDoor(clock));
+  const tick = (): void => {
+    for (const machine of machines) machine.tick();
+    clock.setTimer(50, tick);
+  };
+  tick();
+  const at = (shard: number): MachineDoor => machines[shard] as MachineDoor;
+  return {
+    clock,
+    get map() {
+      return map;
+    },
+    machines,
+    door: (shard) => at(shard).door,
+    read: (name) =>
+      describe(at(map.shardOf(keySlot(bytes(name)))).machine.read({ type: "get", database: 0, key: bytes(name) })),
+    inProgress: () => machines.flatMap(({ machine }) => [...machine.transactions]),
+    split(shard, leaving) {
+      const { nextShard: child } = map;
+      const staying = map.slotsOf(shard).without(leaving);
+      const { machine } = at(shard);
+      const base = machine.appliedLsn + 2 ** 36;
+      machines.push(at(shard).split({ type: "split", child, epoch: machine.epoch + 1, base, leaving, staying }));
+      map = map.announce(shard, leaving).divide(child);
+    },
+  };
+}
