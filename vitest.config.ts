@@ -15,7 +15,11 @@ const deep = "packages/*/test/**/*.deep.test.ts";
 const simulations = "packages/{backup,client,cluster,consensus,log,shard,simulator,state}/test/**/*.deep.test.ts";
 
 /** Each of these gets a process of its own. Three replace the global timers; tracing slows every later promise down. */
-const isolated = ["packages/page/test/gather.test.ts", "packages/server/test/{open-stream,ports,traces}.test.ts"];
+const isolated = [
+  "packages/page/test/gather.test.ts",
+  "packages/platform/test/ports.test.ts",
+  "packages/server/test/{open-stream,traces}.test.ts",
+];
 
 const aTenth = { TEST_EFFORT: process.env["TEST_EFFORT"] ?? "0.1" };
 const shared = { ...aTenth, TEST_SHARES_PROCESS: "1" };

@@ -24,8 +24,8 @@ const onlyEnglish: Plugin = {
 
 const { metafile } = await build({
   entryPoints: {
-    main: path.join(server, "dist/cli/main.js"),
-    library: path.join(server, "dist/embedded/mod.js"),
+    main: path.join(server, "../cli/dist/main.js"),
+    library: path.join(server, "dist/mod.js"),
     healthcheck: path.join(server, "dist/healthcheck.js"),
   },
   outdir: output,

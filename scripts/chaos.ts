@@ -3,13 +3,15 @@
  * histories linearizable. The seed chooses the faults, but timing also depends on the machine. Exit codes: 0 success; 1 a
  * problem was found, data and histories are kept; 2 wrong arguments.
  */
+import path from "node:path";
 import { randomInt } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import path from "node:path";
 import { parseArgs } from "node:util";
+import { formatTable } from "@quipu/platform/terminal/table";
 import { checkHistory, drawTimeline, type HistoryOperation } from "@quipu/simulator";
-import { type ChaosResult, formatTable, runChaos, Services } from "quipudb/testing";
+import { type ChaosResult, runChaos } from "@quipu/testkit/chaos/chaos";
+import { Services } from "@quipu/testkit/services";
 
 /** Limit of placements for the search, over all keys. A correct history takes seconds. */
 const stepsMax = 20_000_000;

@@ -11,23 +11,13 @@
  */
 import { statSync } from "node:fs";
 import { parseArgs } from "node:util";
-import {
-  type BankResult,
-  DemoResources,
-  type DemoResult,
-  type DisasterResult,
-  formatCount,
-  formatTable,
-  type GrowResult,
-  type PausedOwnerResult,
-  runBank,
-  runDemo,
-  runDisaster,
-  runGrow,
-  runPausedOwner,
-  runSale,
-  type SaleResult,
-} from "quipudb/testing";
+import { type BankResult, runBank } from "@quipu/examples/bank";
+import { DemoResources, type DemoResult, runDemo } from "@quipu/examples/demo";
+import { type DisasterResult, runDisaster } from "@quipu/examples/disaster";
+import { type GrowResult, runGrow } from "@quipu/examples/grow";
+import { type PausedOwnerResult, runPausedOwner } from "@quipu/examples/paused-owner";
+import { runSale, type SaleResult } from "@quipu/examples/sale";
+import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 
 const defaultHits = 200_000;
 const defaultSeed = 20_150_517;

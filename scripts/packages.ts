@@ -39,14 +39,14 @@ function begin(name: string): string {
 function makeServer(): string {
   const directory = begin("quipudb");
   const server = path.join(root, "packages/server");
-  const { version, engines, dependencies } = manifestOf("server");
+  const { version, engines } = manifestOf("server");
   for (const part of ["bin", "bundle"])
     cpSync(path.join(server, part), path.join(directory, part), { recursive: true });
   for (const part of ["docs", "deploy", "GLOSSARY.md", "SECURITY.md"])
     cpSync(path.join(root, part), path.join(directory, part), { recursive: true });
   copyReadme(path.join(root, "README.md"), directory);
   renameSync(path.join(directory, "bundle/THIRD-PARTY-LICENSES"), path.join(directory, "THIRD-PARTY-LICENSES"));
-  const types = copyDeclarations("server/dist/embedded/mod.d.ts", path.join(directory, "types"));
+  const types = copyDeclarations("server/dist/mod.d.ts", path.join(directory, "types"));
   write(directory, "package.json", {
     name: "quipudb",
     version,
@@ -59,7 +59,7 @@ function makeServer(): string {
     bin: { quipu: "bin/quipu", quipudb: "bin/quipu" },
     exports: { ".": { types: `./types/${types}`, default: "./bundle/library.js" }, "./package.json": "./package.json" },
     // The only one with a native part.
-    dependencies: { "classic-level": dependencies["classic-level"] },
+    dependencies: { "classic-level": manifestOf("platform").dependencies["classic-level"] },
   });
   return directory;
 }

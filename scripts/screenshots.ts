@@ -2,12 +2,13 @@
  * `npm run screenshots` makes the pictures of the README, `docs/images/page*.png`: a cell of three nodes with a shop's counters, in a real
  * browser (Debian: chromium). `-- --to DIR` writes them elsewhere, and also those of a dark page and of a phone, to see whether they are good.
  */
-import { mkdirSync } from "node:fs";
 import path from "node:path";
+import { mkdirSync } from "node:fs";
 import { parseArgs } from "node:util";
 import { TemporaryDirectory } from "@quipu/processes";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { chromium, type Page } from "playwright-core";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
+import { LocalCell, type LocalNode } from "quipudb/local-cell/local-cell";
 
 const { values } = parseArgs({ options: { to: { type: "string" } } });
 const folder = path.resolve(values.to ?? path.join(import.meta.dirname, "../docs/images"));

@@ -16,6 +16,15 @@ const pure: readonly string[] = [];
 /** `crc32` of node:zlib is a pure function, eight times faster than one written here. */
 const checksumOnly: readonly string[] = ["node:zlib"];
 
+const belowServer: readonly string[] = [
+  ...["core", "routing", "state", "consensus", "protocol", "log", "log-etcd", "log-postgresql", "log-zookeeper"],
+  ...["shard", "cluster", "backup", "client", "page", "platform"],
+];
+/** Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers. */
+const forAllTests: readonly string[] = ["simulator", "processes", "testkit"];
+/** Only tests, benchmarks and demos use these. */
+const notShipped: readonly string[] = ["simulator", "testkit", "examples"];
+
 /** From the lowest layer up: a package imports only packages above it in this list, and only those that it needs. */
 export const layers: Readonly<Record<string, Layer>> = {
   core: { packages: [], node: pure },
@@ -42,26 +51,12 @@ export const layers: Readonly<Record<string, Layer>> = {
   "log-zookeeper": { packages: ["core", "log"], node: "all" },
   // Runs in browsers. Servers only use its types.
   page: { packages: [], node: pure },
-  server: {
-    packages: [
-      "core",
-      "routing",
-      "state",
-      "consensus",
-      "protocol",
-      "processes",
-      "log",
-      "log-etcd",
-      "log-postgresql",
-      "log-zookeeper",
-      "shard",
-      "cluster",
-      "backup",
-      "client",
-      "page",
-    ],
-    node: "all",
-  },
+  platform: { packages: ["core", "state", "protocol", "log", "page"], node: "all" },
+  server: { packages: [...belowServer, "processes"], node: "all" },
+  connectors: { packages: [...belowServer, "server"], node: "all" },
+  cli: { packages: [...belowServer, "processes", "server", "connectors"], node: "all" },
+  testkit: { packages: [...belowServer, "processes", "server", "cli"], node: "all" },
+  examples: { packages: [...belowServer, "processes", "server", "cli", "testkit"], node: "all" },
 };
 
 interface Manifest {
@@ -180,21 +175,20 @@ function checkBare(
   }
   const name = specifier.split("/", specifier.startsWith("@") ? 2 : 1).join("/");
   const target = [...manifests].find(([, manifest]) => manifest.name === name);
-  const isTesting = shown.includes("/src/testing/");
+  const isTesting = shown.includes("/src/testing/") || folder === "testkit";
   if (target === undefined) {
     // Development tools: the root package declares them, and knip reports missing ones.
     return part === "test" || isTesting ? undefined : checkForeign(folder, name, manifests);
   }
   const [other, manifest] = target;
   const subpath = `.${specifier.slice(name.length)}`;
-  if (!(subpath in manifest.exports)) return `${specifier} is not exported by ${name}`;
+  if (!(subpath in manifest.exports) && !("./*" in manifest.exports)) return `${specifier} is not exported by ${name}`;
   if (other === folder) return part === "test" ? undefined : `${specifier} is the package itself; import the file`;
-  // Tests of any layer may run on the simulator's faulty disk, clock and store, or start real servers.
-  if (part === "test" && (other === "simulator" || other === "processes")) return undefined;
+  if (part === "test" && forAllTests.includes(other)) return undefined;
   if (!layerOf(folder).packages.includes(other)) return `${folder} may not import ${other}`;
   if (!(name in (manifests.get(folder)?.dependencies ?? {}))) return `${name} is not declared in package.json`;
-  // The product must not contain code for tests. The simulator is only used by tests.
-  const forTests = part === "test" || folder === "simulator" || isTesting;
+  // The product must not contain code for tests.
+  const forTests = part === "test" || notShipped.includes(folder) || isTesting;
   return subpath === "./testing" && !forTests ? `${specifier} is for tests only` : undefined;
 }
 

@@ -1,7 +1,7 @@
 /** Runs the `quipu` command, and measures what it needs. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
-import { quipuCommand } from "quipudb/testing";
+import { quipuCommand } from "quipudb/quipu-command";
 import { spread } from "./pairs.ts";
 import { cpuSecondsOfOne, highestMegabytes } from "./process-usage.ts";
 import { withRange } from "./report.ts";

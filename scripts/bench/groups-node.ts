@@ -11,7 +11,11 @@ import {
   openPeerHub,
   WriteAheadLog,
 } from "@quipu/log";
-import { CryptoRandom, NodeClock, NodeDisk, PeerTransport, silentLog } from "quipudb/testing";
+import { PeerTransport } from "@quipu/platform/peers/peer-transport";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { NodeDisk } from "@quipu/platform/ports/node-disk";
+import { silentLog } from "@quipu/platform/process/log";
 import type { GroupsAnswer, GroupsCommand } from "./groups-cell.ts";
 
 const clock = new NodeClock();

@@ -36,9 +36,10 @@ export function copyDeclarations(entry: string, output: string): string {
 /** The declaration file that `specifier` means in `file`. Throws for a package that is not ours: users would have to install it. */
 function declarationOf(file: string, specifier: string): string {
   if (specifier.startsWith(".")) return path.join(path.dirname(file), specifier.replace(/\.ts$/, ".d.ts"));
-  const name = specifier === "quipudb-client" ? "client" : /^@quipu\/([\w-]+)$/.exec(specifier)?.[1];
+  const [, name, module = "mod"] =
+    /^@quipu\/([\w-]+)(?:\/(.+))?$/.exec(specifier.replace("quipudb-client", "@quipu/client")) ?? [];
   if (name === undefined) throw new Error(`${file} imports ${specifier}, which the package would have to depend on`);
-  return `${name}/dist/mod.d.ts`;
+  return `${name}/dist/${module}.d.ts`;
 }
 
 /** `client/dist/mod.d.ts` becomes `client/mod.d.ts`. */

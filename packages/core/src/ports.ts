@@ -1,5 +1,5 @@
 /**
- * Ports: the interfaces for everything impure. `packages/server` implements them on the real system,
+ * Ports: the interfaces for everything impure. `packages/platform` implements them on the real system,
  * `packages/simulator` with faults; no other package does I/O.
  */
 

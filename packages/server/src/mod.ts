@@ -1,8 +1,36 @@
-/** The Quipu server as a library: opens a node with its ports from a validated configuration. */
-export { type ConfigurationSources, loadConfiguration } from "./config/load.ts";
-export type { Configuration } from "./config/settings.ts";
+/** What an application imports from `quipudb`: a node in its own process, with the interface of the SDK. */
+export {
+  type AddWithinOptions,
+  type AddWithinResult,
+  type Amounts,
+  type Bounds,
+  type BoundsOptions,
+  type ChangeOptions,
+  type Client,
+  type CommandReply,
+  type CompareAndSetResult,
+  type Counter,
+  type CounterInfo,
+  type ExpireOptions,
+  type ExpiryOptions,
+  type Failure,
+  type FailureCode,
+  type Hold,
+  type HoldOptions,
+  isFailureOf,
+  type ListOptions,
+  type Method,
+  type RenameOptions,
+  type Requirement,
+  type SetOptions,
+  type SettleResult,
+  type Step,
+  type StepResults,
+  type ThrottleOptions,
+  type ThrottleResult,
+  type TransactionBuilder,
+  type TransactionOptions,
+} from "quipudb-client";
+export { type ErrorCode, type Outcome, QuipuError } from "@quipu/core";
+export type { Log } from "@quipu/platform/process/log";
 export { open, type OpenOptions } from "./embedded/open.ts";
-export { createLog, type Log, type LogLevel, silentLog } from "./log.ts";
-export { type NodeOptions, openNode, type QuipuNode } from "./node.ts";
-export type { ChainLink, ListenAddress, NodeEndpoints, NodeStatus, ShardStatus } from "./node-status.ts";
-export { version } from "./version.ts";

@@ -1,10 +1,10 @@
 /** Which name and number a cell gives to a node that joins, and which nodes it refuses. */
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
 import { ShardMap } from "@quipu/routing";
+import { describe, expect, test } from "vitest";
+import type { AdmitRequest } from "../src/api/cell-requests.ts";
+import type { Roster } from "../src/api/roster.ts";
 import { admit, requireSameShards } from "../src/cell/admission.ts";
-import type { AdmitRequest } from "../src/cell/cell-requests.ts";
-import type { Roster } from "../src/cell/roster.ts";
 
 const at = (host: string, port = 7381): { readonly host: string; readonly port: number } => ({ host, port });
 const request = (name: string | null, host: string, port?: number): AdmitRequest => ({

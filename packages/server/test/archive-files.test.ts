@@ -5,10 +5,10 @@ import { type ArchiveReach, type BackupDescription, ChunkBuilder, recordsOf, typ
 import { lsn } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { isFullEffort } from "@quipu/processes/testing";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const cutMs = Date.parse("2026-12-24T18:00:00Z");

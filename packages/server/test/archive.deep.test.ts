@@ -1,12 +1,13 @@
 /** The worst day: a cell under load archives its logs, loses a leader, and then every disk. Only the archive is left. */
-import { rmSync } from "node:fs";
 import path from "node:path";
+import { rmSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { ChildServer, LocalCell, type LocalNode } from "quipudb/testing";
 import { afterEach, expect, test } from "vitest";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;

@@ -6,13 +6,13 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import type { BackupDescription } from "@quipu/backup";
 import type { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { chunksOf } from "@quipu/testkit/fixtures/written-cell";
 import { describe, expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { chunksOfPart, PartWriter } from "../src/backup/part-format.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { chunksOf } from "./written-cell.ts";
 
 const root = temporaryDirectory();
 const key = Buffer.from("a key of more than thirty-two characters");
@@ -168,7 +168,7 @@ describe("a directory of backups", () => {
 });
 
 test("a command that was started with nice keeps that priority", () => {
-  const module = JSON.stringify(new URL("../src/cli/low-priority.ts", import.meta.url));
+  const module = JSON.stringify(new URL("../../cli/src/commands/low-priority.ts", import.meta.url));
   const script = `import(${module}).then(({ lowerPriority }) => (lowerPriority(), console.log(String(os.getPriority()))))`;
   const printed = execFileSync("nice", ["-n", "10", process.execPath, "--import", "tsx", "-e", script]);
   expect(Number(printed)).toBeGreaterThanOrEqual(10);

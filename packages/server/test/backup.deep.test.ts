@@ -2,16 +2,18 @@
  * Backups from the command line: of a cell of three real nodes under load, to a directory and to an S3-compatible store. Each is
  * restored into a single server, which other nodes could join.
  */
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
 import { SeededRandom } from "@quipu/core";
 import { startSwift, swiftCredentials, swiftMissing } from "@quipu/processes";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
 import { afterEach, describe, expect, test } from "vitest";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;

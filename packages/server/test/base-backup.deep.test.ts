@@ -1,20 +1,20 @@
 /** A server with --archive makes sure that there is a backup of its own cell, with which its archive begins. */
-import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
+import { cpSync, rmSync } from "node:fs";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
+import { askCell } from "../src/api/endpoint.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
-import { askCell } from "../src/cli/endpoint.ts";
 import type { Configuration } from "../src/config/settings.ts";
-import { holdDataDirectory, restoreBegun } from "../src/data-directory.ts";
-import { healthOf } from "../src/node-health.ts";
-import type { QuipuNode } from "../src/node.ts";
-import { openNodeIn } from "./opened-node.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-directory.ts";
+import type { QuipuNode } from "../src/node/node.ts";
 import { ReplicaFiles } from "../src/replica-cell/replica-files.ts";
+import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
 const placeOf = (from: string): { readonly blobs: DirectoryStore; readonly key: undefined } => ({

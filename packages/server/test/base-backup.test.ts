@@ -4,15 +4,15 @@ import { rmSync } from "node:fs";
 import { type BackupSource, ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import type { Log } from "@quipu/platform/process/log";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { BaseBackup, type BaseBackupOptions } from "../src/backup/base-backup.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import type { BackupKey } from "../src/backup/part-format.ts";
-import type { Log } from "../src/log.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 const root = temporaryDirectory();
 const cutMs = Date.parse("2026-12-24T18:00:00Z");

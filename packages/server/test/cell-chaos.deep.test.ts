@@ -1,8 +1,9 @@
 /** A short version of `npm run chaos`: real processes, a fixed series of faults, exact counts and linearizable histories. */
 import { checkHistory } from "@quipu/simulator";
+import { runChaos } from "@quipu/testkit/chaos/chaos";
+import { type Fault, faults } from "@quipu/testkit/chaos/faults";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { type Fault, faults, runChaos } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
 
 const directory = temporaryDirectory();
 

@@ -1,8 +1,10 @@
 /** Real processes. The clock of one node is set days ahead and stays wrong. */
 import { fileURLToPath } from "node:url";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { type ChildServer, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import type { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const timeoutMs = 600_000;
 const startTimeoutMs = 180_000;
@@ -10,7 +12,7 @@ const dayMs = 86_400_000;
 /** Starts a node whose clock can be changed while it runs. */
 const program: readonly [string, string] = [
   process.execPath,
-  fileURLToPath(new URL("../dist/testing/fault-node.js", import.meta.url)),
+  fileURLToPath(new URL("../../testkit/dist/fault-node.js", import.meta.url)),
 ];
 
 /** How far log time is ahead of this machine's clock, measured by a lifetime of a thousand seconds. */

@@ -1,10 +1,10 @@
 /** What Redis Cluster clients see of a cell, according to the reports of its nodes. */
 import { memberOf } from "@quipu/consensus";
+import type { PeerStatus } from "@quipu/platform/peers/peer-transport";
 import { expect, test } from "vitest";
+import type { NodeReport } from "../src/api/node-report.ts";
 import { cellCluster, type CellClusterParts } from "../src/cell/cell-cluster.ts";
-import type { NodeReport } from "../src/cell/node-report.ts";
-import type { PeerStatus } from "../src/peers/peer-transport.ts";
-import { ClusterRoles, type ClusterView } from "../src/resp/cluster/cluster-view.ts";
+import { ClusterRoles, type ClusterView } from "../src/resp/base/cluster-view.ts";
 
 function report(node: number, changes: Partial<NodeReport> = {}): NodeReport {
   const address = { host: "127.0.0.1", port: node };

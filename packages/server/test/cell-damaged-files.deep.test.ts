@@ -2,12 +2,14 @@
  * Damages the files of a stopped node of a real cell, one after another. The node must start each time and have every counter
  * again.
  */
-import { readdirSync, rmSync } from "node:fs";
 import path from "node:path";
+import { readdirSync, rmSync } from "node:fs";
+import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { ChaosCell, type LocalNode, RawConnection } from "quipudb/testing";
+import type { LocalNode } from "../src/local-cell/local-cell.ts";
 import { flipBit, loseLastSector, usedBytes } from "./file-damage.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const directory = temporaryDirectory();
 const keys = Array.from({ length: 200 }, (_, i) => `key:${i}`);

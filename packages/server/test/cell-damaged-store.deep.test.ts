@@ -1,11 +1,11 @@
 /** Damages the LevelDB files of a stopped follower. It must recover completely, from its log and the other nodes. */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { isWhole, LocalCell, type LocalNode } from "quipudb/testing";
 import { afterAll, expect, test } from "vitest";
-import { RawClient } from "./resp-client.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { isWhole, LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 const cells: LocalCell[] = [];

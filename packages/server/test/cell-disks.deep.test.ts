@@ -2,11 +2,14 @@
  * Disks of a real cell: a single server's directory becomes that of the first node, a damaged log is repaired, a full disk
  * recovers.
  */
-import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
 import path from "node:path";
+import { closeSync, openSync, readdirSync, readFileSync, writeSync } from "node:fs";
+import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChaosCell, ChildServer, LocalCell, type LocalNode, RawConnection, RawError } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 function ask(server: ChildServer, ...words: readonly string[]): Promise<unknown> {
   return RawConnection.askOnce(server.respPort, ...words);

@@ -1,8 +1,9 @@
 /** Real processes: a node without replicas of most shards serves every key, while nodes that have them are killed. */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

@@ -2,15 +2,16 @@
  * Cells of real processes that grow by `--join`: from one node to five while clients write, without a list of nodes anywhere. What does not
  * fit is refused in one clear line, and the cell stays as it was.
  */
+import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
-import path from "node:path";
-import { afterEach, expect, test } from "vitest";
-import { ChildServer, RawConnection } from "quipudb/testing";
-import { fetchStatus } from "../src/cli/endpoint.ts";
-import type { CellNodeStatus } from "../src/node-status.ts";
 import { freePorts } from "@quipu/processes";
-import { temporaryDirectory } from "./temporary.ts";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { afterEach, expect, test } from "vitest";
+import { fetchStatus } from "../src/api/endpoint.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import type { CellNodeStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;

@@ -1,8 +1,12 @@
 /** Real processes on a partly broken network: two nodes that cannot reach each other, and links that damage bytes. */
 import { checkHistory } from "@quipu/simulator";
+import { runChaos } from "@quipu/testkit/chaos/chaos";
+import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { cutBetween, type Fault, faults } from "@quipu/testkit/chaos/faults";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { ChaosCell, cutBetween, type Fault, faults, type LocalNode, RawConnection, runChaos } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import type { LocalNode } from "../src/local-cell/local-cell.ts";
 
 const directory = temporaryDirectory();
 

@@ -1,10 +1,11 @@
 /** Real cells whose nodes have other addresses than in the roster, and a node that was replaced while it was away. */
 import { cpSync, rmSync } from "node:fs";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { isWhole, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import type { CellStatus } from "../src/node-status.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { isWhole, LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import type { CellStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

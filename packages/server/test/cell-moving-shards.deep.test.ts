@@ -1,9 +1,10 @@
 /** Real processes: shards move from node to node while clients write through all nodes, and nodes are killed meanwhile. */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import type { CellShardStatus } from "../src/node-status.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import type { CellShardStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

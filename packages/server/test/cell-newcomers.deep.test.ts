@@ -2,11 +2,13 @@
  * Real cells whose leader is unknown to another node, because that node's settings and disk are older than the leader's
  * membership. The node must still find its way back to the cell.
  */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import type { CellStatus } from "../src/node-status.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import type { CellStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

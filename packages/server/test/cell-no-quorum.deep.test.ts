@@ -1,8 +1,8 @@
 /** Real processes, two of three killed: what clients and operators see at the remaining node. */
 import { connect } from "node:net";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { LocalCell, type LocalNode } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const timeoutMs = 600_000;
 const startTimeoutMs = 180_000;

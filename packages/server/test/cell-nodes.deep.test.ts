@@ -2,10 +2,12 @@
  * One cell of three real processes: clients can use every node, nodes tolerate pauses, and a leader that was paused returns
  * no stale data.
  */
+import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { ChaosCell, type LocalNode, RawConnection } from "quipudb/testing";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import type { LocalNode } from "../src/local-cell/local-cell.ts";
 
 const directory = temporaryDirectory();
 let cell: ChaosCell;

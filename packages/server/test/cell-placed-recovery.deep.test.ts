@@ -3,10 +3,11 @@
  * machines are lost for good, and the two that remain have every shard together.
  */
 import { rmSync } from "node:fs";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

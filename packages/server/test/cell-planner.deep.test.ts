@@ -2,11 +2,12 @@
  * The planner in a cell of real processes: nodes that join get their part of the shards by themselves, one that dies is replaced, while
  * clients count through every node, and each count is exact.
  */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import type { CellShardStatus, CellStatus } from "../src/node-status.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import type { CellShardStatus, CellStatus } from "../src/status/node-status.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 90_000;

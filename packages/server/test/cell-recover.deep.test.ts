@@ -1,14 +1,15 @@
 /**
  * Lost majority, with real processes: two of three machines are lost for good, and the data of the third becomes a new cell.
  */
-import { rmSync } from "node:fs";
 import path from "node:path";
+import { rmSync } from "node:fs";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
-import { isWhole, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
 import { afterAll, expect, test } from "vitest";
-import { RawClient } from "./resp-client.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { isWhole, LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 const cells: LocalCell[] = [];

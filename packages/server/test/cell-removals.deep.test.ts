@@ -1,8 +1,10 @@
 /** An operator removes nodes from real cells, one after another, and kills each as soon as the command returns. */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

@@ -1,6 +1,6 @@
 /** Which addresses requests may contain, because nodes connect to them. */
 import { expect, test } from "vitest";
-import { cellRequestSchema } from "../src/cell/cell-requests.ts";
+import { cellRequestSchema } from "../src/api/cell-requests.ts";
 
 const taken = (host: string): boolean =>
   cellRequestSchema.safeParse({ type: "add", name: "n4", address: { host, port: 7381 } }).success;

@@ -1,9 +1,11 @@
 /** Real processes. The data directory of one node is replaced by an older copy while another node is away. */
-import { cpSync, rmSync } from "node:fs";
 import path from "node:path";
+import { cpSync, rmSync } from "node:fs";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { ChildServer, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const timeoutMs = 900_000;
 /** Timeout for the start of one process; on a busy machine, most of it is spent loading modules. */

@@ -1,13 +1,15 @@
 /** Processes that do not belong to a cell connect to its peer ports, and processes of cells are stopped at unusual moments. */
+import path from "node:path";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { connect } from "node:net";
-import path from "node:path";
 import { writeFileSync } from "node:fs";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { connect } from "node:net";
 import { freePort } from "@quipu/processes";
-import { ChildServer, LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const patienceMs = 60_000;
 const quipu = path.resolve(import.meta.dirname, "../bin/quipu");

@@ -1,12 +1,12 @@
 /** A running cell of real processes is switched to TLS node by node, while clients count. */
-import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { type Client, connect } from "quipudb-client";
+import { writeFileSync } from "node:fs";
 import { freePort } from "@quipu/processes";
+import { testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { type Client, connect } from "quipudb-client";
 import { afterAll, expect, test } from "vitest";
 import { ChildServer } from "../src/local-cell/child-server.ts";
-import { testCertificates } from "./certificates.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const names = ["n1", "n2", "n3"] as const;

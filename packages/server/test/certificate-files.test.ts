@@ -1,15 +1,15 @@
 /** A renewal that fails half-way leaves the old certificates in use, with an error in the log. */
+import path from "node:path";
 import { generateKeyPairSync } from "node:crypto";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import path from "node:path";
+import { silentLog } from "@quipu/platform/process/log";
+import { CertificateFiles, renewalCheckMs } from "@quipu/platform/tls/certificate-files";
+import { createCertificates } from "@quipu/platform/tls/create-certificates";
+import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { TimerClock } from "@quipu/testkit/fixtures/timer-clock";
 import { beforeAll, expect, test } from "vitest";
-import { silentLog } from "../src/log.ts";
-import { CertificateFiles, renewalCheckMs } from "../src/tls/certificate-files.ts";
-import { createCertificates } from "../src/tls/create-certificates.ts";
-import { type TestCertificates, testCertificates } from "./certificates.ts";
-import { afterTest } from "./resp-door.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { TimerClock } from "./timer-clock.ts";
 
 const root = temporaryDirectory();
 let certificates: TestCertificates;

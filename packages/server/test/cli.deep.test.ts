@@ -1,13 +1,13 @@
 /** The built command line, end to end: real processes, real signals, real files. */
+import path from "node:path";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect as connectSocket, type Socket } from "node:net";
-import path from "node:path";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ChildServer } from "../src/local-cell/child-server.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const started: ChildServer[] = [];

@@ -1,9 +1,9 @@
 /** One memory budget for all clients: the server disconnects the largest ones, and the others notice nothing. */
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { ClientMemory, defaultClientMemoryBytes, type MemoryHolder } from "../src/clients/client-memory.ts";
-import { openTestDoor, type TestDoor } from "./resp-door.ts";
-import { RawClient } from "./resp-client.ts";
-import { until } from "./until.ts";
 
 const mebibyte = 1024 * 1024;
 

@@ -2,15 +2,15 @@
  * Unmodified Redis Cluster clients with a cell of three real processes. They discover every node from one, continue after the
  * leader dies, and get host names, as with `--bind 0.0.0.0`.
  */
+import path from "node:path";
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import path from "node:path";
 import { promisify } from "node:util";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Cluster, Redis } from "ioredis";
 import { createCluster } from "redis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { LocalCell, type LocalNode } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 
 const run = promisify(execFile);
 const token = "a-token-that-nobody-guesses";

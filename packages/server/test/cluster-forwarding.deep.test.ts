@@ -2,12 +2,13 @@
  * Redis Cluster clients with nodes that listen for clients on their own machine only, while the other nodes know them by an address of the
  * network. So a client learns of one node, which forwards the commands of shards that it has no replica of.
  */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell, RawConnection } from "quipudb/testing";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;

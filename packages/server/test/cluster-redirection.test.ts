@@ -2,8 +2,8 @@
 import type { Clock } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { expect, test } from "vitest";
-import { ClusterPort } from "../src/resp/cluster/cluster-port.ts";
-import type { ClusterNode, ClusterView } from "../src/resp/cluster/cluster-view.ts";
+import { ClusterPort } from "../src/resp/base/cluster-port.ts";
+import type { ClusterNode, ClusterView } from "../src/resp/base/cluster-view.ts";
 
 const nodes: readonly ClusterNode[] = ["a", "b", "c"].map((name, port) => {
   return { name, id: name, host: "127.0.0.1", port, isOnline: true, position: 1 };

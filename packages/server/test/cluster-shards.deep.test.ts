@@ -2,11 +2,11 @@
  * Redis Cluster clients with a cell of several shards, whose leaders are spread: there are several masters, and each key is
  * reported once.
  */
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Cluster } from "ioredis";
 import { createCluster } from "redis";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { LocalCell } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 const directory = temporaryDirectory();
 const patienceMs = 60_000;

@@ -1,9 +1,9 @@
 /** Requests between nodes, if the other node may die before it answers. */
 import type { QuipuError } from "@quipu/core";
+import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { expect, test } from "vitest";
+import type { NodeReport } from "../src/api/node-report.ts";
 import { ControlChannel } from "../src/cell/control-channel.ts";
-import type { NodeReport } from "../src/cell/node-report.ts";
-import type { PeerStatus } from "../src/peers/peer-status.ts";
 
 const idleClock = {
   monotonicMs: () => 0,

@@ -2,15 +2,15 @@
  * Damages each file in the data directory of a stopped single server in turn. Each start must either have every counter, or
  * be refused with the name of the file. It must never return wrong values.
  */
-import { readdirSync, rmSync, statSync, truncateSync } from "node:fs";
 import path from "node:path";
+import { readdirSync, rmSync, statSync, truncateSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
-import { RawConnection } from "quipudb/testing";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { beforeAll, expect, test } from "vitest";
-import type { QuipuNode } from "../src/node.ts";
+import type { QuipuNode } from "../src/node/node.ts";
 import { copyDirectory, flipBit, loseLastSector, usedBytes } from "./file-damage.ts";
-import { openNodeIn } from "./opened-node.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const whole = path.join(root, "whole");

@@ -2,11 +2,14 @@
  * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cell exits and
  * can return.
  */
-import { renameSync, rmSync } from "node:fs";
 import path from "node:path";
+import { renameSync, rmSync } from "node:fs";
+import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { ChaosCell, ChildServer, type LocalNode, RawConnection, RawError } from "quipudb/testing";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import type { LocalNode } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 

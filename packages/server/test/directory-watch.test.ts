@@ -2,15 +2,15 @@
  * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next start
  * would not find.
  */
-import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { cpSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
+import { NodeDisk } from "@quipu/platform/ports/node-disk";
+import { silentLog } from "@quipu/platform/process/log";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { type DataDirectory, holdDataDirectory } from "../src/data-directory.ts";
-import { DirectoryWatch } from "../src/directory-watch.ts";
-import { silentLog } from "../src/log.ts";
-import { NodeDisk } from "../src/ports/node-disk.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { type DataDirectory, holdDataDirectory } from "../src/data-directory/data-directory.ts";
+import { DirectoryWatch } from "../src/data-directory/directory-watch.ts";
 
 const root = temporaryDirectory();
 let directories = 0;

@@ -1,9 +1,9 @@
 /** Quipu as a library: durable and exact, without an open port. */
-import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { mkdirSync, renameSync, writeFileSync } from "node:fs";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { isFailureOf, open } from "../src/embedded/mod.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { isFailureOf, open } from "../src/mod.ts";
 
 test("counters survive the process, and transactions are atomic", async () => {
   const data = temporaryDirectory();

@@ -2,13 +2,18 @@
  * Live engine switches of a cell of real processes: under load, with kills during a switch, to etcd and ZooKeeper, and
  * refused ones.
  */
-import { checkHistory } from "@quipu/simulator";
-import { startEtcd } from "@quipu/processes";
 import { existsSync } from "node:fs";
+import { startEtcd } from "@quipu/processes";
+import { checkHistory } from "@quipu/simulator";
+import { runChaos } from "@quipu/testkit/chaos/chaos";
+import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { type Fault, faults } from "@quipu/testkit/chaos/faults";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { Services } from "@quipu/testkit/services";
 import { describe, expect, test } from "vitest";
-import { ChaosCell, type Fault, faults, LocalCell, RawConnection, runChaos, Services } from "quipudb/testing";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 const named = (name: string): Fault => faults.find((fault) => fault.name === name) as Fault;
 

@@ -1,6 +1,6 @@
 /** A client of `GET /v1/events` for tests. */
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect } from "vitest";
-import { until } from "./until.ts";
 
 export interface StreamEvent {
   readonly event: string;

@@ -1,9 +1,10 @@
 /** A reader of events in a cell of real processes, while the node that serves it is killed again and again. */
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 import { EventStream } from "./event-stream.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 /** Long enough for a busy machine. */
 const patienceMs = 60_000;

@@ -1,11 +1,11 @@
 /** The main promise, with the real server process: counts are exact whatever happens to the connection or the process. */
 import path from "node:path";
+import { SeededRandom } from "@quipu/core";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect, type Client } from "quipudb-client";
 import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
-import { SeededRandom } from "@quipu/core";
-import { ChildServer } from "quipudb/testing";
 import { afterAll, expect, test } from "vitest";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
 
 const impatient = { backoffFirstMs: 0, backoffMaxMs: 20, requestTimeoutMs: 0 } as const;
 const root = temporaryDirectory();

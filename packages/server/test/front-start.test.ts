@@ -1,11 +1,11 @@
 /** The start of a node in front of an etcd, in this process: while the etcd is away, and on the directory of another kind of node. */
 import path from "node:path";
+import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, onTestFinished, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { silentLog } from "../src/log.ts";
-import { openNode, type QuipuNode } from "../src/node.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { openNode, type QuipuNode } from "../src/node/node.ts";
 
 const root = temporaryDirectory();
 

@@ -1,11 +1,11 @@
 /** Nodes that share a log in a real etcd: they are killed, added later, and etcd is down for a while. */
 import path from "node:path";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
-import { ChildServer } from "quipudb/testing";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { ChildServer } from "../src/local-cell/child-server.ts";
 import { ask, eventually, Load, startFront, statusOf } from "./front-processes.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
   const root = temporaryDirectory();

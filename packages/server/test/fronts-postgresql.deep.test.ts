@@ -1,12 +1,12 @@
 /** Nodes that store their log in a real PostgreSQL: either side is killed under load, and a log moves there and back. */
 import path from "node:path";
-import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import pg from "pg";
-import { ChildServer } from "quipudb/testing";
+import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { ChildServer } from "../src/local-cell/child-server.ts";
 import { ask, eventually, Load, startFront, statusOf } from "./front-processes.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 describe.skipIf(postgresMissing() !== undefined)("fronts of a PostgreSQL", { timeout: 120_000 }, () => {
   const root = temporaryDirectory();

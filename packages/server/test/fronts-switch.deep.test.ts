@@ -1,11 +1,11 @@
 /** Logs that move to another service while clients write, of nodes on a service and of a single server. */
 import path from "node:path";
 import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
-import { ChildServer } from "quipudb/testing";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { ChildServer } from "../src/local-cell/child-server.ts";
 import { ask, eventually, Load, startFront, statusOf } from "./front-processes.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 /** The node has not applied all of its records yet. */
 async function beganAboveSnapshot(server: ChildServer): Promise<boolean> {

@@ -1,6 +1,7 @@
 /** The checks of the generated test see deliberate bugs, its failures are shrunk, and its list of differences is true. */
 import { readFileSync } from "node:fs";
 import type { CounterMutation } from "@quipu/state";
+import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { differencesPage, differencesPageUrl } from "./fuzz/differences-page.ts";
 import type { Check } from "./fuzz/failure.ts";
@@ -10,7 +11,6 @@ import { type RedisPeer, startRedisPeer } from "./fuzz/redis-peer.ts";
 import { plain, type Request, type Scenario, sha1Of, type Step } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";
 import { shrink } from "./fuzz/shrink.ts";
-import { hasRedis } from "./has-redis.ts";
 
 const sending = (request: Request): Step => ({ type: "send", client: "admin", requests: [request] });
 const send = (line: string): Step => sending(plain(...line.split(" ")));

@@ -1,16 +1,16 @@
 /** The guides that need a real Redis or PostgreSQL happen as they are written, for a user with prefixes on several shards. */
+import path from "node:path";
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
-import path from "node:path";
 import { promisify } from "node:util";
 import { postgresMissing, ServerProcess, startPostgres, startRedis } from "@quipu/processes";
+import { isForAdmins, prefixesIn, turnsIn } from "@quipu/testkit/fixtures/guide-page";
+import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
 import { quipuCommand } from "../src/quipu-command.ts";
-import { isForAdmins, prefixesIn, turnsIn } from "./guide-page.ts";
-import { hasRedis } from "./has-redis.ts";
-import { afterTest } from "./resp-door.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const directory = temporaryDirectory();
 const program = path.resolve(import.meta.dirname, "../bin/quipu");

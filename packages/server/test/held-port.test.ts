@@ -2,13 +2,13 @@
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
+import { silentLog } from "@quipu/platform/process/log";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
 import { HeldPort } from "../src/http/held-port.ts";
 import { startHttpDoor } from "../src/http/http-door.ts";
-import { silentLog } from "../src/log.ts";
-import { Metrics } from "../src/metrics.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
 import { Users } from "../src/users/users.ts";
-import { memoryReplica } from "./memory-replica.ts";
 
 test("clients that connect while the server is loaded are answered", async () => {
   const replica = await memoryReplica();

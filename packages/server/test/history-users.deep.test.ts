@@ -1,17 +1,17 @@
 /** A running server with two users: the history says which of them made each change, whichever way it came. */
+import path from "node:path";
 import { once } from "node:events";
 import { createConnection } from "node:net";
-import path from "node:path";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import type { HistoryDocument } from "../src/history/history-document.ts";
-import { afterTest } from "./resp-door.ts";
-import { runCli } from "./run-cli.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 const root = temporaryDirectory();
 

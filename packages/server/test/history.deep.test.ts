@@ -1,12 +1,12 @@
 /** Histories of a running server: over HTTP, Redis protocol and on the command line, for users with rights on some keys only. */
 import path from "node:path";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { afterTest } from "./resp-door.ts";
-import { runCli } from "./run-cli.ts";
 import { openSecured } from "./secured-server.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 interface Answer {
   readonly value: string | null;

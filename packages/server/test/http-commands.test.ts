@@ -1,7 +1,7 @@
 /** POST /v1/transactions with commands of the Redis protocol. */
+import { type HttpReply, testApplication } from "@quipu/testkit/fixtures/http-application";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { expect, test } from "vitest";
-import { type HttpReply, testApplication } from "./http-application.ts";
-import { openTestDoor } from "./resp-door.ts";
 
 test("accepts any command on keys, and returns the reply that a Redis client would get", async () => {
   const { replica } = await openTestDoor();

@@ -1,9 +1,9 @@
 /** Bounds, expiry, limits, names and lists of counters over HTTP, with one shard and with several. */
+import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { ListReply } from "../src/http/schemas.ts";
-import { type HttpReply, testApplication, type TestApplication } from "./http-application.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { shardedReplica } from "./sharded-replica.ts";
 
 let http: TestApplication;
 let close: () => void;

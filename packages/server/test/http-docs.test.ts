@@ -1,8 +1,8 @@
 /** `/docs`, and the names in `/metrics`, which people and tools read without knowing Quipu. */
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { describe, expect, test } from "vitest";
-import { Metrics } from "../src/metrics.ts";
-import { testApplication } from "./http-application.ts";
-import { memoryReplica } from "./memory-replica.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
 
 describe("/docs", () => {
   test("shows every route of the OpenAPI document, and loads no other files", async () => {

@@ -1,8 +1,8 @@
 /** `GET /v1/events` on a real node. */
+import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, expect, test } from "vitest";
 import { EventStream } from "./event-stream.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
-import { until } from "./until.ts";
 
 let server: SecuredServer;
 /** Where a reader was in the log of the first server. */

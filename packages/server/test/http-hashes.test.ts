@@ -1,7 +1,7 @@
 /** Fields of hashes over HTTP: the requests of counters, with the name of the field. */
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { expect, test } from "vitest";
-import { testApplication } from "./http-application.ts";
-import { openTestDoor } from "./resp-door.ts";
 
 test("reads, changes and deletes a field, which Redis clients see", async () => {
   const { replica, client } = await openTestDoor();

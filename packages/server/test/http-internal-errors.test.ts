@@ -1,8 +1,8 @@
 /** An exception in an HTTP request ends it with status 500 and the right outcome. */
 import { InternalError } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { expect, test } from "vitest";
-import { testApplication } from "./http-application.ts";
 
 const bug = new Error("a bug");
 

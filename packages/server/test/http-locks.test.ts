@@ -1,9 +1,9 @@
 /** Locks and fenced requests over HTTP, with one shard and with several. All their rules are tested over the Redis protocol. */
+import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
+import { until } from "@quipu/testkit/fixtures/until";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { testApplication, type TestApplication } from "./http-application.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { shardedReplica } from "./sharded-replica.ts";
-import { until } from "./until.ts";
 
 let http: TestApplication;
 let close: () => void;

@@ -1,9 +1,9 @@
 /** The files of the page, and what it reads: `GET /v1/overview` and the amounts of a counter, on a real node with users. */
 import type { CellSection, CountersSection, HoldsSection, Overview } from "@quipu/page";
+import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, expect, test } from "vitest";
 import { EventStream } from "./event-stream.ts";
 import { adminSecret, openSecured, type SecuredServer } from "./secured-server.ts";
-import { until } from "./until.ts";
 
 let server: SecuredServer;
 let url: string;

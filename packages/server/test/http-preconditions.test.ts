@@ -1,8 +1,8 @@
 /** If-Match and If-None-Match, also as modified by proxies; and content types of requests without a body. */
 import type { Replica } from "@quipu/shard";
+import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { type HttpReply, testApplication, type TestApplication } from "./http-application.ts";
-import { memoryReplica } from "./memory-replica.ts";
 
 let replica: Replica;
 let http: TestApplication;

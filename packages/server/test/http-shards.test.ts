@@ -1,15 +1,15 @@
 /** POST /v1/transactions with several shards: an idempotency key is valid for the whole cell. */
 import { QuipuError } from "@quipu/core";
+import { silentLog } from "@quipu/platform/process/log";
 import type { OutcomeValue } from "@quipu/state";
+import { type ShardedReplica, shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Users } from "../src/users/users.ts";
+import { submit } from "../src/common/promise-caller.ts";
 import type { HttpApplication } from "../src/http/application.ts";
 import { createHttpApplication } from "../src/http/http-door.ts";
-import { submit } from "../src/promise-caller.ts";
-import { silentLog } from "../src/log.ts";
-import { Metrics } from "../src/metrics.ts";
-import type { NodeStatus } from "../src/node-status.ts";
-import { type ShardedReplica, shardedReplica } from "./sharded-replica.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
+import { Users } from "../src/users/users.ts";
 
 let cell: ShardedReplica;
 let application: HttpApplication;

@@ -2,18 +2,18 @@
 import { once } from "node:events";
 import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
+import { silentLog } from "@quipu/platform/process/log";
 import type { ListedTransaction, Replica } from "@quipu/shard";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { knownUsers } from "@quipu/testkit/fixtures/resp-door";
 import type { LightMyRequestResponse } from "fastify";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
 import { HeldPort } from "../src/http/held-port.ts";
 import { createHttpApplication, type HttpDoorOptions, startHttpDoor } from "../src/http/http-door.ts";
-import { silentLog } from "../src/log.ts";
-import { Metrics } from "../src/metrics.ts";
-import type { NodeStatus } from "../src/node-status.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { knownUsers } from "./resp-door.ts";
 
 const status: NodeStatus = {
   version: "1.2.3",
@@ -198,7 +198,7 @@ describe("counters", () => {
 
   test("a byte string is not a counter", async () => {
     const keyBytes = new TextEncoder().encode(key);
-    const { submit } = await import("../src/promise-caller.ts");
+    const { submit } = await import("../src/common/promise-caller.ts");
     await submit(replica, {
       type: "set",
       database: 0,
@@ -213,7 +213,7 @@ describe("counters", () => {
   });
 
   test("bounds and expiry are shown, preserved and enforced", async () => {
-    const { submit } = await import("../src/promise-caller.ts");
+    const { submit } = await import("../src/common/promise-caller.ts");
     const target = { database: 0, key: new TextEncoder().encode(key) };
     await submit(replica, { type: "bound", ...target, minimum: 0, maximum: 10, force: false });
     const inAnHour = replica.stampNowMs() + 3_600_000;

@@ -2,10 +2,10 @@
  * One idempotency key over both protocols: HTTP returns the reply of a request that `Q.ONCE` has executed, without executing
  * it again, and the other way round.
  */
+import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { type HttpReply, testApplication, type TestApplication } from "./http-application.ts";
-import { openTestDoor } from "./resp-door.ts";
-import type { RawClient } from "./resp-client.ts";
 
 let redis: RawClient;
 let http: TestApplication;

@@ -1,9 +1,9 @@
 /** The nodes that `quipu dev` starts. */
-import { mkdirSync } from "node:fs";
 import path from "node:path";
-import { LocalCell } from "quipudb/testing";
+import { mkdirSync } from "node:fs";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { temporaryDirectory } from "./temporary.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 test("nodes that joined in an earlier run are started again, and their names are not given to others", async () => {
   const directory = temporaryDirectory();

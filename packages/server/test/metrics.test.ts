@@ -1,19 +1,19 @@
 /** The numbers that `/metrics` shows are those of what happened; and what docs and deploy/ say of metrics is true. */
-import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
+import { readdirSync, readFileSync } from "node:fs";
 import { errorCatalogue } from "@quipu/core";
+import { ClientSlots } from "@quipu/platform/connections/client-slots";
+import { silentLog } from "@quipu/platform/process/log";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { createCertificates } from "@quipu/platform/tls/create-certificates";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { ClientMemory } from "../src/clients/client-memory.ts";
-import { ClientSlots } from "../src/clients/client-slots.ts";
 import { loadConfiguration } from "../src/config/load.ts";
-import { silentLog } from "../src/log.ts";
-import { Metrics } from "../src/metrics.ts";
-import { openNode } from "../src/node.ts";
-import { CertificateFiles } from "../src/tls/certificate-files.ts";
-import { createCertificates } from "../src/tls/create-certificates.ts";
-import { afterTest } from "./resp-door.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
+import { openNode } from "../src/node/node.ts";
 
 const root = temporaryDirectory();
 const repository = path.resolve(import.meta.dirname, "../../..");

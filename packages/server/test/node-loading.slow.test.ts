@@ -1,16 +1,16 @@
 /** A node that is still loading its log and state: its ports answer, and it can be stopped. */
 import path from "node:path";
+import { LevelStore } from "@quipu/platform/ports/level-store";
+import type { WatchedDisk } from "@quipu/platform/ports/node-disk";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { silentLog } from "../src/log.ts";
-import { openNode, type QuipuNode } from "../src/node.ts";
-import type { WatchedDisk } from "../src/ports/node-disk.ts";
-import { LevelStore } from "../src/ports/level-store.ts";
-import { nodePorts } from "../src/ports/node-ports.ts";
-import { RawClient } from "./resp-client.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
+import { openNode, type QuipuNode } from "../src/node/node.ts";
 
 const root = temporaryDirectory();
 

@@ -1,14 +1,14 @@
 /** A complete node in this process: state after restarts, the lock, and clean-up after a failed start. */
+import path from "node:path";
 import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import path from "node:path";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import type { Configuration } from "../src/config/settings.ts";
-import type { QuipuNode } from "../src/node.ts";
-import { healthOf } from "../src/node-health.ts";
-import { openNodeIn } from "./opened-node.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import type { QuipuNode } from "../src/node/node.ts";
+import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
 

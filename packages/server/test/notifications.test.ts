@@ -1,9 +1,9 @@
 /** Keyspace notifications, as ordinary Redis clients use them. */
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
 
 function ioredis(port: number): Redis {
   const client = new Redis({ port, host: "127.0.0.1" });

@@ -2,7 +2,7 @@
 import { createServer, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, expect, test, vi } from "vitest";
-import { openStream, requestDocument } from "../src/cli/endpoint.ts";
+import { openStream, requestDocument } from "../src/api/endpoint.ts";
 
 afterEach(() => void vi.useRealTimers());
 

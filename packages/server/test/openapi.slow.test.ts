@@ -2,16 +2,16 @@
  * `/openapi.json` is true: each of its operations is called on a real node, with a request that the document allows, and the reply is
  * what the document says. An operation without an example here fails the test.
  */
-import { readFileSync } from "node:fs";
 import path from "node:path";
+import { readFileSync } from "node:fs";
+import { silentLog } from "@quipu/platform/process/log";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import { commonFailureCodes, failureCodes } from "quipudb-client";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { silentLog } from "../src/log.ts";
-import { openNode, type QuipuNode } from "../src/node.ts";
-import { commandTable } from "../src/resp/command-table.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { openNode, type QuipuNode } from "../src/node/node.ts";
+import { commandTable } from "../src/resp/commands/command-table.ts";
 
 interface Content {
   readonly content?: Readonly<Record<string, { readonly schema: object }>>;

@@ -1,14 +1,14 @@
 /** What a node remembers for its page: curves in bounded memory, and events. */
 import { type Replica, type WatchedShards, WriteTimes } from "@quipu/shard";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
+import { submit } from "../src/common/promise-caller.ts";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";
-import type { NodeStatus } from "../src/node-status.ts";
 import { eventsBetween } from "../src/page/cell-events.ts";
 import { Curve } from "../src/page/curve.ts";
 import { Day } from "../src/page/day.ts";
-import { submit } from "../src/promise-caller.ts";
-import { memoryReplica } from "./memory-replica.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
 
 const hourMs = 3_600_000;
 const beginMs = 1_800_000_000_000;

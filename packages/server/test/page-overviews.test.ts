@@ -2,15 +2,15 @@
 import { cellEngines, type Overview } from "@quipu/page";
 import { WriteTimes } from "@quipu/shard";
 import type { CounterMachine, Operation } from "@quipu/state";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test, vi } from "vitest";
-import type { OpenTransactions } from "../src/cell/transaction-requests.ts";
-import { engineNames } from "../src/engines/engine-names.ts";
-import type { NodeStatus } from "../src/node-status.ts";
+import type { OpenTransactions } from "../src/api/transaction-requests.ts";
+import { submit } from "../src/common/promise-caller.ts";
+import { engineNames } from "../src/config/engine-names.ts";
 import { type OverviewReader, Overviews } from "../src/page/overviews.ts";
-import { submit } from "../src/promise-caller.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
 import { everyone, User } from "../src/users/rights.ts";
 import { HandClock } from "./hand-clock.ts";
-import { memoryReplica } from "./memory-replica.ts";
 
 const status = {
   ...{ version: "0.1.0", node: 1, ready: true, overloaded: false, engine: "local", chain: [], shards: [], cell: null },

@@ -1,7 +1,7 @@
 /** Which commands the page advises when something is wrong. */
 import { expect, test } from "vitest";
-import type { NodeStatus } from "../src/node-status.ts";
 import { healthSection } from "../src/page/remedies.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
 
 function commandsFor(away: readonly string[]): readonly string[] {
   const nodes = ["n1", "n2", "n3"].map((name) => {

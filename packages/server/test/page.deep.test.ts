@@ -1,14 +1,15 @@
 /** The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site that tries to change something. */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Browser, chromium, type Page } from "playwright-core";
-import { LocalCell, type LocalNode, RawConnection } from "quipudb/testing";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { afterTest } from "./resp-door.ts";
-import { runCli } from "./run-cli.ts";
+import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 /** Long enough for a busy machine. */
 const patienceMs = 60_000;

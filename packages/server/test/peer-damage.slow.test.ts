@@ -1,9 +1,9 @@
 /** Flipped bits between two nodes: the connection ends, the next one continues, and no frame waits forever. */
 import net from "node:net";
 import { SeededRandom } from "@quipu/core";
+import { startNode, type TestNode } from "@quipu/testkit/fixtures/peer-nodes";
+import { until } from "@quipu/testkit/fixtures/until";
 import { afterEach, expect, test } from "vitest";
-import { startNode, type TestNode } from "./peer-nodes.ts";
-import { until } from "./until.ts";
 
 /** Forwards bytes between two nodes, and flips one bit on request. */
 class DamagingRelay {

@@ -2,7 +2,7 @@
 import type { CellNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import type { NodeReport } from "../src/cell/node-report.ts";
+import type { NodeReport } from "../src/api/node-report.ts";
 import { type CellSight, CellWatch } from "../src/cell/planning/cell-watch.ts";
 import { operatePlanning } from "../src/cell/planning/planning-operations.ts";
 

@@ -1,18 +1,18 @@
 /** Packages from npm that were written for Redis run unchanged, with exact counts when many requests come at once (docs/guides/packages.md). */
 import fastifyRateLimit from "@fastify/rate-limit";
 import KeyvRedis from "@keyv/redis";
-import { ThrottlerStorageRedisService } from "@nest-lab/throttler-storage-redis";
-import { RedisStore as SessionStore } from "connect-redis";
 import fastify from "fastify";
-import { Redis } from "ioredis";
-import { type RateLimiterRes, RateLimiterRedis } from "rate-limiter-flexible";
-import { RedisStore as RateLimitStore } from "rate-limit-redis";
-import { createClient } from "redis";
 import Redlock from "redlock";
+import { ThrottlerStorageRedisService } from "@nest-lab/throttler-storage-redis";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-door";
+import { RedisStore as SessionStore } from "connect-redis";
+import { Redis } from "ioredis";
+import { RedisStore as RateLimitStore } from "rate-limit-redis";
+import { type RateLimiterRes, RateLimiterRedis } from "rate-limiter-flexible";
+import { createClient } from "redis";
 import { Mutex } from "redis-semaphore";
 import { expect, test } from "vitest";
-import { afterTest } from "./resp-door.ts";
-import { openSecuredShards } from "./sharded-door.ts";
 
 /** Of the keys that the packages use. They run as a user that has no others, on several shards. */
 const prefixes = ["rlflx:", "rl:", "fastify-rate-limit-", "{customer:", "{job}", "mutex:", "sess:", "cache:"];

@@ -2,10 +2,10 @@
 import { readFileSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";
 import { luaSnippets, printable, showing } from "@quipu/state/testing";
+import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { describe, expect, test } from "vitest";
 import { RandomScripts } from "./random-scripts.ts";
-import { hasRedis, startRedis } from "./real-redis.ts";
-import { openTestDoor } from "./resp-door.ts";
 import { repliesTo } from "./script-runs.ts";
 import { SlowClock } from "./slow-clock.ts";
 

@@ -1,11 +1,12 @@
 /** A server follows a cell, is killed and started again, and takes over when every node of the cell is lost. */
-import { readdir, writeFile } from "node:fs/promises";
 import path from "node:path";
+import { readdir, writeFile } from "node:fs/promises";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect, type Client } from "quipudb-client";
-import { ChildServer, LocalCell } from "quipudb/testing";
 import { afterEach, expect, test } from "vitest";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;

@@ -2,10 +2,10 @@
 import { execFile, execFileSync } from "node:child_process";
 import { promisify } from "node:util";
 import { effort } from "@quipu/processes/testing";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { describe, expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
 
 const run = promisify(execFile);
 

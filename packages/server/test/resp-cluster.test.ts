@@ -1,11 +1,11 @@
 /** The port for Redis Cluster clients: the replies of Redis 7, MOVED, and the view of a node with some of the shards. */
-import { keySlot, slotCount } from "@quipu/routing";
 import { freePort } from "@quipu/processes";
+import { keySlot, slotCount } from "@quipu/routing";
+import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { describe, expect, test } from "vitest";
-import type { ClusterNode, ClusterShard, ClusterView } from "../src/resp/cluster/cluster-view.ts";
-import { hasRedis, startRedis } from "./real-redis.ts";
-import type { RawClient } from "./resp-client.ts";
-import { openTestDoor } from "./resp-door.ts";
+import type { ClusterNode, ClusterShard, ClusterView } from "../src/resp/base/cluster-view.ts";
 
 const everySlot = [{ first: 0, last: slotCount - 1 }];
 

@@ -1,11 +1,11 @@
 /** The command table: its rows are consistent, and match those of Redis for commands that Redis has too. */
+import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { describe, expect, test } from "vitest";
-import { leastWords, readSyntax } from "../src/resp/command-syntax.ts";
-import type { CommandEntry } from "../src/resp/connection-face.ts";
-import { commandTable } from "../src/resp/command-table.ts";
-import { openTestDoor } from "./resp-door.ts";
-import { hasRedis, startRedis } from "./real-redis.ts";
-import type { RawClient } from "./resp-client.ts";
+import { leastWords, readSyntax } from "../src/resp/base/command-syntax.ts";
+import type { CommandEntry } from "../src/resp/base/connection-face.ts";
+import { commandTable } from "../src/resp/commands/command-table.ts";
 
 const entries: readonly CommandEntry[] = [...commandTable.entries()].flatMap((entry) =>
   entry.action.type === "container" ? [entry, ...entry.action.subcommands] : [entry],

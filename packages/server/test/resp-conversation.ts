@@ -1,6 +1,6 @@
 /** Replays a recorded conversation with a RESP port. */
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { redisReplies } from "./redis-replies.ts";
-import type { RawClient } from "./resp-client.ts";
 
 export type Conversation = keyof typeof redisReplies;
 

@@ -1,8 +1,8 @@
 /** Holds over the Redis protocol, in the order in which a shop uses them. */
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
 import { beforeEach, describe, expect, test } from "vitest";
-import type { RawClient } from "./resp-client.ts";
-import { openTestDoor } from "./resp-door.ts";
-import { openShardedDoor } from "./sharded-door.ts";
 
 let caller: RawClient;
 

@@ -1,8 +1,8 @@
 /** An exception in a RESP connection ends that connection, is counted, and disturbs no other client. */
 import type { Caller, ReplicaDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { expect, test } from "vitest";
-import { openTestDoor } from "./resp-door.ts";
 
 /** Throws when DEL is submitted, and answers APPEND with an outcome that cannot be written. */
 function withBugs(replica: ReplicaDoor): ReplicaDoor {

@@ -1,10 +1,10 @@
 /** Everything is bounded (P9): slow readers, half-open clients, malformed input, queues, keys, an overloaded replica. */
+import { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { ReplicaDoor } from "@quipu/shard";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { ClientSlots } from "../src/clients/client-slots.ts";
 import { changedReplica } from "./changed-replica.ts";
-import { openTestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
 
 const kibibyte = 1024;
 

@@ -2,12 +2,12 @@
  * Redis clients that connect while a node is loading its state. They wait, and then continue on the same or the next
  * connection.
  */
-import { connect } from "quipudb-client";
+import { afterTest, openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { Redis } from "ioredis";
+import { connect } from "quipudb-client";
 import { createClient } from "redis";
 import { expect, test } from "vitest";
-import { until } from "./until.ts";
-import { afterTest, openTestDoor, type TestDoor } from "./resp-door.ts";
 
 async function loadingDoor(): Promise<TestDoor> {
   return openTestDoor({ loading: () => "its state: 7 entries are loaded" });

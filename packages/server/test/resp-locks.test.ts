@@ -1,10 +1,10 @@
 /** Locks and fenced writes over the Redis protocol. */
 import { encodeCommand } from "@quipu/protocol";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, describe, expect, test } from "vitest";
-import { RawClient } from "./resp-client.ts";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { openShardedDoor } from "./sharded-door.ts";
-import { until } from "./until.ts";
 
 let caller: RawClient;
 let other: RawClient;

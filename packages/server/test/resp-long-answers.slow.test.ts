@@ -1,7 +1,7 @@
 /** Commands with expensive replies: other clients are served in the meantime, and each reply has a size limit. */
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { openTestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
 
 const command = (...words: readonly string[]): string =>
   `*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}`;

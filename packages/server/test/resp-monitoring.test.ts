@@ -1,11 +1,11 @@
 /** The data that monitoring tools read: CLIENT LIST, INFO, SLOWLOG, LATENCY, OBJECT, with correct numbers. */
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
+import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { createClient } from "redis";
 import { describe, expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { hasRedis, startRedis } from "./real-redis.ts";
-import type { RawClient } from "./resp-client.ts";
 
 /** Names of `name=value` or `name:value` fields, in order. */
 const namesIn = (text: string, separator: string): readonly string[] =>

@@ -1,7 +1,7 @@
 /** Replies arrive in the order of the commands, whether these wait for the log, for a tail, or not at all. */
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { turns, until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { openTestDoor } from "./resp-door.ts";
-import { turns, until } from "./until.ts";
 
 describe("after unfinished writes", () => {
   test("reads return the connection's earlier writes, and local replies wait for their turn", async () => {

@@ -1,9 +1,9 @@
 /** A pipeline, split anywhere and with random delays of the log and the tails, gets the same replies as single commands. */
-import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
+import { effort } from "@quipu/processes/testing";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { turns } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
-import { openTestDoor } from "./resp-door.ts";
-import { turns } from "./until.ts";
 
 const key = fc.constantFrom("a", "b", "c");
 

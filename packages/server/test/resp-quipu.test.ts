@@ -1,14 +1,14 @@
 /** Quipu's own commands over RESP: Q.ONCE, Q.BOUND, Q.SESSION, Q.BATCH; INCREX; AUTH; CLIENT. */
+import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { encodeCommand } from "@quipu/protocol";
-import fc from "fast-check";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import type { RawClient } from "./resp-client.ts";
-import { openTestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
-import { hotCommand, hotNone } from "../src/resp/hot-commands.ts";
-import { timeOfUuid7 } from "../src/resp/uuid7.ts";
-import { Fifo } from "../src/resp/fifo.ts";
+import { Fifo } from "../src/common/fifo.ts";
+import { timeOfUuid7 } from "../src/common/uuid7.ts";
+import { hotCommand, hotNone } from "../src/resp/base/hot-commands.ts";
 
 async function connected(): Promise<RawClient> {
   const { client } = await openTestDoor();

@@ -1,9 +1,9 @@
 /** Replies are byte for byte those of Redis: results, errors, edge cases, RESP2 and RESP3. */
+import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { describe, expect, test } from "vitest";
-import { hasRedis, startRedis } from "./real-redis.ts";
 import { redisReplies } from "./redis-replies.ts";
 import { type Conversation, converse } from "./resp-conversation.ts";
-import { openTestDoor } from "./resp-door.ts";
 import { SlowClock } from "./slow-clock.ts";
 
 const conversations = Object.keys(redisReplies) as Conversation[];

@@ -1,18 +1,18 @@
 /** `Q.RULE` over the Redis protocol, on one shard and on several. */
 import { SeededRandom } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { silentLog } from "@quipu/platform/process/log";
 import type { CounterDoor } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest, knownUsers, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
+import { turns, until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { silentLog } from "../src/log.ts";
-import { NodeClock } from "../src/ports/node-clock.ts";
-import { submit } from "../src/promise-caller.ts";
+import { submit } from "../src/common/promise-caller.ts";
 import { startRespDoor } from "../src/resp/door.ts";
 import { keepRules } from "../src/rules/keep-rules.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { RawClient } from "./resp-client.ts";
-import { afterTest, knownUsers, openTestDoor } from "./resp-door.ts";
-import { shardedReplica } from "./sharded-replica.ts";
-import { turns, until } from "./until.ts";
 
 type Open = () => Promise<{ readonly replica: CounterDoor; close(): void }>;
 

@@ -1,10 +1,10 @@
 /** The same conversations with several shards: clients notice no difference. */
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
 import { connect, type Step, type TransactionBuilder } from "quipudb-client";
 import { expect, test } from "vitest";
 import { redisReplies } from "./redis-replies.ts";
-import { afterTest } from "./resp-door.ts";
 import { converse } from "./resp-conversation.ts";
-import { openShardedDoor } from "./sharded-door.ts";
 import { SlowClock } from "./slow-clock.ts";
 
 test.each(["strings", "transactions", "resp3"] as const)("%s: replies equal those of Redis 7.0.15", async (name) => {

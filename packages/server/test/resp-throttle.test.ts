@@ -1,7 +1,7 @@
 /** CL.THROTTLE over the Redis protocol: exact when many clients ask at once, and in scripts and transactions. Its rules are tested in counters. */
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { Redis } from "ioredis";
 import { expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
 
 test("of 200 requests at once over four connections, 31 pass, and each has its own number", async () => {
   const { port } = await openTestDoor();

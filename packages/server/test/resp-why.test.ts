@@ -1,11 +1,11 @@
 /** `Q.WHY` and the SDK's `history()`: what clients get, in which order, and who has to wait. `history.deep.test.ts` has the real archive. */
 import { QuipuError } from "@quipu/core";
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { afterTest, openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import { type HistoryQuestion, HistoryReader } from "../src/history/history-reader.ts";
-import { testApplication } from "./http-application.ts";
-import { afterTest, openTestDoor, type TestDoor } from "./resp-door.ts";
 
 const noAuthor = { user: null, idempotencyKey: null, session: null, transaction: null, holds: [] };
 const stock: HistoryDocument = {

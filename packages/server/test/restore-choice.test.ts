@@ -2,13 +2,13 @@
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { PartWriter } from "../src/backup/part-format.ts";
 import { RestoreChoice, type RestoreWish } from "../src/backup/restore-choice.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const hourMs = 3_600_000;

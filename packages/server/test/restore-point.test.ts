@@ -2,13 +2,13 @@
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestorePointWatch } from "../src/backup/restore-point.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
 

@@ -1,14 +1,14 @@
 /** A rule is set while the shard is split: counters that leave it before they are searched are found too. */
 import { SeededRandom } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ShardMap, SlotSet } from "@quipu/routing";
 import { Coordinator, type DoorRequest, Router, type ShardSet } from "@quipu/shard";
 import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, onTestFinished, test } from "vitest";
-import { NodeClock } from "../src/ports/node-clock.ts";
-import { readNow, submit } from "../src/promise-caller.ts";
+import { readNow, submit } from "../src/common/promise-caller.ts";
 import { changeRules } from "../src/rules/change-rules.ts";
 import { finishRules } from "../src/rules/finish-rules.ts";
-import { memoryReplica } from "./memory-replica.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hour = { unit: "ms", count: 3_600_000, anchorMs: 0, zone: "UTC", offsets: [{ fromMs: 0, offsetMs: 0 }] } as const;

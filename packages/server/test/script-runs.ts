@@ -1,5 +1,5 @@
 /** Runs many scripts on a server, each on the same few keys. */
-import type { RawClient } from "./resp-client.ts";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 
 const keys = ["n", "text", "big", "decimal", "none", "hash"];
 const args = ["7", "an argument"];

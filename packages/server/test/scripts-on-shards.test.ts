@@ -1,11 +1,11 @@
 /** EVALSHA and SCRIPT give the same replies on one shard and on several. */
 import { createHash } from "node:crypto";
 import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
-import { PassingDoor } from "../src/passing-door.ts";
-import type { RawClient } from "./resp-client.ts";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { shardedReplica } from "./sharded-replica.ts";
+import { PassingDoor } from "../src/common/passing-door.ts";
 
 const hashOf = (source: string): string => createHash("sha1").update(source).digest("hex");
 const increment = "return redis.call('INCR', KEYS[1])";

@@ -1,13 +1,13 @@
 /** EVAL and its relatives, where we promise more than Redis, or something else. */
 import { createHash } from "node:crypto";
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
-import { redisReplies } from "./redis-replies.ts";
-import type { RawClient } from "./resp-client.ts";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { shardedReplica } from "./sharded-replica.ts";
-import { SlowClock } from "./slow-clock.ts";
 import { guardedDoor } from "../src/users/guarded-door.ts";
 import { User } from "../src/users/rights.ts";
+import { redisReplies } from "./redis-replies.ts";
+import { SlowClock } from "./slow-clock.ts";
 
 async function open(): Promise<RawClient> {
   const { client } = await openTestDoor();

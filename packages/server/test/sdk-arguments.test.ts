@@ -1,9 +1,9 @@
 /** The SDK as a user with prefixes on several shards: wrong arguments fail their own call, and holds work with their defaults. */
 import { keySlot } from "@quipu/routing";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-door";
 import { type Client, type ClientOptions, connect, type TransactionBuilder } from "quipudb-client";
 import { expect, test } from "vitest";
-import { afterTest } from "./resp-door.ts";
-import { openSecuredShards } from "./sharded-door.ts";
 
 async function open(write: readonly string[] = ["stock:", "cart:"], options: ClientOptions = {}): Promise<Client> {
   const { port, token } = await openSecuredShards(write);

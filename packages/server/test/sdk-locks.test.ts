@@ -1,9 +1,9 @@
 /** Locks of the SDK on a real port: they are renewed, and a process knows when it has lost one. */
+import { afterTest, openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect, type Lock } from "quipudb-client";
 import { describe, expect, test } from "vitest";
-import { afterTest, openTestDoor, type TestDoor } from "./resp-door.ts";
-import { openShardedDoor } from "./sharded-door.ts";
-import { until } from "./until.ts";
 
 /** Short, so that the client renews it many times in a test. */
 const forMs = 200;

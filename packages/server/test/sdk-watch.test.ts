@@ -1,8 +1,8 @@
 /** `Q.EVENTS`, and `client.watch()`, which uses it. */
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect, type WatchEvent, type WatchOptions } from "quipudb-client";
 import { expect, test } from "vitest";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
 
 const shown = (event: WatchEvent): string => {
   if (event.type === "gap") return "gap";

@@ -1,12 +1,12 @@
 /** Everything that the SDK can ask of a server, on the real state machine, with one shard and with several. */
+import { SeededRandom } from "@quipu/core";
+import { silentLog } from "@quipu/platform/process/log";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { type Client, connect, failureCodes, isFailureOf, type Method } from "quipudb-client";
 import { describe, expect, test } from "vitest";
-import { Users } from "../src/users/users.ts";
-import { silentLog } from "../src/log.ts";
 import { startRespDoor } from "../src/resp/door.ts";
-import { SeededRandom } from "@quipu/core";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { shardedReplica } from "./sharded-replica.ts";
+import { Users } from "../src/users/users.ts";
 
 async function portOf(shards: string): Promise<number> {
   if (shards === "one shard") return (await openTestDoor()).port;

@@ -1,7 +1,7 @@
 /** Secrets appear nowhere: not in the log, at any level, nor in what a server tells about itself. */
+import { LineOutput } from "@quipu/platform/process/line-output";
+import { createLog } from "@quipu/platform/process/log";
 import { expect, test } from "vitest";
-import { createLog } from "../src/log.ts";
-import { LineOutput } from "../src/line-output.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 const wrongToken = "a-token-that-is-not-valid";

@@ -1,11 +1,11 @@
 /** A server with an administrator, for tests of users and of what they may see. */
+import { type Log, silentLog } from "@quipu/platform/process/log";
 import { TemporaryDirectory } from "@quipu/processes";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
 import { Redis } from "ioredis";
 import { expect } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { type Log, silentLog } from "../src/log.ts";
-import { openNode } from "../src/node.ts";
-import { afterTest } from "./resp-door.ts";
+import { openNode } from "../src/node/node.ts";
 
 export const adminSecret = "the-secret-of-the-first-user";
 

@@ -1,21 +1,21 @@
 /** Whole nodes take over the settings of their cell, or are refused. */
+import path from "node:path";
 import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import path from "node:path";
+import { silentLog } from "@quipu/platform/process/log";
 import { etcdMissing, freePort, startEtcd } from "@quipu/processes";
+import { testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { askCell } from "../src/api/endpoint.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
-import { askCell } from "../src/cli/endpoint.ts";
 import { loadConfiguration } from "../src/config/load.ts";
-import { silentLog } from "../src/log.ts";
-import { healthOf } from "../src/node-health.ts";
-import { openNode, type QuipuNode } from "../src/node.ts";
-import { RawConnection } from "../src/testing/mod.ts";
-import { testCertificates } from "./certificates.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { openNode, type QuipuNode } from "../src/node/node.ts";
+import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
 const token = "the-token-of-the-admin";

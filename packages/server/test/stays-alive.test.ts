@@ -2,15 +2,15 @@
  * A real server whose log output is not read, and which gets the signals of log rotation. It must continue, and stop when
  * requested.
  */
+import path from "node:path";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, constants, openSync, readSync, writeSync } from "node:fs";
-import path from "node:path";
 import { freePort } from "@quipu/processes";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
-import { RawClient } from "./resp-client.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 const root = temporaryDirectory();
 const command = path.resolve(import.meta.dirname, "../bin/quipu");

@@ -1,6 +1,6 @@
 /** The window of a connection follows the time that its requests take, whatever the log takes besides. */
 import { expect, test } from "vitest";
-import { StepWindow } from "../src/resp/step-window.ts";
+import { StepWindow } from "../src/resp/base/step-window.ts";
 
 /** Fills the window `rounds` times, and returns how many requests it took each time. */
 function sizes(window: StepWindow, rounds: number, logMs: number, requestMs: number): readonly number[] {

@@ -1,6 +1,8 @@
 /** Which settings a cell has after the start of a node, and which nodes it refuses. */
-import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { writeFileSync } from "node:fs";
+import { testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { type OwnSettings, ownSettingsOf } from "../src/shared-settings/shared-values.ts";
@@ -12,8 +14,6 @@ import {
   storedSettingsSchema,
   warningsOf,
 } from "../src/shared-settings/stored-settings.ts";
-import { testCertificates } from "./certificates.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const [keyText, adminText] = ["k".repeat(64), "the-token-of-the-admin"];

@@ -2,11 +2,11 @@
 import path from "node:path";
 import type { BackupSource } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { FirstCell } from "../src/replica-cell/first-cell.ts";
 import { ReplicaFiles } from "../src/replica-cell/replica-files.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 

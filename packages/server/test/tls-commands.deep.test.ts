@@ -2,15 +2,15 @@
  * TLS from an operator's view: `quipu certificates create`, a server with these certificates, and commands that trust their
  * authority.
  */
+import path from "node:path";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import path from "node:path";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { ChildServer } from "../src/local-cell/child-server.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 const root = temporaryDirectory();
 const started: ChildServer[] = [];

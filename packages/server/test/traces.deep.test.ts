@@ -1,11 +1,11 @@
 /** The bundled server gives its spans to an SDK that was loaded with `node --import`, as docs/monitoring.md describes. */
+import path from "node:path";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import path from "node:path";
 import { pathToFileURL } from "node:url";
-import { ChildServer } from "quipudb/testing";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
 
 const directory = temporaryDirectory();
 

@@ -6,10 +6,10 @@ import {
   type ReadableSpan,
   SimpleSpanProcessor,
 } from "@opentelemetry/sdk-trace-node";
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
-import { testApplication } from "./http-application.ts";
-import { memoryReplica } from "./memory-replica.ts";
 
 const exporter = new InMemorySpanExporter();
 const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });

@@ -2,13 +2,13 @@
 import path from "node:path";
 import { SeededRandom } from "@quipu/core";
 import type { Caller } from "@quipu/shard";
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect, QuipuError } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
-import { ChildServer } from "quipudb/testing";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { ChildServer } from "../src/local-cell/child-server.ts";
 import { changedReplica } from "./changed-replica.ts";
-import { openTestDoor } from "./resp-door.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 describe("Q.TRANSACTION", () => {
   test("executes all operations or none", async () => {

@@ -1,8 +1,8 @@
 /** Fairness: a connection that sends more than it may process at once waits for the turns of others. */
+import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
-import { Turns } from "../src/resp/turns.ts";
-import { openTestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
+import { Turns } from "../src/common/turns.ts";
 
 describe("shares", () => {
   test("a single connection gets the whole capacity, many connections get a small share each", () => {

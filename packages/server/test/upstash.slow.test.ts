@@ -1,9 +1,9 @@
 /** The REST protocol of Upstash: its SDK and its rate limiter unchanged, with exact counts, and what the protocol itself says. */
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { Ratelimit } from "@upstash/ratelimit";
 import { Redis } from "@upstash/redis";
 import { expect, test } from "vitest";
-import { testApplication } from "./http-application.ts";
-import { afterTest, openTestDoor } from "./resp-door.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 const quiet = { enableTelemetry: false, retry: false } as const;

@@ -1,5 +1,7 @@
 /** Limits and usage of users on a node that has a replica of the first shard only, and the list of users itself. */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { silentLog } from "@quipu/platform/process/log";
 import { encodeUtf8 } from "@quipu/protocol";
 import { ShardMap } from "@quipu/routing";
 import {
@@ -13,20 +15,18 @@ import {
   type ShardSearch,
 } from "@quipu/shard";
 import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
+import { heldReplica } from "@quipu/testkit/fixtures/held-replica";
+import { testApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { afterTest, knownUsers } from "@quipu/testkit/fixtures/resp-door";
+import { turns, until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
-import { silentLog } from "../src/log.ts";
-import { NodeClock } from "../src/ports/node-clock.ts";
-import { submit } from "../src/promise-caller.ts";
+import { submit } from "../src/common/promise-caller.ts";
 import { releaseHoldsOf } from "../src/users/end-user-work.ts";
 import { LimitController } from "../src/users/limit-controller.ts";
 import type { User } from "../src/users/rights.ts";
 import { hashOf, Users } from "../src/users/users.ts";
 import { HandClock } from "./hand-clock.ts";
-import { heldReplica } from "./held-replica.ts";
-import { testApplication } from "./http-application.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { afterTest, knownUsers } from "./resp-door.ts";
-import { turns, until } from "./until.ts";
 
 /** Keys with these tags are on the first shard, and on the second. */
 const [here, elsewhere] = ["a:{b}", "a:{a}"];

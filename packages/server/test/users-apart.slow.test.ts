@@ -1,18 +1,18 @@
 /** Users are kept apart: none reaches the idempotency keys and sessions of another, or takes what the others need (decision 0077). */
+import { silentLog } from "@quipu/platform/process/log";
 import { defaultLimits } from "@quipu/state";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
+import { submit } from "../src/common/promise-caller.ts";
 import type { UserUsage } from "../src/http/users.ts";
-import { silentLog } from "../src/log.ts";
-import { submit } from "../src/promise-caller.ts";
 import { LimitController } from "../src/users/limit-controller.ts";
 import { Users } from "../src/users/users.ts";
-import { RawClient } from "./resp-client.ts";
-import { afterTest } from "./resp-door.ts";
-import { runCli } from "./run-cli.ts";
 import { adminSecret, type Client, openSecured, type SecuredServer } from "./secured-server.ts";
-import { shardedReplica } from "./sharded-replica.ts";
-import { until } from "./until.ts";
 
 const overloaded: unknown = expect.stringMatching(/^-OVERLOADED the user has reached its limit of keys and locks/);
 

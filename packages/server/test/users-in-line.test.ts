@@ -1,8 +1,8 @@
 /** Users whose long scripts wait in the line of a node. */
+import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
-import type { RawClient } from "./resp-client.ts";
-import { openTestDoor, type TestDoor } from "./resp-door.ts";
-import { until } from "./until.ts";
 
 /** Takes 600,000 steps, and little time. */
 const long = `EVAL "local s = ('x'):rep(1e6) for i = 1, 19 do s:len() end return redis.call('INCR', KEYS[1])" 1 n`;

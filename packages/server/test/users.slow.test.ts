@@ -1,15 +1,15 @@
 /** Users: every way to a counter, for each right; changes while connections are open; what the other doors of a node leave open. */
-import { readdirSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
+import { readdirSync, readFileSync, statSync } from "node:fs";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { type CommandArgument, readSyntax } from "../src/resp/command-syntax.ts";
-import { commandTable } from "../src/resp/command-table.ts";
-import { hasFlag } from "../src/resp/command.ts";
-import { RawClient } from "./resp-client.ts";
-import { afterTest } from "./resp-door.ts";
+import { type CommandArgument, readSyntax } from "../src/resp/base/command-syntax.ts";
+import { hasFlag } from "../src/resp/base/command.ts";
+import { commandTable } from "../src/resp/commands/command-table.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 test("a list needs a prefix of the user, also if that has characters with a meaning in patterns", async () => {
   const server = await openSecured();

@@ -1,14 +1,16 @@
 /** The runbook "A command stops a shard" of docs/operations.md, with real processes. */
 import path from "node:path";
 import { etcdMissing, startEtcd } from "@quipu/processes";
-import { ChildServer, LocalCell, RawConnection } from "quipudb/testing";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test } from "vitest";
-import { runCli } from "./run-cli.ts";
-import { temporaryDirectory } from "./temporary.ts";
+import { ChildServer } from "../src/local-cell/child-server.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 const root = temporaryDirectory();
 const withBug = {
-  program: [process.execPath, path.resolve(import.meta.dirname, "../dist/testing/fault-node.js")],
+  program: [process.execPath, path.resolve(import.meta.dirname, "../../testkit/dist/fault-node.js")],
   environment: { FAILPOINT_KEY: "{b}poison" },
 } as const;
 const patience = { timeout: 60_000, interval: 200 };

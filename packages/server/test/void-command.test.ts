@@ -3,7 +3,7 @@ import type { CellNode } from "@quipu/cluster";
 import { emptyConfiguration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
-import type { ReplicaProgress } from "../src/cell/cell-requests.ts";
+import type { ReplicaProgress } from "../src/api/cell-requests.ts";
 import { voidCommand, voidCommandInService } from "../src/cell/stopped-replicas.ts";
 
 const stoppedAt = (position: number, command: string | null): ReplicaProgress => {

@@ -1,14 +1,14 @@
 /** Two servers that keep their log in a real etcd, and have a webhook: one sends the warnings, and the other goes on when it is gone. */
+import path from "node:path";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import path from "node:path";
 import { etcdMissing, startEtcd } from "@quipu/processes";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { openNodeIn } from "./opened-node.ts";
-import { afterTest } from "./resp-door.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
 
 /** A lease of 30 seconds has to end, on a busy machine. */
 const patienceMs = 90_000;

@@ -1,12 +1,12 @@
 /** The receiver in docs/guides/live-counters.md gets every warning of a cell, while it and the leader are killed. */
-import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { readFileSync, writeFileSync } from "node:fs";
 import { freePort, ServerProcess } from "@quipu/processes";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
-import { LocalCell } from "quipudb/testing";
 import { afterEach, expect, test } from "vitest";
-import { temporaryDirectory } from "./temporary.ts";
-import { until } from "./until.ts";
+import { LocalCell } from "../src/local-cell/local-cell.ts";
 
 /** Long enough for a busy machine. */
 const patienceMs = 60_000;

@@ -4,25 +4,25 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 import { setImmediate } from "node:timers/promises";
 import { lsn } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { Closers } from "@quipu/platform/process/closers";
+import { silentLog } from "@quipu/platform/process/log";
 import { type Operation, systemDatabase, type Warning } from "@quipu/state";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { TimerClock } from "@quipu/testkit/fixtures/timer-clock";
+import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { Closers } from "../src/closers.ts";
+import { submit } from "../src/common/promise-caller.ts";
 import { loadConfiguration } from "../src/config/load.ts";
-import { silentLog } from "../src/log.ts";
-import type { QuipuNode } from "../src/node.ts";
-import { NodeClock } from "../src/ports/node-clock.ts";
-import { submit } from "../src/promise-caller.ts";
+import type { QuipuNode } from "../src/node/node.ts";
 import { SendingTurn } from "../src/webhook/sending-turn.ts";
 import { headersOf } from "../src/webhook/warning-message.ts";
 import { parseWebhookSecrets } from "../src/webhook/webhook-secrets.ts";
 import { Webhook } from "../src/webhook/webhook.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { openNodeIn } from "./opened-node.ts";
-import { afterTest } from "./resp-door.ts";
-import { temporaryDirectory } from "./temporary.ts";
-import { TimerClock } from "./timer-clock.ts";
-import { until } from "./until.ts";
 
 const secrets = [Buffer.alloc(32, 7), Buffer.alloc(24, 9)];
 

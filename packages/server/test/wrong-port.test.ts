@@ -1,22 +1,22 @@
 /** Wrong ports, forms, paths and addresses: one line that says what happened and what to do. */
+import path from "node:path";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect as connectSocket } from "node:net";
-import path from "node:path";
 import { QuipuError } from "@quipu/core";
+import { silentLog } from "@quipu/platform/process/log";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { readSecretFile } from "../src/cell/cell-settings.ts";
-import { open } from "../src/embedded/mod.ts";
+import { readSecretFile } from "../src/config/cell-settings.ts";
 import { HeldPort } from "../src/http/held-port.ts";
 import { startHttpDoor } from "../src/http/http-door.ts";
-import { silentLog } from "../src/log.ts";
-import { Metrics } from "../src/metrics.ts";
-import type { NodeStatus } from "../src/node-status.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
+import { open } from "../src/mod.ts";
+import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
-import { memoryReplica } from "./memory-replica.ts";
-import { afterTest, openTestDoor } from "./resp-door.ts";
-import { temporaryDirectory } from "./temporary.ts";
 
 /** Returns the port. */
 async function openHttp(bind = "127.0.0.1"): Promise<number> {

@@ -13,13 +13,13 @@ export {
 } from "./key-value-store.ts";
 export { type CheckName, SimulationFailure } from "./failure.ts";
 export { Trace } from "./trace.ts";
-export { parseStoredSeeds, storedSeedLine, type StoredSeed } from "./stored-seeds.ts";
+export { parseStoredSeeds, type StoredSeed, storedSeedLine } from "./run/stored-seeds.ts";
 export { CellCoverage, type CellState } from "./cell/cell-state.ts";
 export { type CellMutationCase, cellMutationCases } from "./cell/mutations.ts";
-export { catchMutation, type MutationResult } from "./cell/catch-mutation.ts";
+export { catchMutation, type MutationResult } from "./run/catch-mutation.ts";
 export type { CellMutationSet } from "./cell/mutation-set.ts";
 export { NotLinearizableFailure } from "./cell/observations.ts";
-export { type CellResult, CellSimulation, type CellSimulationOptions } from "./cell/simulation.ts";
+export { type CellResult, CellSimulation, type CellSimulationOptions } from "./run/simulation.ts";
 export { settingsOfSeed } from "./cell/draw-settings.ts";
 export { EffectSummary } from "./cell/features.ts";
 export type { Effect } from "./effects.ts";

@@ -1,10 +1,11 @@
 /** Group `backup`: a backup of a server with ten million counters while clients write, what they notice of it, and its restore. */
-import { readdir, rm, stat } from "node:fs/promises";
 import path from "node:path";
+import { readdir, rm, stat } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
 import { TemporaryDirectory } from "@quipu/processes";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
-import { ChildServer, RawConnection } from "quipudb/testing";
+import { ChildServer } from "quipudb/local-cell/child-server";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { spread } from "../pairs.ts";
 import { residentMegabytes } from "../process-usage.ts";

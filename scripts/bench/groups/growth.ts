@@ -5,7 +5,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { TemporaryDirectory } from "@quipu/processes";
 import { type Client, connect } from "quipudb-client";
-import { LocalCell } from "quipudb/testing";
+import { LocalCell } from "quipudb/local-cell/local-cell";
 import { spread } from "../pairs.ts";
 import { quipuAddress, startCell } from "../peers/quipu-cell.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";

@@ -1,6 +1,6 @@
 /** Group `history`: how long `quipu history` takes for a counter that changes rarely and for one that changes all the time. */
 import { TemporaryDirectory } from "@quipu/processes";
-import { generateArchive } from "quipudb/testing";
+import { generateArchive } from "@quipu/testkit/generated-archive";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { type BenchOptions, print } from "../report.ts";
 

@@ -1,6 +1,6 @@
 /** Group `import`: `quipu import` copies a million counters from a running Redis into an empty server. */
 import { TemporaryDirectory } from "@quipu/processes";
-import { RawConnection } from "quipudb/testing";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { spread } from "../pairs.ts";
 import { startCell } from "../peers/quipu-cell.ts";

@@ -1,9 +1,10 @@
 /** Group `join`: the memory of a node that joins a cell with many counters, at its highest and afterwards. */
+import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
-import path from "node:path";
 import { freePorts, TemporaryDirectory } from "@quipu/processes";
-import { ChildServer, RawConnection } from "quipudb/testing";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { ChildServer } from "quipudb/local-cell/child-server";
 import { cpuSecondsOf, highestMegabytes, residentMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print } from "../report.ts";
 import { fill, sixteenByteKey } from "../sizes.ts";

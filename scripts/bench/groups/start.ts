@@ -1,10 +1,10 @@
 /** Group `start`: the sizes of the two npm packages, and how long the packed server takes to answer its first command. */
+import path from "node:path";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, statSync } from "node:fs";
-import path from "node:path";
 import { freePorts, TemporaryDirectory } from "@quipu/processes";
-import { RawConnection, RawError } from "quipudb/testing";
+import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { type Spread, spread } from "../pairs.ts";
 import { type BenchOptions, print } from "../report.ts";
 import { fill, sixteenByteKey } from "../sizes.ts";

@@ -2,7 +2,8 @@
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
-import { ChildServer, LocalCell } from "quipudb/testing";
+import { ChildServer } from "quipudb/local-cell/child-server";
+import { LocalCell } from "quipudb/local-cell/local-cell";
 import type { Peer } from "./services.ts";
 
 const wholeTimeoutMs = 60_000;

@@ -4,7 +4,7 @@
  */
 import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import type { Log } from "../log.ts";
+import type { Log } from "@quipu/platform/process/log";
 import { version } from "../version.ts";
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, type BackupWriter } from "./backup-files.ts";

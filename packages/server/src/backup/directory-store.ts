@@ -1,12 +1,12 @@
 /** Named values as files of a directory. A file has its name only when it is complete and synced. */
+import path from "node:path";
 import { randomBytes } from "node:crypto";
 import type { Dirent } from "node:fs";
 import { mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
-import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { fileProblem } from "../file-problem.ts";
-import { undefinedIfMissing } from "../ports/known-files.ts";
+import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
+import { fileProblem } from "@quipu/platform/process/file-problem";
 
 /** Of files that are not complete. */
 const temporarySuffix = ".incomplete";

@@ -1,8 +1,8 @@
 /** A cell as a source of backups, over HTTP. Each shard is read from a node that has a replica, if possible not from its leader. */
 import type { Chunks, FollowedCell, OpenedState } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
-import { type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../cli/endpoint.ts";
-import type { NodeStatus } from "../node-status.ts";
+import { type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../api/endpoint.ts";
+import type { NodeStatus } from "../status/node-status.ts";
 import { readFrames } from "./frames.ts";
 
 /** A node that sends nothing for so long does not send the rest either. */

@@ -1,10 +1,10 @@
 /** Restores a backup into an empty data directory. */
 import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup } from "@quipu/backup";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
 import type { CounterMachine } from "@quipu/state";
-import { rosterName } from "../cell/roster.ts";
-import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
-import { nodePorts } from "../ports/node-ports.ts";
+import { rosterName } from "../api/roster.ts";
+import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory/data-directory.ts";
 
 export interface RestoreIntoOptions {
   readonly data: string;

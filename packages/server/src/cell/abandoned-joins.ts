@@ -3,9 +3,9 @@
  * not been reachable for a while. Otherwise it would count as a lost node for ever.
  */
 import type { Clock } from "@quipu/core";
-import type { Log } from "../log.ts";
-import type { CellAnswer, LeaderRequest } from "./cell-requests.ts";
-import type { Roster } from "./roster.ts";
+import type { Log } from "@quipu/platform/process/log";
+import type { CellAnswer, LeaderRequest } from "../api/cell-requests.ts";
+import type { Roster } from "../api/roster.ts";
 
 export interface AbandonedJoinsOptions {
   readonly clock: Pick<Clock, "monotonicMs">;

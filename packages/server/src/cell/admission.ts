@@ -5,11 +5,11 @@
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
+import type { AdmitRequest } from "../api/cell-requests.ts";
+import { nodeNamed, type Roster, type RosterNode } from "../api/roster.ts";
+import { cellNodesMax, formatAddress } from "../config/cell-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { AdmitRequest } from "./cell-requests.ts";
-import { cellNodesMax, formatAddress } from "./cell-settings.ts";
 import { isSameAddress } from "./peer-addresses.ts";
-import { nodeNamed, type Roster, type RosterNode } from "./roster.ts";
 
 function refuse(message: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", message);

@@ -4,11 +4,11 @@
  */
 import type { JoinReply, JoinRequest } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
+import type { PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import type { AdmitRequest, CellAnswer } from "../api/cell-requests.ts";
+import { formatAddress } from "../config/cell-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { CoreSettings } from "../core-start.ts";
-import type { PeerAddress, PeerTransport } from "../peers/peer-transport.ts";
-import type { AdmitRequest, CellAnswer } from "./cell-requests.ts";
-import { formatAddress } from "./cell-settings.ts";
+import type { CoreSettings } from "../core/core-start.ts";
 import type { RosterKeeper } from "./roster-keeper.ts";
 
 export interface AdmissionsOptions {

@@ -1,8 +1,8 @@
 /** Which nodes the leader of a cell lets in: those in the roster, as it is now. */
 import { AdmittedNodes, type CellNode } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { readNow } from "../promise-caller.ts";
-import { rosterName, rosterOf } from "./roster.ts";
+import { rosterName, rosterOf } from "../api/roster.ts";
+import { readNow } from "../common/promise-caller.ts";
 
 /** `node`: undefined until there is one. */
 export function admittedNodes(node: () => CellNode | undefined): AdmittedNodes {

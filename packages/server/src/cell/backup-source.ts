@@ -2,8 +2,8 @@
 import { NodeBackupSource } from "@quipu/backup";
 import { type CellNode, watchedShards } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
+import { cellText } from "@quipu/platform/peers/handshake";
 import type { WatchedShards } from "@quipu/shard";
-import { cellText } from "../peers/handshake.ts";
 
 /** Nodes in front of a service are no cell. In backups, their id is this and the id of their log. */
 export const serviceIdPrefix = "service-";

@@ -1,9 +1,9 @@
 /** The cell for clients that know clusters: who leads what, and where the doors for such clients are. */
 import { type MemberId, nodeOf } from "@quipu/consensus";
+import type { PeerStatus } from "@quipu/platform/peers/peer-transport";
+import type { NodeReport } from "../api/node-report.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { PeerStatus } from "../peers/peer-transport.ts";
-import type { ClusterNode, ClusterView, SlotInterval } from "../resp/cluster/cluster-view.ts";
-import type { NodeReport } from "./node-report.ts";
+import type { ClusterNode, ClusterView, SlotInterval } from "../resp/base/cluster-view.ts";
 
 /** A shard as this node's log knows it. */
 export interface ShardLeadership {

@@ -14,37 +14,37 @@ import {
 } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
 import { type Disk, DiskError, QuipuError } from "@quipu/core";
+import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import type { CounterDoor } from "@quipu/shard";
-import { clockLimitsOf, type CoreOptions, CoreStart, loadingText, sharedLimitsOf } from "../core-start.ts";
+import type { CellAnswer, CellRequest, LeaderRequest } from "../api/cell-requests.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import { clockLimitsOf, type CoreOptions, CoreStart, loadingText, sharedLimitsOf } from "../core/core-start.ts";
+import type { CoreStatus, NodeCore } from "../core/node-core.ts";
 import {
   type DataDirectory,
   isStoreReplaceable,
   takeDataDirectory,
   tellDamagedStore,
   withAdvice,
-} from "../data-directory.ts";
-import { isOfMissingFile } from "../directory-watch.ts";
+} from "../data-directory/data-directory.ts";
+import { isOfMissingFile } from "../data-directory/directory-watch.ts";
 import { type FrontHome, frontHomeOf } from "../engines/front-home.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
-import type { CoreStatus, NodeCore } from "../node-core.ts";
-import type { CellStatus, NodeEndpoints } from "../node-status.ts";
-import type { PeerStatus } from "../peers/peer-status.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
-import type { ClusterView } from "../resp/cluster/cluster-view.ts";
-import type { DoorAddress } from "../resp/connection-face.ts";
-import { awayText, chainOf, presentEngine, shardStatus } from "../shard-status.ts";
+import type { ClusterView } from "../resp/base/cluster-view.ts";
+import type { DoorAddress } from "../resp/base/connection-face.ts";
+import type { CellStatus, NodeEndpoints } from "../status/node-status.ts";
+import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
 import { admittedNodes } from "./admitted-nodes.ts";
 import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
 import { cellCluster } from "./cell-cluster.ts";
 import { CellOperations, operateAlone } from "./cell-operations.ts";
-import type { CellAnswer, CellRequest, LeaderRequest } from "./cell-requests.ts";
 import { leadershipOf } from "./cell-shards.ts";
 import { cellStatus } from "./cell-status.ts";
 import { clusterDoor } from "./cluster-door.ts";
 import { leaderlessText } from "./log-texts.ts";
 import type { Neighbours } from "./neighbours.ts";
-import type { NodeReport } from "./node-report.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { ownReport } from "./own-report.ts";
 import { RemovalWatch } from "./removal-watch.ts";

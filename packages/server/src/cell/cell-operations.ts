@@ -5,17 +5,17 @@
 import { type CellNode, Departures, MemberChanges, nodesToldMax, ShardMoves } from "@quipu/cluster";
 import { type Configuration, isVoter, type MemberId, nodeNumberMax, nodeOf } from "@quipu/consensus";
 import { type Clock, type ErrorCode, QuipuError, unreachable } from "@quipu/core";
-import { unknownNodeText } from "../node-status.ts";
-import type { PeerAddress } from "../peers/peer-transport.ts";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { AdmitRequest, CellAnswer, CellRequest, LeaderRequest, RemoveRequest } from "../api/cell-requests.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import { changeRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "../api/roster.ts";
+import { cellNodesMax, formatAddress } from "../config/cell-settings.ts";
 import { switchEngine, switchShards } from "../engines/switch-engine.ts";
+import { unknownNodeText } from "../status/node-status.ts";
 import { type Admission, admit, requireSameShards } from "./admission.ts";
-import type { AdmitRequest, CellAnswer, CellRequest, LeaderRequest, RemoveRequest } from "./cell-requests.ts";
-import { cellNodesMax, formatAddress } from "./cell-settings.ts";
 import { isSameAddress } from "./peer-addresses.ts";
 import { type DrainRequest, PlacementOperations } from "./placement-operations.ts";
-import type { NodeReport } from "./node-report.ts";
 import { operatePlanning } from "./planning/planning-operations.ts";
-import { changeRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "./roster.ts";
 import { type Members, replicaProgress, voidCommand } from "./stopped-replicas.ts";
 
 /** A transfer takes a round trip and an election; the core gives up after an election timeout. */

@@ -2,8 +2,8 @@
 import { type CellNode, isMoving, moveText, type Placement, replicaNodes } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
-import type { CellNodeStatus, CellShardStatus, ShardMoveStatus } from "../node-status.ts";
-import type { NodeReport } from "./node-report.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import type { CellNodeStatus, CellShardStatus, ShardMoveStatus } from "../status/node-status.ts";
 
 export interface CellShardsParts {
   /** Undefined before its logs are open. */

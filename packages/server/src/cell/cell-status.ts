@@ -1,16 +1,16 @@
 /** The cell as one node sees it: its own log and configuration, the links it has, what the others report of themselves. */
-import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { CellNode } from "@quipu/cluster";
-import type { CellNodeStatus, CellStatus } from "../node-status.ts";
-import { cellText } from "../peers/handshake.ts";
-import type { PeerAddress } from "../peers/peer-transport.ts";
-import { cellShards } from "./cell-shards.ts";
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { cellText } from "@quipu/platform/peers/handshake";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { NodeReport } from "../api/node-report.ts";
+import { type RosterNode, rosterOf } from "../api/roster.ts";
+import { formatAddress } from "../config/cell-settings.ts";
+import type { CellNodeStatus, CellStatus } from "../status/node-status.ts";
 import { standingOf } from "./cell-operations.ts";
-import { formatAddress } from "./cell-settings.ts";
+import { cellShards } from "./cell-shards.ts";
 import type { ReachedPeer } from "./control-channel.ts";
-import type { NodeReport } from "./node-report.ts";
 import { planningStatus } from "./planning/planning-status.ts";
-import { type RosterNode, rosterOf } from "./roster.ts";
 
 type View = NonNullable<CellNode["view"]>;
 

@@ -1,8 +1,8 @@
 /** The door for clients that know clusters. */
 import type { CellNode } from "@quipu/cluster";
 import { type CounterDoor, Router, ShardDoor } from "@quipu/shard";
-import type { CoreStart } from "../core-start.ts";
-import { ClusterRoles, type ClusterView } from "../resp/cluster/cluster-view.ts";
+import type { CoreStart } from "../core/core-start.ts";
+import { ClusterRoles, type ClusterView } from "../resp/base/cluster-view.ts";
 
 /**
  * These clients ask every master for its DBSIZE, KEYS or SCAN and put the answers together, so each node tells only of the slots

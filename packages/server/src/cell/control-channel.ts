@@ -4,11 +4,11 @@
  * cannot be reached they go through one that reaches it, as frames do (decision 0026).
  */
 import { type Clock, type ErrorCode, errorCatalogue, QuipuError, type Random } from "@quipu/core";
+import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import type { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { encodeControl } from "@quipu/protocol";
 import { z } from "zod";
-import type { PeerStatus } from "../peers/peer-status.ts";
-import type { PeerTransport } from "../peers/peer-transport.ts";
-import { type NodeReport, nodeReportSchema } from "./node-report.ts";
+import { type NodeReport, nodeReportSchema } from "../api/node-report.ts";
 import { AnsweredRequests } from "./answered-requests.ts";
 
 const requestId = z.number().int().min(0);

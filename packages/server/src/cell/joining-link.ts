@@ -1,10 +1,10 @@
 /** The connections of a node that has no cell yet: to the addresses that it was given, and from there back to it. */
 import type { JoiningLink } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
-import type { Log } from "../log.ts";
-import { PeerTransport } from "../peers/peer-transport.ts";
-import { formatAddress, type LinkSettings, newJoiningName } from "./cell-settings.ts";
-import type { PeerAddress } from "../peers/peer-status.ts";
+import type { PeerAddress } from "@quipu/platform/peers/peer-status";
+import { PeerTransport } from "@quipu/platform/peers/peer-transport";
+import type { Log } from "@quipu/platform/process/log";
+import { formatAddress, type LinkSettings, newJoiningName } from "../config/cell-settings.ts";
 import { ControlChannel } from "./control-channel.ts";
 
 export interface JoiningLinkOptions {

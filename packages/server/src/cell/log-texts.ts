@@ -2,7 +2,7 @@
 import type { CellNode } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
 import type { DivergenceReport } from "@quipu/shard";
-import type { NodeReport } from "./node-report.ts";
+import type { NodeReport } from "../api/node-report.ts";
 
 /** In a sentence. */
 const slotRangesNamedMax = 8;

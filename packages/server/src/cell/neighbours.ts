@@ -5,21 +5,21 @@
 import { type CellMembership, type CellNode, type FoundingLink, FoundingResponder } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, type Network, QuipuError } from "@quipu/core";
+import { type PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import type { Log } from "@quipu/platform/process/log";
+import { type CellAnswer, leaderAnswerSchema, type LeaderRequest, leaderRequestSchema } from "../api/cell-requests.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import type { WorkReport } from "../api/work-report.ts";
+import type { OwnCellSettings } from "../config/cell-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { CoreSettings } from "../core-start.ts";
-import type { Log } from "../log.ts";
-import { type PeerAddress, PeerTransport } from "../peers/peer-transport.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
-import type { DoorAddress } from "../resp/connection-face.ts";
+import type { CoreSettings } from "../core/core-start.ts";
+import type { DoorAddress } from "../resp/base/connection-face.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";
-import { type CellAnswer, leaderAnswerSchema, type LeaderRequest, leaderRequestSchema } from "./cell-requests.ts";
-import type { OwnCellSettings } from "./cell-settings.ts";
 import { ControlChannel, type ReachedPeer } from "./control-channel.ts";
-import type { NodeReport } from "./node-report.ts";
-import { reportAudience } from "./report-audience.ts";
 import { CellPlanning } from "./planning/cell-planning.ts";
-import type { WorkReport } from "./planning/work-report.ts";
+import { reportAudience } from "./report-audience.ts";
 import { RosterKeeper } from "./roster-keeper.ts";
 
 export interface NeighboursOptions {

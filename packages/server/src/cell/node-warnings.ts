@@ -1,8 +1,8 @@
 /** What a node tells its operator in the log: trouble that it gets over by itself, and settings that do nothing. */
 import type { CellNode, NodeOptions } from "@quipu/cluster";
+import type { Log } from "@quipu/platform/process/log";
 import type { Configuration } from "../config/settings.ts";
-import { warnOfTornTail } from "../core-start.ts";
-import type { Log } from "../log.ts";
+import { warnOfTornTail } from "../core/core-start.ts";
 import { divergenceText } from "./log-texts.ts";
 import { keyTextOf } from "./stopped-replicas.ts";
 

@@ -1,10 +1,10 @@
 /** What this node tells the others about itself. */
 import type { CellNode } from "@quipu/cluster";
 import { membersOf } from "@quipu/consensus";
-import type { ListenAddress, NodeEndpoints } from "../node-status.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import type { WorkReport } from "../api/work-report.ts";
+import type { ListenAddress, NodeEndpoints } from "../status/node-status.ts";
 import { version } from "../version.ts";
-import type { NodeReport } from "./node-report.ts";
-import type { WorkReport } from "./planning/work-report.ts";
 import { stoppedReplicas } from "./stopped-replicas.ts";
 
 export interface OwnReportParts {

@@ -4,9 +4,9 @@
  * only a cell that runs can change its roster. So a node that does not answer at one address is tried at the next.
  */
 import type { Clock } from "@quipu/core";
-import type { PeerAddress } from "../peers/peer-transport.ts";
-import { formatAddress } from "./cell-settings.ts";
-import type { RosterNode } from "./roster.ts";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { RosterNode } from "../api/roster.ts";
+import { formatAddress } from "../config/cell-settings.ts";
 
 /** Some attempts to connect. */
 const patienceMs = 2_000;

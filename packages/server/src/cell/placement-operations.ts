@@ -5,7 +5,7 @@
 import { type CellNode, requestSplit, type ShardMoves, untilSplit, upperHalf } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
-import type { CellAnswer, CellRequest } from "./cell-requests.ts";
+import type { CellAnswer, CellRequest } from "../api/cell-requests.ts";
 
 export type DrainRequest = Extract<CellRequest, { readonly type: "drain" }>;
 

@@ -1,13 +1,13 @@
 /** `quipu cell recover`, the running: takes the data directory, recovers it, and says in words what that means. */
-import { existsSync } from "node:fs";
 import path from "node:path";
+import { existsSync } from "node:fs";
 import { recoverCell, type RecoveryReport } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
-import { holdDataDirectory, metadataDirectory } from "../data-directory.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
-import { nodePorts } from "../ports/node-ports.ts";
-import { rosterOf } from "./roster.ts";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { rosterOf } from "../api/roster.ts";
+import { holdDataDirectory, metadataDirectory } from "../data-directory/data-directory.ts";
 
 export interface ShardAnswer {
   readonly shard: number;

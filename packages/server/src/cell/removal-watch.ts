@@ -3,8 +3,8 @@ import type { CellNode } from "@quipu/cluster";
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { WriteGate } from "@quipu/shard";
+import type { NodeReport } from "../api/node-report.ts";
 import { removalText } from "./log-texts.ts";
-import type { NodeReport } from "./node-report.ts";
 
 /** With two a second, longer than a node takes until all others have heard of it. */
 const looksMin = 6;

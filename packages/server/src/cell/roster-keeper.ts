@@ -9,13 +9,13 @@
 import type { CellNode, KnownCell } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
-import type { Log } from "../log.ts";
-import type { PeerAddress, PeerSelf, PeerStatus, PeerTransport } from "../peers/peer-transport.ts";
-import { cellNodesMax, formatAddress, isJoiningName, type OwnCellSettings } from "./cell-settings.ts";
-import type { NodeReport } from "./node-report.ts";
+import type { PeerAddress, PeerSelf, PeerStatus, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import type { Log } from "@quipu/platform/process/log";
+import type { NodeReport } from "../api/node-report.ts";
+import { changeRoster, foundRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "../api/roster.ts";
+import { cellNodesMax, formatAddress, isJoiningName, type OwnCellSettings } from "../config/cell-settings.ts";
 import { isOwnHost } from "./own-address.ts";
 import { isSameAddress, PeerAddresses, type Whereabouts } from "./peer-addresses.ts";
-import { changeRoster, foundRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "./roster.ts";
 
 export interface RosterKeeperOptions {
   readonly cell: OwnCellSettings;

@@ -5,8 +5,8 @@ import { lsn, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { storeVoided } from "@quipu/shard";
 import { linePlaceText } from "@quipu/state";
-import type { StoppedReplica } from "../node-status.ts";
-import type { CellAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "./cell-requests.ts";
+import type { CellAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "../api/cell-requests.ts";
+import type { StoppedReplica } from "../status/node-status.ts";
 
 /** The replicas of this node that have stopped, and do not serve again yet. */
 export function stoppedReplicas(node: CellNode | undefined): readonly StoppedReplica[] {

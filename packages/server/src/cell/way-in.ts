@@ -19,12 +19,12 @@ import {
   requireSameCell,
 } from "@quipu/cluster";
 import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
+import type { PeerAddress } from "@quipu/platform/peers/peer-status";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import type { NodePorts } from "@quipu/platform/ports/node-ports";
+import type { Log } from "@quipu/platform/process/log";
 import { featureLevelMax } from "@quipu/state";
-import type { Log } from "../log.ts";
-import type { PeerAddress } from "../peers/peer-status.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
-import type { NodePorts } from "../ports/node-ports.ts";
-import { type CellSettings, formatAddress, type OwnCellSettings } from "./cell-settings.ts";
+import { type CellSettings, formatAddress, type OwnCellSettings } from "../config/cell-settings.ts";
 import { openJoiningLink } from "./joining-link.ts";
 import { Neighbours, type NeighboursOptions } from "./neighbours.ts";
 import { guessHost } from "./own-address.ts";

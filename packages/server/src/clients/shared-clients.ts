@@ -1,12 +1,12 @@
 /** What all ports of a process share, so that the limits apply to all clients together. */
 import type { Clock } from "@quipu/core";
+import { ClientSlots, clientsMaxWithin, descriptorLimit } from "@quipu/platform/connections/client-slots";
+import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
+import type { Log } from "@quipu/platform/process/log";
+import { RareWarning } from "@quipu/platform/process/rare-warning";
+import { Turns } from "../common/turns.ts";
 import type { Configuration } from "../config/settings.ts";
-import type { Log } from "../log.ts";
-import { RareWarning } from "../rare-warning.ts";
-import { Turns } from "../resp/turns.ts";
 import { ClientMemory } from "./client-memory.ts";
-import { ClientSlots, clientsMaxWithin, descriptorLimit } from "./client-slots.ts";
-import { UnauthenticatedConnections } from "./unauthenticated.ts";
 
 export interface SharedClients {
   readonly memory: ClientMemory;

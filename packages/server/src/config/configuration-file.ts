@@ -1,7 +1,7 @@
 /** The YAML file with settings, whose path is in `--config` or `QUIPU_CONFIG`. */
 import { readFile } from "node:fs/promises";
 import { QuipuError } from "@quipu/core";
-import { fileProblem } from "../file-problem.ts";
+import { fileProblem } from "@quipu/platform/process/file-problem";
 
 export interface ConfigurationFile {
   /** Its path, for error messages. */

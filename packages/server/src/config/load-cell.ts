@@ -1,5 +1,8 @@
 /** Reads the settings of a cell. A server without any of them is alone, and no other node can join it. */
 import { QuipuError } from "@quipu/core";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import {
   type CellSettings,
   parseAdvertised,
@@ -8,13 +11,10 @@ import {
   parsePeerAddress,
   parsePeers,
   readSecret,
-} from "../cell/cell-settings.ts";
-import type { PeerAddress } from "../peers/peer-transport.ts";
-import { CertificateFiles } from "../tls/certificate-files.ts";
-import type { ClientTls } from "../tls/tls-listener.ts";
+} from "./cell-settings.ts";
 import { isLoopback } from "./loopback.ts";
-import type { SettingName } from "./settings.ts";
 import { peerPortStep, portBeside } from "./ports-beside.ts";
+import type { SettingName } from "./settings.ts";
 
 export interface CellSources {
   /** Undefined: the setting is not given. */

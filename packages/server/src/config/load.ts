@@ -3,8 +3,18 @@
  * names and invalid values are refused; the error names their source and the expected value.
  */
 import { QuipuError } from "@quipu/core";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import type { z } from "zod";
-import { readSecretFile } from "../cell/cell-settings.ts";
+import { parseWebhookSecrets } from "../webhook/webhook-secrets.ts";
+import { readSecretFile } from "./cell-settings.ts";
+import type { ConfigurationFile } from "./configuration-file.ts";
+import { isServiceEngine } from "./engine-names.ts";
+import { readCell } from "./load-cell.ts";
+import { isLoopback } from "./loopback.ts";
+import { clusterPortStep, httpPortStep, portBeside } from "./ports-beside.ts";
+import { endpointExamples, endpointsOf, readServiceSettings } from "./service-settings.ts";
+import { isServiceVariable } from "./service-variables.ts";
 import {
   type Configuration,
   describeSetting,
@@ -16,16 +26,6 @@ import {
   settings,
   variableOf,
 } from "./settings.ts";
-import { isServiceEngine } from "../engines/engine-names.ts";
-import { endpointExamples, endpointsOf, readServiceSettings } from "../engines/service-settings.ts";
-import { CertificateFiles } from "../tls/certificate-files.ts";
-import type { ClientTls } from "../tls/tls-listener.ts";
-import { parseWebhookSecrets } from "../webhook/webhook-secrets.ts";
-import type { ConfigurationFile } from "./configuration-file.ts";
-import { readCell } from "./load-cell.ts";
-import { isLoopback } from "./loopback.ts";
-import { clusterPortStep, httpPortStep, portBeside } from "./ports-beside.ts";
-import { isServiceVariable } from "./service-variables.ts";
 import { type SharedName, sharedNames } from "./shared-names.ts";
 import { suggestion } from "./suggest.ts";
 

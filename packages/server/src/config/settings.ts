@@ -2,16 +2,16 @@
  * The settings of a server: one table for flags, environment and file, so that the three always agree. A setting `resp-port`
  * is the flag `--resp-port`, the variable `QUIPU_RESP_PORT` and the YAML key `resp-port`.
  */
-import type { CommitProtocol } from "@quipu/state";
+import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
+import { type LogLevel, logLevels } from "@quipu/platform/process/log";
+import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { shardsMax } from "@quipu/routing";
+import type { CommitProtocol } from "@quipu/state";
 import { z } from "zod";
-import type { CellSettings } from "../cell/cell-settings.ts";
-import { clientsMaxDefault } from "../clients/client-slots.ts";
-import { type EngineName, engineNames } from "../engines/engine-names.ts";
-import type { ServiceSettings } from "../engines/service-settings.ts";
-import { type LogLevel, logLevels } from "../log.ts";
-import type { ClientTls } from "../tls/tls-listener.ts";
 import type { WebhookSettings } from "../webhook/webhook.ts";
+import type { CellSettings } from "./cell-settings.ts";
+import { type EngineName, engineNames } from "./engine-names.ts";
+import type { ServiceSettings } from "./service-settings.ts";
 import { type SharedName, sharedNames } from "./shared-names.ts";
 
 const port = z.coerce.number().int().min(0).max(65_535);

@@ -1,19 +1,19 @@
 /** Quipu inside an application: a durable node in this process, with the SDK's interface and without open ports. */
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { Closers } from "@quipu/platform/process/closers";
+import { type Log, silentLog } from "@quipu/platform/process/log";
 import { type Client, type ClientOptions, connect, type ConnectSocket } from "quipudb-client";
-import { shareClients } from "../clients/shared-clients.ts";
-import { Closers } from "../closers.ts";
-import { loadConfiguration } from "../config/load.ts";
-import { DirectoryWatch } from "../directory-watch.ts";
-import { type Log, silentLog } from "../log.ts";
 import { openCellCore } from "../cell/cell-core.ts";
-import { startFailure } from "../node.ts";
-import { CryptoRandom } from "../ports/crypto-random.ts";
-import { nodePorts } from "../ports/node-ports.ts";
+import { InProcessSocket } from "../clients/in-process-socket.ts";
+import { shareClients } from "../clients/shared-clients.ts";
+import { loadConfiguration } from "../config/load.ts";
+import { DirectoryWatch } from "../data-directory/directory-watch.ts";
+import { startFailure } from "../node/node.ts";
 import { embeddedRespDoor } from "../resp/door.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { Users } from "../users/users.ts";
 import { version } from "../version.ts";
-import { InProcessSocket } from "./in-process-socket.ts";
 
 export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "operationsOpenMax" | "sessions"> {
   /** The data directory; created if needed. Only one process can use it at a time. */

@@ -5,10 +5,10 @@
 import { type CellNode, requireFront, requireHome, type ServiceMember } from "@quipu/cluster";
 import { type Clock, type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
-import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
+import type { CellAnswer, CellRequest } from "../api/cell-requests.ts";
+import { isServiceEngine, type ServiceEngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
-import { metadataDirectory } from "../data-directory.ts";
-import { isServiceEngine, type ServiceEngineName } from "./engine-names.ts";
+import { metadataDirectory } from "../data-directory/data-directory.ts";
 import { homePrefix, type ServiceEngines } from "./service-engines.ts";
 import { switchEngine } from "./switch-engine.ts";
 

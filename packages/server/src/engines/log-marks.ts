@@ -2,10 +2,10 @@
  * Files `marks/LOG` in the data directory: how far each log in PostgreSQL was when this node last saw it. The node writes them for every
  * batch, without fsync: they survive `kill -9`, and a power failure costs the last seconds of them.
  */
-import { closeSync, constants, mkdirSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
 import path from "node:path";
+import { closeSync, constants, mkdirSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
 import type { Mark, MarkStore } from "@quipu/log";
-import type { Log } from "../log.ts";
+import type { Log } from "@quipu/platform/process/log";
 
 const marksDirectory = "marks";
 /** One size for all marks, so that each covers the one before. */

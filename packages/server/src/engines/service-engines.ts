@@ -8,12 +8,12 @@
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine, type LogletName } from "@quipu/log";
+import type { Log } from "@quipu/platform/process/log";
 import { z } from "zod";
-import type { Log } from "../log.ts";
-import type { NodeStatus } from "../node-status.ts";
+import { type EngineName, isServiceEngine, type ServiceEngineName } from "../config/engine-names.ts";
+import { amongOwn, endpointExamples, endpointsOf, type ServiceSettings } from "../config/service-settings.ts";
+import type { NodeStatus } from "../status/node-status.ts";
 import { LogMarks } from "./log-marks.ts";
-import { type EngineName, isServiceEngine, type ServiceEngineName } from "./engine-names.ts";
-import { amongOwn, endpointExamples, endpointsOf, type ServiceSettings } from "./service-settings.ts";
 
 /** The part of a switch request that describes the service. */
 export interface EngineRequest {

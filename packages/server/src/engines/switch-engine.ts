@@ -6,9 +6,9 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { CounterDoor } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
-import type { CellAnswer } from "../cell/cell-requests.ts";
-import { submit } from "../promise-caller.ts";
-import { isServiceEngine } from "./engine-names.ts";
+import type { CellAnswer } from "../api/cell-requests.ts";
+import { submit } from "../common/promise-caller.ts";
+import { isServiceEngine } from "../config/engine-names.ts";
 import type { EngineRequest } from "./service-engines.ts";
 
 export interface SwitchParts {

@@ -1,7 +1,7 @@
 /** What each port does before a client gets a history: the client must have the right to read the counter, and the node an archive. */
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
-import { readNow } from "../promise-caller.ts";
+import { readNow } from "../common/promise-caller.ts";
 import type { HistoryDocument } from "./history-document.ts";
 import { archivedName, wrongName } from "./history-name.ts";
 import { type HistoryQuestion, type HistoryReader, noArchive } from "./history-reader.ts";

@@ -1,9 +1,9 @@
 /** The history of a counter as JSON, which is the same over HTTP and on the command line, and as a table for people. */
 import type { FoundHistory } from "@quipu/backup";
 import type { Int64 } from "@quipu/core";
+import { formatTable } from "@quipu/platform/terminal/table";
 import type { ChangeCause, KeyChange } from "@quipu/state";
 import { z } from "zod";
-import { formatTable } from "../cli/terminal/table.ts";
 
 export interface ListedChange {
   readonly at: string;

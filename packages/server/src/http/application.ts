@@ -1,7 +1,12 @@
 /** Sets up Fastify: types and OpenAPI from zod, problem documents for all errors, and limits. */
-import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import swaggerPlugin from "@fastify/swagger";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { QuipuError } from "@quipu/core";
+import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import type { Log } from "@quipu/platform/process/log";
+import { RareWarning } from "@quipu/platform/process/rare-warning";
+import { type ClientTls, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { fastify, type FastifyBaseLogger, type FastifyError, type FastifyInstance, type FastifyRequest } from "fastify";
 import {
   jsonSchemaTransform,
@@ -11,21 +16,16 @@ import {
   type ZodTypeProvider,
 } from "fastify-type-provider-zod";
 import { ClientMemory } from "../clients/client-memory.ts";
-import { ClientSlots, clientsMaxDefault } from "../clients/client-slots.ts";
-import type { Log } from "../log.ts";
-import { type ClientTls, tlsOptions } from "../tls/tls-listener.ts";
-import { NodeClock } from "../ports/node-clock.ts";
-import { RareWarning } from "../rare-warning.ts";
+import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
+import { inTurn, refuseMalformed } from "../clients/http-turns.ts";
+import { logInternalError } from "../common/internal-error.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
 import { docsPage, type OpenApiDocument } from "./docs-page.ts";
-import { problemOf, problemOfFailure, sendProblem } from "./problem.ts";
 import { refusalOfHeaders } from "./relied-headers.ts";
 import { countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
-import { inTurn, refuseMalformed } from "./turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
-import { logInternalError } from "../internal-error.ts";
 
 export type HttpApplication = FastifyInstance<
   Server,

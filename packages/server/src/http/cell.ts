@@ -1,7 +1,7 @@
 /** /v1/cluster/requests: requests of operators to a cell. Any node accepts them and forwards them to the leader. */
-import { type CellAnswer, cellAnswerSchema, type CellRequest, cellRequestSchema } from "../cell/cell-requests.ts";
+import { type CellAnswer, cellAnswerSchema, type CellRequest, cellRequestSchema } from "../api/cell-requests.ts";
+import { problems } from "../clients/http-problem.ts";
 import type { HttpApplication } from "./application.ts";
-import { problems } from "./problem.ts";
 
 export function registerCell(
   application: HttpApplication,

@@ -2,12 +2,12 @@
 import { QuipuError } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
-import { integerText, itemsOf, textOf } from "../outcome-values.ts";
-import { readNow } from "../promise-caller.ts";
+import { problems } from "../clients/http-problem.ts";
+import { integerText, itemsOf, textOf } from "../common/outcome-values.ts";
+import { readNow } from "../common/promise-caller.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import { type CounterReply, counterReply, databaseQuery, keyParameters } from "./schemas.ts";
 

@@ -6,15 +6,15 @@ import { invariant } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
-import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
-import { errorOf } from "../outcome-error.ts";
-import { integerText } from "../outcome-values.ts";
-import { type Answer, submit } from "../promise-caller.ts";
+import { problems } from "../clients/http-problem.ts";
+import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
+import { errorOf } from "../common/outcome-error.ts";
+import { integerText } from "../common/outcome-values.ts";
+import { type Answer, submit } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { type Changed, counterName, expiryWords, makeChange, planCommand } from "./counter-commands.ts";
 import { type IntegerOutcome, markReplay, sendChanged } from "./counters.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import {
   addedWithinReply,

@@ -15,13 +15,13 @@ import {
   type OutcomeValue,
   type TransactionCommand,
 } from "@quipu/state";
-import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
-import { errorOf, unexpected } from "../outcome-error.ts";
-import { integerText } from "../outcome-values.ts";
-import { type Answer, submit } from "../promise-caller.ts";
-import { planOperation } from "../resp/operation-words.ts";
-import type { Plan } from "../resp/plan.ts";
-import { Refusal } from "../resp/refusal.ts";
+import { Refusal } from "../arguments/refusal.ts";
+import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
+import { errorOf, unexpected } from "../common/outcome-error.ts";
+import { integerText } from "../common/outcome-values.ts";
+import { type Answer, submit } from "../common/promise-caller.ts";
+import type { Plan } from "../resp/base/plan.ts";
+import { planOperation } from "../resp/commands/operation-words.ts";
 import { encodeText, parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
 import { type Precondition, preconditionOf } from "./preconditions.ts";
@@ -71,7 +71,7 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryBody): readonly 
 
 export const planDelete = ({ database, key }: CounterName): Plan => planCommand(database, ["DEL", key]);
 
-/** Plans a command of the Redis protocol that names its keys (`resp/operation-words.ts`). */
+/** Plans a command of the Redis protocol that names its keys (`resp/commands/operation-words.ts`). */
 export function planCommand(database: number, words: readonly (string | Uint8Array)[]): Plan {
   try {
     return planOperation(

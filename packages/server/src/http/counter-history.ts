@@ -1,6 +1,7 @@
 /** `GET /v1/counters/{key}/history`: why a counter has its value. */
 import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
+import { problems } from "../clients/http-problem.ts";
 import { askHistory } from "../history/ask-history.ts";
 import { historyReply } from "../history/history-document.ts";
 import { changesDefault, changesMax, lookBackMsDefault } from "../history/history-limits.ts";
@@ -9,7 +10,6 @@ import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
-import { problems } from "./problem.ts";
 import { doorOf, requireReading, userOf } from "./request-user.ts";
 import { keyParameters } from "./schemas.ts";
 

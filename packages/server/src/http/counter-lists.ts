@@ -3,14 +3,14 @@ import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
-import { errorOf, unexpected } from "../outcome-error.ts";
-import { integerText } from "../outcome-values.ts";
-import { readNow } from "../promise-caller.ts";
-import { scanCountMax } from "../resp/limits.ts";
+import { problems } from "../clients/http-problem.ts";
+import { scanCountMax } from "../common/limits.ts";
+import { errorOf, unexpected } from "../common/outcome-error.ts";
+import { integerText } from "../common/outcome-values.ts";
+import { readNow } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import {
   type CounterReply,

@@ -4,7 +4,8 @@ import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
-import { readNow } from "../promise-caller.ts";
+import { problems } from "../clients/http-problem.ts";
+import { readNow } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { registerCounterAmounts } from "./counter-amounts.ts";
 import {
@@ -20,7 +21,6 @@ import {
   versionText,
 } from "./counter-commands.ts";
 import { isKnown } from "./preconditions.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import {
   addBody,

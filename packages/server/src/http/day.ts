@@ -1,12 +1,12 @@
 /** `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: what the node remembers of the last day, for charts. */
 import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
+import { problems } from "../clients/http-problem.ts";
+import { readNow } from "../common/promise-caller.ts";
 import type { Point } from "../page/curve.ts";
 import type { Day } from "../page/day.ts";
-import { readNow } from "../promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import { database, keyParameters } from "./schemas.ts";
 

@@ -4,11 +4,11 @@ import { type Clock, QuipuError } from "@quipu/core";
 import { type EventReader, type KeyEvents, parsePositions, type ReadEvent } from "@quipu/shard";
 import type { WatchedValue } from "@quipu/state";
 import { z } from "zod";
+import { problemOf, problems } from "../clients/http-problem.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { encodeText } from "./encoding.ts";
 import { eventHeaders, eventStream } from "./event-stream.ts";
-import { problemOf, problems } from "./problem.ts";
 import { requireReading, userOf } from "./request-user.ts";
 import { Wake } from "./wake.ts";
 

@@ -2,9 +2,9 @@
  * Holds the HTTP port until the server behind it is loaded, which takes longer than everything else at the start of a node. Clients that
  * connect meanwhile wait.
  */
-import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
 import type { Server } from "node:http";
-import { listenFailure } from "../listen-failure.ts";
+import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
+import { listenFailure } from "@quipu/platform/process/listen-failure";
 
 /** Probes and a few early clients. Further connections are closed. */
 const waitingMax = 1_024;

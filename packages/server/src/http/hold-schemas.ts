@@ -1,8 +1,8 @@
 /** The schemas of /v1/holds. */
 import { defaultLimits } from "@quipu/state";
 import { z } from "zod";
+import type { ListedHold } from "../api/listed-hold.ts";
 import { int64Text } from "./schemas.ts";
-import type { ListedHold } from "../listed-hold.ts";
 
 export interface AmountBody {
   readonly key: string;

@@ -1,8 +1,9 @@
 /** /v1/holds: takes amounts of counters for a while. Each request is one command of the Redis protocol. */
 import type { CounterDoor } from "@quipu/shard";
-import { listedHold } from "../listed-hold.ts";
-import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
-import { readNow } from "../promise-caller.ts";
+import { listedHold } from "../api/listed-hold.ts";
+import { problems } from "../clients/http-problem.ts";
+import { integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
+import { readNow } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import {
@@ -18,7 +19,6 @@ import {
   settleBody,
   settledReply,
 } from "./hold-schemas.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader } from "./schemas.ts";

@@ -3,10 +3,11 @@ import type { Clock } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
-import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
+import { problems } from "../clients/http-problem.ts";
+import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
+import { integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
+import { readNow } from "../common/promise-caller.ts";
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
-import { integerText, itemsOf, numberOf, textOf } from "../outcome-values.ts";
-import { readNow } from "../promise-caller.ts";
 import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { planCommand } from "./counter-commands.ts";
@@ -24,7 +25,6 @@ import {
   unlockBody,
   unlockedReply,
 } from "./lock-schemas.ts";
-import { problems } from "./problem.ts";
 import { doorOf, userOf } from "./request-user.ts";
 import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader, onceHeader } from "./schemas.ts";

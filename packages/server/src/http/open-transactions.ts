@@ -1,9 +1,9 @@
 /** /v1/transactions: shows operators the transactions over several shards that are in progress. */
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
+import type { OpenTransactions, ResolveAnswer } from "../api/transaction-requests.ts";
+import { problems } from "../clients/http-problem.ts";
 import type { HttpApplication } from "./application.ts";
-import { problems } from "./problem.ts";
-import type { OpenTransactions, ResolveAnswer } from "../cell/transaction-requests.ts";
 
 /** People cannot read more. The oldest come first. */
 const listedMax = 1_000;

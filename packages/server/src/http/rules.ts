@@ -4,12 +4,12 @@ import { encodeUtf8 } from "@quipu/protocol";
 import type { CounterDoor } from "@quipu/shard";
 import { decodeRules } from "@quipu/state";
 import { z } from "zod";
-import { errorOf, unexpected } from "../outcome-error.ts";
-import { readNow } from "../promise-caller.ts";
+import { problems } from "../clients/http-problem.ts";
+import { errorOf, unexpected } from "../common/outcome-error.ts";
+import { readNow } from "../common/promise-caller.ts";
 import { applyRules, type RuleDifference } from "../rules/apply-rules.ts";
 import { documentOf, type RuleDocument, ruleSchema } from "../rules/rule-document.ts";
 import type { HttpApplication } from "./application.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import { databaseQuery } from "./schemas.ts";
 

@@ -2,9 +2,9 @@
 import type { CounterDoor } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
-import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
-import { errorOf } from "../outcome-error.ts";
-import { submit } from "../promise-caller.ts";
+import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
+import { errorOf } from "../common/outcome-error.ts";
+import { submit } from "../common/promise-caller.ts";
 import { planCommand } from "./counter-commands.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
 import { doorOf } from "./request-user.ts";

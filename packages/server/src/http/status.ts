@@ -1,11 +1,11 @@
 /** /healthz, /readyz, /v1/cluster, /metrics: the state of the node. */
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
-import type { Metrics } from "../metrics.ts";
-import { healthOf } from "../node-health.ts";
-import type { NodeStatus } from "../node-status.ts";
+import { problemReply, problems } from "../clients/http-problem.ts";
+import type { Metrics } from "../metrics/metrics.ts";
+import { healthOf } from "../status/node-health.ts";
+import type { NodeStatus } from "../status/node-status.ts";
 import type { HttpApplication } from "./application.ts";
-import { problemReply, problems } from "./problem.ts";
 
 const address = z.object({ host: z.string(), port: z.number().int() });
 const count = z.number().int();

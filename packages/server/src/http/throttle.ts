@@ -4,11 +4,11 @@
  */
 import type { CounterDoor } from "@quipu/shard";
 import { z } from "zod";
-import { integerText, itemsOf } from "../outcome-values.ts";
+import { problems } from "../clients/http-problem.ts";
+import { integerText, itemsOf } from "../common/outcome-values.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, makeChange, planCommand } from "./counter-commands.ts";
 import { markReplay } from "./counters.ts";
-import { problems } from "./problem.ts";
 import { doorOf } from "./request-user.ts";
 import { changeHeaders, databaseQuery, int64Text, keyParameters } from "./schemas.ts";
 

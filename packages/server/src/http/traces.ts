@@ -8,9 +8,9 @@ import type { Int64, QuipuError } from "@quipu/core";
 import type { Caller, CounterDoor, DoorRequest, RecordTimes, WriteStage } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { PassingDoor } from "../passing-door.ts";
+import { codeOf } from "../clients/http-problem.ts";
+import { PassingDoor } from "../common/passing-door.ts";
 import { version } from "../version.ts";
-import { codeOf } from "./problem.ts";
 
 const spans = new WeakMap<FastifyRequest, Span>();
 

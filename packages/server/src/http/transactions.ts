@@ -12,18 +12,18 @@ import {
   type TransactionCommand,
   ownedId,
 } from "@quipu/state";
-import { onceOf, parseIdempotencyKey } from "../idempotency-key.ts";
-import { errorOf, unexpected } from "../outcome-error.ts";
-import { submit } from "../promise-caller.ts";
-import type { Plan } from "../resp/plan.ts";
-import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/planned-reply.ts";
+import { problems } from "../clients/http-problem.ts";
+import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
+import { errorOf, unexpected } from "../common/outcome-error.ts";
+import { submit } from "../common/promise-caller.ts";
+import type { Plan } from "../resp/base/plan.ts";
+import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
 import { namedDoor } from "../users/named-door.ts";
 import type { User } from "../users/rights.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
 import { parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
-import { problems } from "./problem.ts";
 import { doorOf, userOf } from "./request-user.ts";
 import { keyHeader } from "./schemas.ts";
 import {

@@ -1,7 +1,7 @@
 /** Commands and replies as the REST protocol of Upstash writes them. */
 import { QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
-import type { CommandArguments } from "../resp/command-arguments.ts";
+import type { CommandArguments } from "../arguments/command-arguments.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 

@@ -5,14 +5,14 @@
 import { errorCatalogue, QuipuError } from "@quipu/core";
 import { encodeUtf8, ReplyError, type ReplyValue } from "@quipu/protocol";
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { parseIdempotencyKey } from "../idempotency-key.ts";
-import type { CommandArguments } from "../resp/command-arguments.ts";
-import { findCommand } from "../resp/command-table.ts";
+import type { CommandArguments } from "../arguments/command-arguments.ts";
+import { type Problem, withError } from "../clients/http-problem.ts";
+import { parseIdempotencyKey } from "../common/idempotency-key.ts";
+import { findCommand } from "../resp/commands/command-table.ts";
 import type { RespDoor } from "../resp/door.ts";
 import { type Conversation, runCommands } from "../resp/run-commands.ts";
 import type { HttpApplication } from "./application.ts";
 import { fenceOf } from "./fence.ts";
-import { type Problem, withError } from "./problem.ts";
 import { commandPath, userOf } from "./request-user.ts";
 import { answerText, parseBody, wordsOf, wordsOfPath } from "./upstash-values.ts";
 

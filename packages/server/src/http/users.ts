@@ -2,13 +2,13 @@
 import type { KeyEvents } from "@quipu/shard";
 import { defaultLimits, stateResources } from "@quipu/state";
 import { z } from "zod";
+import { problems } from "../clients/http-problem.ts";
+import { type Resource, resources, type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
 import type { RulesPort } from "../rules/finish-rules.ts";
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
-import { type Resource, resources, type UserLimits, userLimitsSchema } from "../users/limits.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
 import { type ListedUser, prefixesMax, type Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
-import { problems } from "./problem.ts";
 
 const prefixes = z
   .array(z.string().max(1_024))

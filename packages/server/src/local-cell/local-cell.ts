@@ -1,10 +1,10 @@
 /** A cell of several processes on this machine: `quipu dev`, the demo, tests and benchmarks. */
+import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import path from "node:path";
 import { freePort } from "@quipu/processes";
-import { fetchStatus } from "../cli/endpoint.ts";
-import type { CellStatus, NodeStatus } from "../node-status.ts";
+import { fetchStatus } from "../api/endpoint.ts";
+import type { CellStatus, NodeStatus } from "../status/node-status.ts";
 import { ChildServer, type ChildServerOptions } from "./child-server.ts";
 
 export interface LocalCellOptions {

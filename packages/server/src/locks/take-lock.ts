@@ -7,8 +7,8 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
 import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
-import { errorOf } from "../outcome-error.ts";
-import { submit } from "../promise-caller.ts";
+import { errorOf } from "../common/outcome-error.ts";
+import { submit } from "../common/promise-caller.ts";
 
 export type TakeLock = Extract<Operation, { readonly type: "lock" }>;
 

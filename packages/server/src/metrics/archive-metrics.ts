@@ -1,5 +1,5 @@
 /** How far the archive of the logs is behind. */
-import type { ArchiveStatus } from "../node-status.ts";
+import type { ArchiveStatus } from "../status/node-status.ts";
 import { type Family, single } from "./families.ts";
 
 export interface ArchiveFigures {

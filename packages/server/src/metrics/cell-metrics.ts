@@ -3,7 +3,7 @@
  * it knows itself, so query all nodes for the whole picture. Labels contain only shards and node names, whose numbers are
  * limited.
  */
-import type { CellNodeStatus, CellShardStatus, CellStatus } from "../node-status.ts";
+import type { CellNodeStatus, CellShardStatus, CellStatus } from "../status/node-status.ts";
 import { type Family, type Sample, single } from "./families.ts";
 
 type Type = Family<CellStatus>["type"];

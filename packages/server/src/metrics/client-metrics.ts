@@ -1,9 +1,9 @@
 /** Metrics of clients: connections, errors, logins, memory, and the certificates that clients and nodes see. */
+import type { ClientSlots } from "@quipu/platform/connections/client-slots";
+import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientMemory } from "../clients/client-memory.ts";
-import type { ClientSlots } from "../clients/client-slots.ts";
-import type { PeerStatus } from "../peers/peer-status.ts";
-import type { DoorStatistics } from "../resp/statistics.ts";
-import type { CertificateFiles } from "../tls/certificate-files.ts";
+import type { DoorStatistics } from "../resp/base/statistics.ts";
 import type { Users } from "../users/users.ts";
 import { type Family, type Sample, single } from "./families.ts";
 

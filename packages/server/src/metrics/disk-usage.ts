@@ -1,10 +1,10 @@
 /** How full the disk is, and what of it this node uses. */
+import path from "node:path";
 import type { Stats } from "node:fs";
 import { lstat, readdir, stat, statfs } from "node:fs/promises";
-import path from "node:path";
 import type { Clock } from "@quipu/core";
+import { volumeEntries } from "../data-directory/data-directory.ts";
 import type { Family, Sample } from "./families.ts";
-import { volumeEntries } from "../data-directory.ts";
 
 export interface DiskFigures {
   readonly sizeBytes: number;

@@ -1,6 +1,6 @@
 /** Metrics of the node as a whole. */
-import { healthOf } from "../node-health.ts";
-import type { NodeStatus } from "../node-status.ts";
+import { healthOf } from "../status/node-health.ts";
+import type { NodeStatus } from "../status/node-status.ts";
 import { type Family, single } from "./families.ts";
 
 export const nodeMetrics: readonly Family<NodeStatus>[] = [

@@ -1,5 +1,5 @@
 /** Metrics of each shard on this node: its counters, its log, its checkpoints. */
-import type { NodeStatus, ShardStatus } from "../node-status.ts";
+import type { NodeStatus, ShardStatus } from "../status/node-status.ts";
 import type { Family } from "./families.ts";
 
 type Row = readonly [

@@ -1,6 +1,6 @@
 /** What has happened to a cell between two looks at its status, in words: a leader has changed, a node is gone, a shard was split. */
-import { healthOf } from "../node-health.ts";
-import type { CellStatus, NodeStatus } from "../node-status.ts";
+import { healthOf } from "../status/node-health.ts";
+import type { CellStatus, NodeStatus } from "../status/node-status.ts";
 
 export function eventsBetween(before: NodeStatus, after: NodeStatus): readonly string[] {
   const events: string[] = [];

@@ -1,7 +1,7 @@
 /** What a node remembers of the last day for its page: its load, where the time of writes went, the values of some counters, and events. */
 import type { CellEvent } from "@quipu/page";
 import type { WriteTimes } from "@quipu/shard";
-import type { NodeStatus } from "../node-status.ts";
+import type { NodeStatus } from "../status/node-status.ts";
 import { eventsBetween } from "./cell-events.ts";
 import { Curve, type Sample } from "./curve.ts";
 import { FollowedCounters, type FollowedCountersOptions } from "./followed-counters.ts";

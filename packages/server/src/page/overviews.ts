@@ -3,14 +3,14 @@
  * changed; one that reads slowly gets only the last state.
  */
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
-import { keySlot } from "@quipu/routing";
-import { integerText } from "../outcome-values.ts";
-import type { OpenTransactions } from "../cell/transaction-requests.ts";
-import { isArchiveBehind } from "../node-health.ts";
-import type { NodeStatus } from "../node-status.ts";
-import type { User } from "../users/rights.ts";
 import type { BackupSection, CellSection, Overview, StuckTransaction } from "@quipu/page";
+import { keySlot } from "@quipu/routing";
+import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
+import type { OpenTransactions } from "../api/transaction-requests.ts";
+import { integerText } from "../common/outcome-values.ts";
+import { isArchiveBehind } from "../status/node-health.ts";
+import type { NodeStatus } from "../status/node-status.ts";
+import type { User } from "../users/rights.ts";
 import { Day, type DayOptions } from "./day.ts";
 import { healthSection } from "./remedies.ts";
 import { Survey, type SurveyOptions } from "./survey.ts";

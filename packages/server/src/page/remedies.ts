@@ -1,7 +1,7 @@
 /** Which command mends a node or its cell, besides the sentence that says what is wrong (node-health.ts). */
-import { healthOf, warningsOfStatus } from "../node-health.ts";
-import type { NodeStatus } from "../node-status.ts";
 import type { HealthSection, Remedy } from "@quipu/page";
+import { healthOf, warningsOfStatus } from "../status/node-health.ts";
+import type { NodeStatus } from "../status/node-status.ts";
 
 export function healthSection(status: NodeStatus): HealthSection {
   const { acceptsChanges, sentence } = healthOf(status);

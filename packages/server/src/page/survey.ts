@@ -4,8 +4,8 @@ import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounte
 import { keySlot } from "@quipu/routing";
 import { type BusyKey, type CounterDoor, machinesOf, summariesOf, type WatchedShards } from "@quipu/shard";
 import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/state";
-import { listedHold } from "../listed-hold.ts";
-import { integerText } from "../outcome-values.ts";
+import { listedHold } from "../api/listed-hold.ts";
+import { integerText } from "../common/outcome-values.ts";
 import type { User } from "../users/rights.ts";
 import { SearchRound } from "./search-round.ts";
 

@@ -1,7 +1,7 @@
 /** The cell that a replica follows, as a takeover sees it: whether it is lost, and how it is stopped without a loss (decision 0048). */
 import { type Clock, QuipuError } from "@quipu/core";
+import { askCell, type ClientEnvironment, fetchStatus } from "../api/endpoint.ts";
 import type { RemoteSource } from "../backup/remote-source.ts";
-import { askCell, type ClientEnvironment, fetchStatus } from "../cli/endpoint.ts";
 
 /** How long the cell may take to answer, also with an election. */
 const answerMsMax = 5_000;

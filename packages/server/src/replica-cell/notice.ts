@@ -1,7 +1,7 @@
 /** Tells a cell that another one has taken over from it, as soon as one of its nodes answers. */
 import { type Clock, QuipuError } from "@quipu/core";
-import { askCell, type ClientEnvironment } from "../cli/endpoint.ts";
-import type { Log } from "../log.ts";
+import type { Log } from "@quipu/platform/process/log";
+import { askCell, type ClientEnvironment } from "../api/endpoint.ts";
 
 /** Shorter than a node needs to start. */
 const pauseMs = 500;

@@ -25,7 +25,7 @@ import { QuipuError } from "@quipu/core";
 import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles } from "../backup/backup-files.ts";
 import { DirectoryStore } from "../backup/directory-store.ts";
-import { metadataDirectory, volumeEntries } from "../data-directory.ts";
+import { metadataDirectory, volumeEntries } from "../data-directory/data-directory.ts";
 import { version } from "../version.ts";
 
 const replicaDirectory = "replica";

@@ -3,12 +3,12 @@
  * state, so that each node knows it, also after a start.
  */
 import { type Clock, QuipuError } from "@quipu/core";
+import type { Closers } from "@quipu/platform/process/closers";
 import { machinesOf, type WriteGate } from "@quipu/shard";
 import { z } from "zod";
-import type { CellAnswer, CellRequest } from "../cell/cell-requests.ts";
-import type { Closers } from "../closers.ts";
-import type { NodeCore } from "../node-core.ts";
-import { SystemEntry } from "../system-entry.ts";
+import type { CellAnswer, CellRequest } from "../api/cell-requests.ts";
+import { SystemEntry } from "../common/system-entry.ts";
+import type { NodeCore } from "../core/node-core.ts";
 
 interface Successor {
   /** The cell that was replaced. A restored copy of its state has another id, and is not meant. */

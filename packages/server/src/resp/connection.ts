@@ -7,31 +7,38 @@ import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { Caller, CounterDoor } from "@quipu/shard";
 import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
+import { type CommandArguments, copyWords } from "../arguments/command-arguments.ts";
+import { evictedText, failureText } from "../arguments/refusal.ts";
 import type { MemoryHolder } from "../clients/client-memory.ts";
 import { type ClientStream, onLeave } from "../clients/client-stream.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
+import { Fifo } from "../common/fifo.ts";
+import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "../common/limits.ts";
+import type { TurnTaker } from "../common/turns.ts";
 import { guardedDoor } from "../users/guarded-door.ts";
 import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
-import { buffersOf } from "./client-description.ts";
-import { type CommandArguments, copyWords } from "./command-arguments.ts";
-import type { CommandRow } from "./command-statistics.ts";
-import type { ClientState, DoorServices, ReplyMode, RespConnection } from "./connection-face.ts";
-import { ConnectionScripts } from "./connection-scripts.ts";
+import { buffersOf } from "./base/client-description.ts";
+import type { CommandRow } from "./base/command-statistics.ts";
+import type { ClientState, DoorServices, ReplyMode, RespConnection } from "./base/connection-face.ts";
+import { ConnectionScripts } from "./base/connection-scripts.ts";
+import { newClient } from "./base/new-client.ts";
+import type { Plan, ReplyContext } from "./base/plan.ts";
+import { contextOf } from "./base/planned-reply.ts";
+import { Reading } from "./base/reading.ts";
+import { Replies } from "./base/replies.ts";
+import {
+  commandTag,
+  formatByContext,
+  formatInteger,
+  type ReplyFormat,
+  replyMask,
+  silentFlag,
+} from "./base/reply-format.ts";
+import type { Turn } from "./base/script-line.ts";
+import { StepWindow } from "./base/step-window.ts";
+import { heldBytesOf, TransactionState } from "./base/transaction-state.ts";
 import { dispatch } from "./dispatch.ts";
-import { Fifo } from "./fifo.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
-import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "./limits.ts";
-import { newClient } from "./new-client.ts";
-import type { Plan, ReplyContext } from "./plan.ts";
-import { contextOf } from "./planned-reply.ts";
-import { Reading } from "./reading.ts";
-import { evictedText, failureText } from "./refusal.ts";
-import { Replies } from "./replies.ts";
-import { commandTag, formatByContext, formatInteger, replyMask, type ReplyFormat, silentFlag } from "./reply-format.ts";
-import type { Turn } from "./script-line.ts";
-import { StepWindow } from "./step-window.ts";
-import { heldBytesOf, TransactionState } from "./transaction-state.ts";
-import type { TurnTaker } from "./turns.ts";
 
 /** What a connection needs of its door. */
 export interface ConnectionOwner extends DoorServices {

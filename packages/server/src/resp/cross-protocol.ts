@@ -4,9 +4,9 @@
  * at the latest at the header `Host` (securityWarningCommand in server.c).
  */
 import { QuipuError } from "@quipu/core";
-import { problemOf } from "../http/problem.ts";
-import { wholeResponse } from "../http/turns.ts";
-import type { CommandArguments } from "./command-arguments.ts";
+import type { CommandArguments } from "../arguments/command-arguments.ts";
+import { problemOf } from "../clients/http-problem.ts";
+import { wholeResponse } from "../clients/http-turns.ts";
 
 const firstWordBytesMax = 5;
 

@@ -2,20 +2,20 @@
  * Runs every command that does not take the fast path. It finds the command, checks it in the order of Redis
  * (existence, arity, authentication, MULTI), and then submits, answers or queues it.
  */
-import { redirectWhereNotServed } from "./cluster/redirection.ts";
+import { type CommandArguments, nameAt, textAt } from "../arguments/command-arguments.ts";
+import { Refusal, unknownCommandText, unknownSubcommandText, wrongArity } from "../arguments/refusal.ts";
+import { requestKeysMax, requestWordsMax } from "../common/limits.ts";
 import { suggestion } from "../config/suggest.ts";
-import { type CommandArguments, nameAt, textAt } from "./command-arguments.ts";
-import type { CommandRow } from "./command-statistics.ts";
-import { hasArity, hasFlag, keyIndexes } from "./command.ts";
+import type { CommandRow } from "./base/command-statistics.ts";
+import { hasArity, hasFlag, keyIndexes } from "./base/command.ts";
+import type { CommandEntry, RespConnection } from "./base/connection-face.ts";
+import { replyWhenLocked } from "./base/lock-reply.ts";
+import { planContextOf } from "./base/plan.ts";
+import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
+import { commandTable, findCommand } from "./commands/command-table.ts";
 import { repeatedKeyBytes } from "./commands/hashes.ts";
-import type { CommandEntry, RespConnection } from "./connection-face.ts";
-import { commandTable, findCommand } from "./command-table.ts";
 import { httpRefusal, isHttpRequest } from "./cross-protocol.ts";
-import { requestKeysMax, requestWordsMax } from "./limits.ts";
-import { replyWhenLocked } from "./lock-reply.ts";
-import { planContextOf } from "./plan.ts";
-import { Refusal, unknownCommandText, unknownSubcommandText, wrongArity } from "./refusal.ts";
-import { bytesOf, heldBytesOf } from "./transaction-state.ts";
+import { redirectWhereNotServed } from "./redirection.ts";
 
 /** False: the command has to wait. Call again with the same arguments after the next reply. */
 export function dispatch(connection: RespConnection, args: CommandArguments): boolean {

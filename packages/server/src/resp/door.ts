@@ -1,31 +1,36 @@
 /** The RESP front door. It listens, has the connections, and offers them what they need. */
 import type { Server } from "node:net";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
+import type { Log } from "@quipu/platform/process/log";
+import { RareWarning } from "@quipu/platform/process/rare-warning";
+import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
 import { type CounterDoor, type KeyEvents, machinesOf } from "@quipu/shard";
 import { ClientMemory } from "../clients/client-memory.ts";
-import { ClientSlots, clientsMaxDefault } from "../clients/client-slots.ts";
 import type { ClientStream } from "../clients/client-stream.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
 import type { SharedClients } from "../clients/shared-clients.ts";
+import { logInternalError } from "../common/internal-error.ts";
+import {
+  connectionBacklog,
+  idempotencyRetentionMsDefault,
+  type RespDoorLimits,
+  respDoorLimits,
+} from "../common/limits.ts";
+import { Turns } from "../common/turns.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
-import { logInternalError } from "../internal-error.ts";
-import type { Log } from "../log.ts";
-import { RareWarning } from "../rare-warning.ts";
-import { type ClientTls, createClientListener } from "../tls/tls-listener.ts";
 import type { User } from "../users/rights.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
-import { ClusterPort } from "./cluster/cluster-port.ts";
-import type { ClusterView } from "./cluster/cluster-view.ts";
-import type { DoorAddress } from "./connection-face.ts";
+import { ClusterPort } from "./base/cluster-port.ts";
+import type { ClusterView } from "./base/cluster-view.ts";
+import type { DoorAddress } from "./base/connection-face.ts";
+import { DoorSettings } from "./base/door-settings.ts";
+import { LatencyEvents } from "./base/latency-events.ts";
+import { ScriptLine } from "./base/script-line.ts";
+import { SlowLog } from "./base/slow-log.ts";
+import { DoorStatistics } from "./base/statistics.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
 import { crossProtocolWarning } from "./cross-protocol.ts";
-import { DoorSettings } from "./door-settings.ts";
-import { LatencyEvents } from "./latency-events.ts";
-import { connectionBacklog, idempotencyRetentionMsDefault, type RespDoorLimits, respDoorLimits } from "./limits.ts";
-import { ScriptLine } from "./script-line.ts";
-import { SlowLog } from "./slow-log.ts";
-import { DoorStatistics } from "./statistics.ts";
-import { Turns } from "./turns.ts";
 
 export interface RespDoorOptions {
   /** Without it, FLUSHDB and FLUSHALL are refused. */

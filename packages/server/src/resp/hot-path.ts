@@ -6,11 +6,13 @@ import { type Int64, int64Parse } from "@quipu/core";
 import type { RespRequestParser } from "@quipu/protocol";
 import type { AddRequest, Caller, CounterDoor, OnceAddRequest } from "@quipu/shard";
 import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
-import { copyOf, viewOf } from "./byte-slices.ts";
-import { expiryCleared } from "./command-arguments.ts";
-import type { CommandRow, CommandStatistics } from "./command-statistics.ts";
-import { submitBatch } from "./commands/batch.ts";
-import type { RespConnection } from "./connection-face.ts";
+import { copyOf, viewOf } from "../arguments/byte-slices.ts";
+import { expiryCleared } from "../arguments/command-arguments.ts";
+import { Refusal } from "../arguments/refusal.ts";
+import { keyBytesMax, valueBytesMax } from "../common/limits.ts";
+import { timeOfUuid7 } from "../common/uuid7.ts";
+import type { CommandRow, CommandStatistics } from "./base/command-statistics.ts";
+import type { RespConnection } from "./base/connection-face.ts";
 import {
   hotBatch,
   hotCommand,
@@ -22,13 +24,11 @@ import {
   hotOnce,
   hotPing,
   hotSet,
-} from "./hot-commands.ts";
-import { keyBytesMax, valueBytesMax } from "./limits.ts";
-import type { Reading } from "./reading.ts";
-import { Refusal } from "./refusal.ts";
-import type { Replies } from "./replies.ts";
-import { commandTag, formatBulk, formatInteger, formatStatus, type ReplyFormat } from "./reply-format.ts";
-import { timeOfUuid7 } from "./uuid7.ts";
+} from "./base/hot-commands.ts";
+import type { Reading } from "./base/reading.ts";
+import type { Replies } from "./base/replies.ts";
+import { commandTag, formatBulk, formatInteger, formatStatus, type ReplyFormat } from "./base/reply-format.ts";
+import { submitBatch } from "./commands/batch.ts";
 
 /** Results of {@link HotPath.start}. */
 export const hotPathNotTaken = 0;

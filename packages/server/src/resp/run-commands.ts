@@ -1,9 +1,9 @@
 /** Runs commands for a client that has no connection to the Redis port: on one within this process, which it has for itself. */
 import { QuipuError } from "@quipu/core";
 import { type ReplyLimits, replyLimits, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
-import { InProcessSocket } from "../embedded/in-process-socket.ts";
+import type { CommandArguments } from "../arguments/command-arguments.ts";
+import { InProcessSocket } from "../clients/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
-import type { CommandArguments } from "./command-arguments.ts";
 import type { RespDoor } from "./door.ts";
 
 /** Replies of one request together. They are all in memory before the client gets them. */

@@ -13,7 +13,7 @@ import {
   summariesOf,
 } from "@quipu/shard";
 import { firstBreaches, decodeRules, type Rule, type RuleList, RuleSet, rulesMax, systemDatabase } from "@quipu/state";
-import { readNow, submit } from "../promise-caller.ts";
+import { readNow, submit } from "../common/promise-caller.ts";
 import { finishRules, pause, type RulesPort, searchHere } from "./finish-rules.ts";
 
 export interface RuleChange {

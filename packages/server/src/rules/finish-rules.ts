@@ -10,7 +10,7 @@ import {
   summariesOf,
 } from "@quipu/shard";
 import { type CounterMachine, type Operation, type RuleList } from "@quipu/state";
-import { readNow, submit } from "../promise-caller.ts";
+import { readNow, submit } from "../common/promise-caller.ts";
 
 /** What changes of rules need of their node. */
 export interface RulesPort {

@@ -1,8 +1,14 @@
 /** `WARN BELOW 10`, `WARN ABOVE 90%`, `WARN NONE`: the words for where a rule warns. */
 import { int64Format } from "@quipu/core";
 import { isWarningLevel, type RuleProperties, type WarningLevel } from "@quipu/state";
-import { type CommandArguments, int64At, keywordAt, requireOptionValue, textAt } from "../resp/command-arguments.ts";
-import { Refusal } from "../resp/refusal.ts";
+import {
+  type CommandArguments,
+  int64At,
+  keywordAt,
+  requireOptionValue,
+  textAt,
+} from "../arguments/command-arguments.ts";
+import { Refusal } from "../arguments/refusal.ts";
 
 export const warningSyntax = "[WARN BELOW|ABOVE limit|percent%|NONE]";
 

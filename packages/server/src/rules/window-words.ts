@@ -1,6 +1,6 @@
 /** Windows in words: `EVERY day ZONE Europe/Berlin FROM 2027-01-17`. */
 import type { Window } from "@quipu/state";
-import { isBeyondMonth } from "../calendar.ts";
+import { isBeyondMonth } from "../common/calendar.ts";
 import { formatDuration, parseDuration } from "./durations.ts";
 import { isZone, zoneOffsets } from "./zone-offsets.ts";
 

@@ -3,15 +3,15 @@
  * it has to change, or is refused. Then it follows the changes of other nodes.
  */
 import { type Clock, QuipuError } from "@quipu/core";
+import type { Log } from "@quipu/platform/process/log";
 import { machinesOf } from "@quipu/shard";
+import { SystemEntry } from "../common/system-entry.ts";
 import type { Configuration } from "../config/settings.ts";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
-import type { CoreSettings } from "../core-start.ts";
+import type { CoreSettings } from "../core/core-start.ts";
+import type { NodeCore } from "../core/node-core.ts";
 import { frontHomeOf } from "../engines/front-home.ts";
-import type { Log } from "../log.ts";
-import type { NodeCore } from "../node-core.ts";
-import type { SettingsStatus } from "../node-status.ts";
-import { SystemEntry } from "../system-entry.ts";
+import type { SettingsStatus } from "../status/node-status.ts";
 import {
   mebibyte,
   numberOf,

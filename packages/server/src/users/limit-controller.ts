@@ -2,8 +2,8 @@
  * Notes in the list of users who has reached a limit, and who has room again (decision 0077). All nodes then mark the commands of these
  * users, and the state machine refuses those that would take more.
  */
+import type { Log } from "@quipu/platform/process/log";
 import { defaultLimits, type StateResource } from "@quipu/state";
-import type { Log } from "../log.ts";
 import type { RulesPort } from "../rules/finish-rules.ts";
 import { mayBeExhausted, measureUsers, type PoolLimits, roomLeft } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";

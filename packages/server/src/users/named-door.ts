@@ -1,6 +1,6 @@
 /** A door that gives its callers the name of a user, for the log (decision 0047). For callers that make one request, as over HTTP. */
 import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
-import { PassingDoor } from "../passing-door.ts";
+import { PassingDoor } from "../common/passing-door.ts";
 import type { User } from "./rights.ts";
 
 /** The door itself if the server has no users. */

@@ -1,7 +1,7 @@
 /** A door that makes idempotency keys, sessions and loaded scripts those of its user, so that no other user can reach them (decision 0077). */
 import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
 import { type Operation, operationsOf, ownedId } from "@quipu/state";
-import { PassingDoor } from "../passing-door.ts";
+import { PassingDoor } from "../common/passing-door.ts";
 import type { User } from "./rights.ts";
 import { withOperations } from "./ruled-door.ts";
 

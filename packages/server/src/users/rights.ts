@@ -1,7 +1,7 @@
 /** What a user may do: read and write the keys with certain prefixes, and administer. */
-import { resourceBits, senderOf, type StateResource } from "@quipu/state";
 import { encodeUtf8 } from "@quipu/protocol";
-import type { UserLimits } from "./limits.ts";
+import { resourceBits, senderOf, type StateResource } from "@quipu/state";
+import type { UserLimits } from "../common/user-limits.ts";
 
 export const adminName = "admin";
 

@@ -4,7 +4,7 @@
  */
 import type { Caller, DoorRequest } from "@quipu/shard";
 import { type Command, isStep, type OnceCommand, type Operation, operationsOf } from "@quipu/state";
-import { PassingDoor } from "../passing-door.ts";
+import { PassingDoor } from "../common/passing-door.ts";
 
 export class RuledDoor extends PassingDoor {
   override submit(caller: Caller, tag: number, request: DoorRequest): void {

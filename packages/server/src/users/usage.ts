@@ -11,7 +11,7 @@ import {
   type StateResource,
   type Usage,
 } from "@quipu/state";
-import { readNow } from "../promise-caller.ts";
+import { readNow } from "../common/promise-caller.ts";
 import { type RulesPort, searchHere } from "../rules/finish-rules.ts";
 import type { ListedUser } from "./users.ts";
 

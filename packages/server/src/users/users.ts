@@ -9,8 +9,8 @@ import { type Clock, QuipuError } from "@quipu/core";
 import { type CounterDoor, machinesOf, presentMsOf } from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
-import { SystemEntry } from "../system-entry.ts";
-import { type UserLimits, userLimitsSchema } from "./limits.ts";
+import { SystemEntry } from "../common/system-entry.ts";
+import { type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
 import { adminName, allRights, everyone, type Limited, type Rights, User } from "./rights.ts";
 import { UserConnections } from "./user-connections.ts";
 

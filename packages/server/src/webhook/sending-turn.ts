@@ -5,7 +5,7 @@
 import type { Clock } from "@quipu/core";
 import type { CounterDoor } from "@quipu/shard";
 import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/state";
-import { submit } from "../promise-caller.ts";
+import { submit } from "../common/promise-caller.ts";
 
 /** If the server that sends fails, another one goes on after this time. */
 const leaseMs = 30_000;

@@ -6,11 +6,10 @@
  * noted yet, with the same ids.
  */
 import type { Clock } from "@quipu/core";
-import type { Operation, Warning } from "@quipu/state";
-import { warnedName } from "@quipu/state";
-import type { Log } from "../log.ts";
-import { headersOf, messageOf } from "./warning-message.ts";
+import type { Log } from "@quipu/platform/process/log";
+import { type Operation, warnedName, type Warning } from "@quipu/state";
 import { type LedShard, ShardDelivery, type Taken, takeNext, type WarnedMachine } from "./shard-delivery.ts";
+import { headersOf, messageOf } from "./warning-message.ts";
 
 export interface WebhookSettings {
   readonly url: string;

@@ -2,13 +2,13 @@
 import { Duplex } from "node:stream";
 import { CellDoor, CellNode, type CellNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
+import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { type CounterDoor, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import type { CounterMachine, CounterMutation } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
-import { type Log, silentLog } from "../../src/log.ts";
-import type { ClusterView } from "../../src/resp/cluster/cluster-view.ts";
+import type { ClusterView } from "../../src/resp/base/cluster-view.ts";
 import { embeddedRespDoor, type RespDoor } from "../../src/resp/door.ts";
 import { keepRules } from "../../src/rules/keep-rules.ts";
 import { User } from "../../src/users/rights.ts";

@@ -1,9 +1,9 @@
 /** A connection to a real Redis, which can also show its keys and take over those of a node. */
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
-import type { StoredKey } from "@quipu/state/testing";
 import { startRedis } from "@quipu/processes";
-import { hasRedis } from "../has-redis.ts";
+import type { StoredKey } from "@quipu/state/testing";
+import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { encode, Inbox, type Reply } from "./reply.ts";
 import type { Words } from "./request.ts";
 

@@ -1,7 +1,7 @@
 /** Values for the arguments of commands, by the names that they have in the command table: mostly usual ones, sometimes odd ones. */
 import type { Random } from "@quipu/core";
 import { defaultLimits } from "@quipu/state";
-import type { CommandArgument } from "../../src/resp/command-syntax.ts";
+import type { CommandArgument } from "../../src/resp/base/command-syntax.ts";
 import { sha1Of, tokenOf, type Words } from "./request.ts";
 
 /** The clocks of the nodes begin here, unless Redis takes part: 2031-03-10, shortly before midnight. */

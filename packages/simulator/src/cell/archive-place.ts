@@ -13,7 +13,7 @@ import {
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
-import type { RecordHistory } from "../record-history.ts";
+import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 
 export interface ArchivePlaceOptions {

@@ -5,12 +5,12 @@
 import { type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Appended, Chain, LogDelivery, LogletName, Subscription, Tail, VirtualLog } from "@quipu/log";
 import { check } from "../failure.ts";
-import type { RecordHistory } from "../record-history.ts";
+import type { RecordHistory } from "../model/record-history.ts";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import { isSameBytes } from "../text.ts";
 import type { AppendBook } from "./append-book.ts";
 import type { ChainBook } from "./chain-book.ts";
 import type { EngineFaults } from "./engine-faults.ts";
-import { isSameBytes } from "../text.ts";
 
 export interface CellLogOptions {
   readonly inner: VirtualLog;

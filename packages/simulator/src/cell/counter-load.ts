@@ -3,12 +3,12 @@
  * patience, it goes to another and asks again for whatever has a name (idempotency key, session number).
  */
 import type { CounterMachine } from "@quipu/state";
-import { SimulatedClient } from "../client.ts";
 import { check } from "../failure.ts";
-import type { History } from "../history.ts";
-import { Ledger } from "../ledger.ts";
+import { SimulatedClient } from "../model/client.ts";
+import type { History } from "../model/history.ts";
+import { Ledger } from "../model/ledger.ts";
+import { Workload } from "../model/workload.ts";
 import type { ProcessLife } from "../scheduler.ts";
-import { Workload } from "../workload.ts";
 import type { CellHost } from "./host.ts";
 import type { Load, LoadOptions } from "./load.ts";
 import { Observations } from "./observations.ts";

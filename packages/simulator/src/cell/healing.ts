@@ -5,7 +5,7 @@
 import type { Random } from "@quipu/core";
 import { strayUsMax } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
-import type { RecordHistory } from "../record-history.ts";
+import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import type { ArchivePlace } from "./archive-place.ts";
 import type { ConsensusBook } from "./book.ts";

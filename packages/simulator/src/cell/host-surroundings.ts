@@ -1,16 +1,16 @@
 /** What one machine of a cell needs of the cell around it. */
 import type { Random } from "@quipu/core";
-import type { RecordHistory } from "../record-history.ts";
+import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import type { ArchivePlace } from "./archive-place.ts";
 import type { ConsensusBook, ObservedGroup } from "./book.ts";
+import type { CellRoster } from "./cell-roster.ts";
 import type { CellState } from "./cell-state.ts";
 import type { ChainBooks } from "./chain-books.ts";
 import type { CellMutationSet } from "./mutation-set.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { PlannerSurroundings } from "./planned-cell.ts";
 import type { CellService } from "./service.ts";
-import type { CellRoster } from "./cell-roster.ts";
 import type { CellSwarm } from "./swarm.ts";
 
 export interface HostSurroundings {

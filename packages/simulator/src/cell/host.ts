@@ -7,22 +7,22 @@ import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/c
 import type { Chain, VirtualLog } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
-import type { RecordHistory } from "../record-history.ts";
+import type { RecordHistory } from "../model/record-history.ts";
 import type { ProcessLife } from "../scheduler.ts";
 import type { ObservedGroup } from "./book.ts";
 import { CellFaults } from "./cell-faults.ts";
-import { describe, isDamage, rootOf } from "./error-text.ts";
 import { CellLog } from "./cell-log.ts";
 import { type CellState, statesInGroups } from "./cell-state.ts";
+import { DiskPast } from "./disk-past.ts";
 import { DurableTime } from "./durable-time.ts";
 import { EngineFaults } from "./engine-faults.ts";
+import { describe, isDamage, rootOf } from "./error-text.ts";
 import { HostDisks } from "./host-disks.ts";
 import { HostStores, watched } from "./host-stores.ts";
 import type { HostSurroundings } from "./host-surroundings.ts";
-import { DiskPast } from "./disk-past.ts";
+import { LoneDisk } from "./lone-disk.ts";
 import type { NodeUnderTest } from "./node-under-test.ts";
 import type { ServiceHandle } from "./service.ts";
-import { LoneDisk } from "./lone-disk.ts";
 import { durablePosition } from "./stored-position.ts";
 import { WholeNode } from "./whole-node.ts";
 

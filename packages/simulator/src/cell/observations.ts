@@ -4,9 +4,7 @@
  */
 import { invariant } from "@quipu/core";
 import type { Command, ReadOperation } from "@quipu/state";
-import type { ClientObserver, ObservedRequest } from "../client.ts";
 import { SimulationFailure } from "../failure.ts";
-import type { History } from "../history.ts";
 import { checkAddAndGet } from "../linearizability/add-and-get.ts";
 import type { HistoryOperation, HistoryPosition } from "../linearizability/history.ts";
 import { keyModel } from "../linearizability/models.ts";
@@ -14,8 +12,10 @@ import { searchLinearization } from "../linearizability/search.ts";
 import { drawTimeline } from "../linearizability/timeline.ts";
 import type { Verdict } from "../linearizability/verdict.ts";
 import { checkWitness } from "../linearizability/witness.ts";
-import type { Place } from "../naive-model.ts";
-import type { Repeatable } from "../requests.ts";
+import type { ClientObserver, ObservedRequest } from "../model/client.ts";
+import type { History } from "../model/history.ts";
+import type { Place } from "../model/naive-model.ts";
+import type { Repeatable } from "../model/requests.ts";
 import { textOf } from "../text.ts";
 
 interface Asked {

@@ -5,7 +5,7 @@
 import type { Random } from "@quipu/core";
 import { type CommitProtocol, defaultLimits } from "@quipu/state";
 import type { FaultRates } from "../faults.ts";
-import type { WorkloadShape } from "../workload.ts";
+import type { WorkloadShape } from "../model/workload.ts";
 import type { EngineFaultRates } from "./engine-faults.ts";
 import type { LinkCut } from "./partitions.ts";
 

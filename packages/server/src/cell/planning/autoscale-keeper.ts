@@ -4,11 +4,11 @@
  */
 import { defaultAutoscaleSettings, type Wish, wish } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
+import type { Log } from "@quipu/platform/process/log";
 import { type CounterDoor, Recurring } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { Log } from "../../log.ts";
-import type { NodeReport } from "../node-report.ts";
-import { type AutoscaleOrder, changePlanning, planningOf } from "./planning-entry.ts";
+import type { NodeReport } from "../../api/node-report.ts";
+import { type AutoscaleOrder, changePlanning, planningOf } from "../../api/planning-entry.ts";
 
 export interface AutoscaleKeeperOptions {
   readonly door: () => CounterDoor;

@@ -8,17 +8,17 @@
 import { type CellNode, PlannerDriver, requestSplit, usefulNodes } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import type { Log } from "@quipu/platform/process/log";
 import { SlotSet } from "@quipu/routing";
-import type { Log } from "../../log.ts";
-import { CryptoRandom } from "../../ports/crypto-random.ts";
-import type { NodeReport } from "../node-report.ts";
-import { cellNodesMax } from "../cell-settings.ts";
-import { rosterOf } from "../roster.ts";
+import type { NodeReport } from "../../api/node-report.ts";
+import { planningOf } from "../../api/planning-entry.ts";
+import { rosterOf } from "../../api/roster.ts";
+import type { WorkReport } from "../../api/work-report.ts";
+import { cellNodesMax } from "../../config/cell-settings.ts";
 import { AutoscaleKeeper } from "./autoscale-keeper.ts";
 import { type CellSight, CellWatch } from "./cell-watch.ts";
-import { planningOf } from "./planning-entry.ts";
 import { WorkMeter } from "./work-meter.ts";
-import type { WorkReport } from "./work-report.ts";
 
 export interface CellPlanningOptions {
   /** It serves. */

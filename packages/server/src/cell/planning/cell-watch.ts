@@ -4,8 +4,8 @@
  */
 import type { SeenCell, SeenShard } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { NodeReport } from "../node-report.ts";
-import type { RosterNode } from "../roster.ts";
+import type { NodeReport } from "../../api/node-report.ts";
+import type { RosterNode } from "../../api/roster.ts";
 
 export interface CellSight {
   readonly roster: readonly RosterNode[];

@@ -1,11 +1,11 @@
 /** Carries out what operators ask of the planner and the autoscaler, on the node that leads. */
 import type { CellNode } from "@quipu/cluster";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CellAnswer } from "../cell-requests.ts";
-import { cellNodesMax } from "../cell-settings.ts";
-import { rosterOf } from "../roster.ts";
-import { changePlanning, type Planning, planningOf } from "./planning-entry.ts";
-import type { LeftMachine, MachineOrder, PlanningRequest } from "./planning-requests.ts";
+import type { CellAnswer } from "../../api/cell-requests.ts";
+import { changePlanning, type Planning, planningOf } from "../../api/planning-entry.ts";
+import type { LeftMachine, MachineOrder, PlanningRequest } from "../../api/planning-requests.ts";
+import { rosterOf } from "../../api/roster.ts";
+import { cellNodesMax } from "../../config/cell-settings.ts";
 
 export async function operatePlanning(
   node: CellNode,

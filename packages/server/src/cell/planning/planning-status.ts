@@ -1,8 +1,8 @@
 /** What the planner and the autoscaler of a cell say, as any of its nodes knows it. */
 import type { CellNode } from "@quipu/cluster";
-import type { CellNodeStatus, PlanningStatus } from "../../node-status.ts";
-import type { NodeReport } from "../node-report.ts";
-import { noPlanning, planningOf } from "./planning-entry.ts";
+import type { NodeReport } from "../../api/node-report.ts";
+import { noPlanning, planningOf } from "../../api/planning-entry.ts";
+import type { CellNodeStatus, PlanningStatus } from "../../status/node-status.ts";
 
 /** `node` is undefined before its logs are open. */
 export function planningStatus(

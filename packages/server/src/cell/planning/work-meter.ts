@@ -2,7 +2,7 @@
 import { totalmem } from "node:os";
 import { performance } from "node:perf_hooks";
 import type { CellNode } from "@quipu/cluster";
-import { cutRemarks, type WorkReport } from "./work-report.ts";
+import { cutRemarks, type WorkReport } from "../../api/work-report.ts";
 
 /** Half of what was measured is forgotten after this time. */
 const halfLifeMs = 10_000;

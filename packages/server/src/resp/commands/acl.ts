@@ -1,7 +1,7 @@
 /** ACL: who the client is, and which users there are, in Redis' words. Users are changed with `quipu user`. */
-import { container } from "../container.ts";
-import type { CommandEntry } from "../connection-face.ts";
 import { adminName, allRights, type Rights } from "../../users/rights.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
 
 /** As Redis would show it: `user shop on %R~stats:* ~stock:* -@all +@read +@write`. */
 function describe(name: string, { isAdmin, read, write }: Rights): string {

@@ -1,7 +1,7 @@
 /** `Q.AWAIT lock token`: the SDK has a place in line by `Q.LOCK … WAIT` in a batch, and waits here for the lock. */
 import { awaitPlace } from "../../locks/take-lock.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { replyWithLock } from "../lock-reply.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { replyWithLock } from "../base/lock-reply.ts";
 import { lockNameAt, tokenAt } from "./locks.ts";
 
 export const awaitCommands: readonly CommandEntry[] = [

@@ -16,20 +16,20 @@ import {
   type OutcomeValue,
   type SessionCommand,
 } from "@quipu/state";
+import { viewOf } from "../../arguments/byte-slices.ts";
+import { type CommandArguments, isWord } from "../../arguments/command-arguments.ts";
+import { errorText, failureText, notAnIntegerText, Refusal, wrongArity } from "../../arguments/refusal.ts";
+import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMax } from "../../common/limits.ts";
 import { refusalOfOperation } from "../../users/guarded-door.ts";
 import type { User } from "../../users/rights.ts";
-import { viewOf } from "../byte-slices.ts";
-import { type CommandArguments, isWord } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMax } from "../limits.ts";
-import { countAt, keysOfOperations, OperationList } from "../operation-words.ts";
-import type { ReplyContext } from "../plan.ts";
-import { type PlannedReply, writeReplies } from "../planned-reply.ts";
-import { errorText, failureText, notAnIntegerText, Refusal, wrongArity } from "../refusal.ts";
-import { formatByContext, formatInteger, writeOutcome } from "../reply-format.ts";
-import { expiryOfSessionId, issueOfSessionId } from "../session-id.ts";
-import { keysOfTransaction, readTransaction } from "../transaction-words.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { ReplyContext } from "../base/plan.ts";
+import { type PlannedReply, writeReplies } from "../base/planned-reply.ts";
+import { formatByContext, formatInteger, writeOutcome } from "../base/reply-format.ts";
+import { expiryOfSessionId, issueOfSessionId } from "../base/session-id.ts";
+import { countAt, keysOfOperations, OperationList } from "./operation-words.ts";
 import { underSession } from "./strict-transaction.ts";
+import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
 
 /** Number of words before the operations, with the command's name. */
 const headerWords = 4;

@@ -1,12 +1,18 @@
 /** `CLIENT …`: lists, names and disconnects clients, and switches replies on and off. */
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, integerAt, keywordAt, requireOptionValue, textAt } from "../command-arguments.ts";
-import type { CommandFlag } from "../command.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { describeClient } from "../client-description.ts";
-import { container } from "../container.ts";
-import { namesMax } from "../limits.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
+import {
+  type CommandArguments,
+  integerAt,
+  keywordAt,
+  requireOptionValue,
+  textAt,
+} from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { namesMax } from "../../common/limits.ts";
+import { describeClient } from "../base/client-description.ts";
+import type { CommandFlag } from "../base/command.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
 import { nameAt } from "./connection.ts";
 
 function list(connection: RespConnection, args: CommandArguments, reply: RespWriter): void {

@@ -2,12 +2,12 @@
 import { int64Parse } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/state";
-import { type CommandArguments, namesFrom, shortPattern, textAt } from "../command-arguments.ts";
-import type { CommandFlag } from "../command.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { container } from "../container.ts";
-import { redisSettings } from "../settings.ts";
-import { Refusal, syntaxError, wrongArity } from "../refusal.ts";
+import { type CommandArguments, namesFrom, shortPattern, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
+import type { CommandFlag } from "../base/command.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
+import { redisSettings } from "../base/settings.ts";
 
 function get({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const patterns = namesFrom(args, 2).map((pattern) => shortPattern(encodeUtf8(pattern.toLowerCase())));

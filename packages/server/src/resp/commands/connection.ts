@@ -1,13 +1,13 @@
 /** Commands about the connection: PING, HELLO, AUTH, SELECT, RESET, QUIT. quipu.ts has the read mode. */
-import { type CommandArguments, integerAt, int64At, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { databaseCount } from "../limits.ts";
-import { endSubscriptions } from "../subscriptions.ts";
-import { Refusal, wrongArity } from "../refusal.ts";
+import type { RespWriter } from "@quipu/protocol";
+import { type CommandArguments, int64At, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal, wrongArity } from "../../arguments/refusal.ts";
+import { databaseCount } from "../../common/limits.ts";
 import { everyone } from "../../users/rights.ts";
 import { tooManyConnections } from "../../users/user-connections.ts";
-import { compatibleRedisVersion } from "../redis-version.ts";
-import type { RespWriter } from "@quipu/protocol";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { compatibleRedisVersion } from "../base/redis-version.ts";
+import { endSubscriptions } from "../base/subscriptions.ts";
 
 const wrongPassText = "WRONGPASS invalid username-password pair or user is disabled.";
 

@@ -12,12 +12,12 @@ import {
   keyAt,
   keywordAt,
   requireOptionValue,
-} from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import { notAFloatText, notAnIntegerText, Refusal, syntaxError, wrongArity } from "../refusal.ts";
-import { formatBulk, formatDoubles, formatInteger } from "../reply-format.ts";
+} from "../../arguments/command-arguments.ts";
+import { notAFloatText, notAnIntegerText, Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import { formatBulk, formatDoubles, formatInteger } from "../base/reply-format.ts";
 
 function planAdd(args: CommandArguments, database: number, delta: Int64): Plan {
   return { operation: { type: "add", database, key: keyAt(args, 1), delta }, format: formatInteger };

@@ -6,11 +6,11 @@
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
+import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { keyText } from "../../users/guarded-door.ts";
-import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { replyAfter } from "../deferred-reply.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { replyAfter } from "../base/deferred-reply.ts";
 
 const countUsual = 100;
 const countMax = 10_000;

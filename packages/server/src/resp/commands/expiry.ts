@@ -1,10 +1,17 @@
 /** Commands on the expiry of keys: EXPIRE, TTL, PERSIST and similar ones. */
 import type { ExpireConditions } from "@quipu/state";
-import { anyExpiryAt, type CommandArguments, type ExpiryUnit, keyAt, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { type OperationRow, operationRows } from "../operation-command.ts";
-import { Refusal } from "../refusal.ts";
-import { formatInteger } from "../reply-format.ts";
+import {
+  anyExpiryAt,
+  type CommandArguments,
+  type ExpiryUnit,
+  keyAt,
+  keywordAt,
+  textAt,
+} from "../../arguments/command-arguments.ts";
+import { Refusal } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { type OperationRow, operationRows } from "../base/operation-command.ts";
+import { formatInteger } from "../base/reply-format.ts";
 
 function conditionsFrom(args: CommandArguments, from: number): ExpireConditions {
   const given = new Set<string>();

@@ -2,8 +2,8 @@
  * `Q.FENCE lock token command…`: does the command only if the token holds the lock, at the same moment. `Q.FENCE lock token EXEC` does the
  * same for the open MULTI.
  */
-import type { CommandEntry, CommandTable } from "../connection-face.ts";
-import { fenceName, fenceWords, isExec, keysOfInner, readInner } from "../inner-command.ts";
+import type { CommandEntry, CommandTable } from "../base/connection-face.ts";
+import { fenceName, fenceWords, isExec, keysOfInner, readInner } from "./inner-command.ts";
 import { isNotPlanned } from "./transactions.ts";
 
 export function fenceCommands(table: CommandTable): readonly CommandEntry[] {

@@ -4,14 +4,27 @@
  */
 import type { Int64 } from "@quipu/core";
 import { type ExpiryChange, fieldName, fieldNameBytes, type KeyName, type Operation } from "@quipu/state";
-import { type CommandArguments, expiryCleared, int64At, keyAt, valueAt } from "../command-arguments.ts";
-import { keywordAt, requireOptionValue } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { keyBytesMax, repeatedKeyBytesMax, repeatedKeyBytesMin, requestKeysMax, scanCountMax } from "../limits.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import type { Show } from "../planned-reply.ts";
-import { Refusal, syntaxError, wrongArity } from "../refusal.ts";
+import {
+  type CommandArguments,
+  expiryCleared,
+  int64At,
+  keyAt,
+  keywordAt,
+  requireOptionValue,
+  valueAt,
+} from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
+import {
+  keyBytesMax,
+  repeatedKeyBytesMax,
+  repeatedKeyBytesMin,
+  requestKeysMax,
+  scanCountMax,
+} from "../../common/limits.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import type { Show } from "../base/planned-reply.ts";
 import {
   formatBulk,
   formatByContext,
@@ -19,7 +32,7 @@ import {
   formatStatus,
   formatWhetherSet,
   writeOutcome,
-} from "../reply-format.ts";
+} from "../base/reply-format.ts";
 import { cursorAt } from "./keys.ts";
 import { lengthOf } from "./objects.ts";
 

@@ -5,13 +5,21 @@
  */
 import type { Int64 } from "@quipu/core";
 import { defaultLimits, type OutcomeValue } from "@quipu/state";
-import { type CommandArguments, int64At, integerAt, keyAt, keysFrom, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import type { Show } from "../planned-reply.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
-import { formatByContext, formatInteger, writeOutcome } from "../reply-format.ts";
+import {
+  type CommandArguments,
+  int64At,
+  integerAt,
+  keyAt,
+  keysFrom,
+  keywordAt,
+  textAt,
+} from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import type { Show } from "../base/planned-reply.ts";
+import { formatByContext, formatInteger, writeOutcome } from "../base/reply-format.ts";
 
 const {
   holdLifetimeMaxMs: lifetimeMaxMs,

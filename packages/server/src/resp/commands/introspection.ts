@@ -1,12 +1,19 @@
 /** `COMMAND …`: describes the command table to clients (https://redis.io/docs/latest/commands/command/). */
-import { globMatches } from "@quipu/state";
 import { type RespVersion, RespWriter } from "@quipu/protocol";
-import { type CommandArguments, isWord, keywordAt, namesFrom, shortPattern, textAt } from "../command-arguments.ts";
-import { hasArity, keyIndexes } from "../command.ts";
-import type { CommandEntry, CommandTable, RespConnection } from "../connection-face.ts";
-import { categoriesOf, writeDocs, writeInfo } from "../command-descriptions.ts";
-import { container } from "../container.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
+import { globMatches } from "@quipu/state";
+import {
+  type CommandArguments,
+  isWord,
+  keywordAt,
+  namesFrom,
+  shortPattern,
+  textAt,
+} from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { categoriesOf, writeDocs, writeInfo } from "../base/command-descriptions.ts";
+import { hasArity, keyIndexes } from "../base/command.ts";
+import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
 
 /**
  * A reply that never changes, created once for each protocol version. redis-cli asks for all documentation whenever it

@@ -9,13 +9,13 @@ import {
   requireOptionValue,
   textAt,
   valueAt,
-} from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import { scanCountMax } from "../limits.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
-import { formatBulk, formatInteger, formatScanOfNothing, formatType } from "../reply-format.ts";
+} from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { scanCountMax } from "../../common/limits.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import { formatBulk, formatInteger, formatScanOfNothing, formatType } from "../base/reply-format.ts";
 
 /** The default of Redis. */
 const scanCountDefault = 10;

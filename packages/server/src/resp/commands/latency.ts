@@ -1,8 +1,8 @@
 /** `LATENCY …`: how long commands take, and when one took longer than `latency-monitor-threshold`. */
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, namesFrom, textAt } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { container } from "../container.ts";
+import { type CommandArguments, namesFrom, textAt } from "../../arguments/command-arguments.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
 
 function latest({ door }: RespConnection, _: CommandArguments, reply: RespWriter): void {
   const events = door.latencyEvents.latest();

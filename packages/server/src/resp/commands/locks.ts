@@ -4,12 +4,12 @@
  *   Q.LOCK job:7 30000 WAIT 5000      the fencing token, or null       Q.RENEW job:7 12 30000      Q.UNLOCK job:7 12
  */
 import { defaultLimits } from "@quipu/state";
-import { type CommandArguments, integerAt, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
-import { formatInteger } from "../reply-format.ts";
+import { type CommandArguments, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import { formatInteger } from "../base/reply-format.ts";
 
 const { lockNameBytesMax: nameBytesMax, lockTimeMaxMs: timeMaxMs, lockHoldersMax: holdersMax } = defaultLimits;
 

@@ -1,14 +1,14 @@
 /** Commands about the value of a key: STRLEN, OBJECT, MEMORY USAGE. Tools use them to find large keys. */
-import type { OutcomeValue } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, int64At, isWord, keyAt } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import { container } from "../container.ts";
-import { operationRows } from "../operation-command.ts";
-import { syntaxError } from "../refusal.ts";
-import { formatByContext } from "../reply-format.ts";
-import type { Show } from "../planned-reply.ts";
+import type { OutcomeValue } from "@quipu/state";
+import { type CommandArguments, int64At, isWord, keyAt } from "../../arguments/command-arguments.ts";
+import { syntaxError } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import type { Show } from "../base/planned-reply.ts";
+import { formatByContext } from "../base/reply-format.ts";
 
 /** Reads the value of the key. `show` writes the reply. */
 function reading(show: Show) {

@@ -3,14 +3,14 @@
  * same for the open MULTI. If the key is a UUIDv7, it contains the time, as with `AT`.
  */
 import { ownedId } from "@quipu/state";
+import { type CommandArguments, integerAt, isWord, keyAt, nameAt } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { timeOfUuid7 } from "../../common/uuid7.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
-import { type CommandArguments, integerAt, isWord, keyAt, nameAt } from "../command-arguments.ts";
-import type { CommandEntry, CommandTable, RespConnection } from "../connection-face.ts";
-import { isExec, keysOfInner, onceName, readInner } from "../inner-command.ts";
-import { replyWhenLocked } from "../lock-reply.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
+import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-face.ts";
+import { replyWhenLocked } from "../base/lock-reply.ts";
+import { isExec, keysOfInner, onceName, readInner } from "./inner-command.ts";
 import { isNotPlanned } from "./transactions.ts";
-import { timeOfUuid7 } from "../uuid7.ts";
 
 interface OnceHeader {
   readonly id: Uint8Array;

@@ -2,11 +2,11 @@
 import { type Lsn, lsn } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
-import { type CommandArguments, integerAt, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry, ReadMode, RespConnection } from "../connection-face.ts";
-import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../limits.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
-import { makeSessionId } from "../session-id.ts";
+import { type CommandArguments, integerAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
+import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-face.ts";
+import { makeSessionId } from "../base/session-id.ts";
 
 /** `Q.READMODE linearizable | session [position] | stale`. */
 function setReadMode({ client }: RespConnection, args: CommandArguments, reply: RespWriter): void {

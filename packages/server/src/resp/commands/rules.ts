@@ -3,6 +3,8 @@ import { int64Format } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { presentMsOf } from "@quipu/shard";
 import { decodeRules, decodeWindow, type OutcomeValue, type Rule } from "@quipu/state";
+import { type CommandArguments, isWord, keyAt } from "../../arguments/command-arguments.ts";
+import { syntaxError } from "../../arguments/refusal.ts";
 import { changeRules } from "../../rules/change-rules.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {
@@ -14,14 +16,12 @@ import {
   windowOf,
 } from "../../rules/rule-words.ts";
 import { windowText } from "../../rules/window-words.ts";
-import { type CommandArguments, isWord, keyAt } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { container } from "../container.ts";
-import { replyAfter } from "../deferred-reply.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Show } from "../planned-reply.ts";
-import { syntaxError } from "../refusal.ts";
-import { formatBulk, formatByContext, writeOutcome } from "../reply-format.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
+import { replyAfter } from "../base/deferred-reply.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Show } from "../base/planned-reply.ts";
+import { formatBulk, formatByContext, writeOutcome } from "../base/reply-format.ts";
 
 const isAt =
   (prefix: Uint8Array) =>

@@ -1,14 +1,14 @@
 /** EVAL, EVALSHA, SCRIPT: Lua scripts (https://redis.io/docs/latest/develop/programmability/eval-intro/). */
 import { createHash } from "node:crypto";
-import { type OutcomeValue, scriptBytesMax } from "@quipu/state";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { container } from "../container.ts";
-import type { Plan, PlanCommand } from "../plan.ts";
-import type { Show } from "../planned-reply.ts";
-import { Refusal } from "../refusal.ts";
-import { formatByContext, formatStatus } from "../reply-format.ts";
+import { type OutcomeValue, scriptBytesMax } from "@quipu/state";
+import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
+import type { Plan, PlanCommand } from "../base/plan.ts";
+import type { Show } from "../base/planned-reply.ts";
+import { formatByContext, formatStatus } from "../base/reply-format.ts";
 
 /** Index of the number of keys in EVAL and EVALSHA. */
 const keyCountAt = 2;

@@ -1,12 +1,12 @@
 /** Commands about the server: INFO, TIME, ROLE, FLUSHDB, FLUSHALL, WAIT. */
 import { presentMsOf } from "@quipu/shard";
-import { type CommandArguments, int64At, integerAt, keywordAt, namesFrom } from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { container } from "../container.ts";
-import { infoText } from "../info.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
-import { formatStatus } from "../reply-format.ts";
+import { type CommandArguments, int64At, integerAt, keywordAt, namesFrom } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
+import { infoText } from "../base/info.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import { formatStatus } from "../base/reply-format.ts";
 
 /** Redis replies NOPERM if the user is not allowed to run the command. */
 function planFlush(command: "flushdb" | "flushall") {

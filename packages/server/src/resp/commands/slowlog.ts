@@ -1,9 +1,9 @@
 /** `SLOWLOG …`: the commands that occupied the server for longer than `slowlog-log-slower-than`. */
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, integerAt } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { container } from "../container.ts";
-import { Refusal } from "../refusal.ts";
+import { type CommandArguments, integerAt } from "../../arguments/command-arguments.ts";
+import { Refusal } from "../../arguments/refusal.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
 
 const countDefault = 10;
 const countText = "ERR count should be greater than or equal to -1";

@@ -3,9 +3,9 @@
  * needs WATCH and retries, and an operation that fails does not stop the others.
  */
 import type { SessionCommand, TransactionCommand } from "@quipu/state";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { formatByContext } from "../reply-format.ts";
-import { keysOfTransaction, readTransaction } from "../transaction-words.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { formatByContext } from "../base/reply-format.ts";
+import { keysOfTransaction, readTransaction } from "./transaction-words.ts";
 
 export const strictTransactionName = "q.transaction";
 

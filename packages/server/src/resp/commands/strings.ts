@@ -12,12 +12,12 @@ import {
   keywordAt,
   requireOptionValue,
   valueAt,
-} from "../command-arguments.ts";
-import type { CommandEntry } from "../connection-face.ts";
-import { operationRows } from "../operation-command.ts";
-import type { Plan, PlanContext } from "../plan.ts";
-import { Refusal, syntaxError, wrongArity } from "../refusal.ts";
-import { formatBulk, formatInteger, formatStatus, formatWhetherSet } from "../reply-format.ts";
+} from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError, wrongArity } from "../../arguments/refusal.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import { operationRows } from "../base/operation-command.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import { formatBulk, formatInteger, formatStatus, formatWhetherSet } from "../base/reply-format.ts";
 
 type SetOperation = Extract<WriteOperation, { readonly type: "set" }>;
 

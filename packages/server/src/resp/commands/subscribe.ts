@@ -1,10 +1,10 @@
 /** `SUBSCRIBE`, `PSUBSCRIBE` and their opposites, for the notifications in subscriptions.ts. */
 import { QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
-import { type CommandArguments, shortPattern } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { failureText, Refusal } from "../refusal.ts";
-import { subscriptionsMax, type Subscriptions, subscriptionsOf } from "../subscriptions.ts";
+import { type CommandArguments, shortPattern } from "../../arguments/command-arguments.ts";
+import { failureText, Refusal } from "../../arguments/refusal.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {
   const { events } = connection.door;

@@ -3,14 +3,14 @@ import { lsn, type QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { divideMulti } from "@quipu/shard";
 import { isOnDatabase, type OutcomeValue, type Position, type TransactionCommand } from "@quipu/state";
-import { type CommandArguments, keysFrom } from "../command-arguments.ts";
-import type { CommandFlag } from "../command.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import type { ReplyContext } from "../plan.ts";
-import { transactionReply } from "../planned-reply.ts";
-import { failureText, Refusal } from "../refusal.ts";
-import { formatByContext } from "../reply-format.ts";
-import { planTransaction } from "../transaction-plan.ts";
+import { type CommandArguments, keysFrom } from "../../arguments/command-arguments.ts";
+import { failureText, Refusal } from "../../arguments/refusal.ts";
+import type { CommandFlag } from "../base/command.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import type { ReplyContext } from "../base/plan.ts";
+import { transactionReply } from "../base/planned-reply.ts";
+import { formatByContext } from "../base/reply-format.ts";
+import { planTransaction } from "../base/transaction-plan.ts";
 
 export interface BuiltTransaction {
   readonly command: TransactionCommand;

@@ -1,6 +1,8 @@
 /** `Q.WHY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only this connection waits. */
 import { type ErrorCode, type Int64, int64Parse, QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter } from "@quipu/protocol";
+import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
+import { Refusal, syntaxError } from "../../arguments/refusal.ts";
 import { askHistory } from "../../history/ask-history.ts";
 import type { HistoryDocument, ListedChange } from "../../history/history-document.ts";
 import { changesDefault, changesMax, lookBackMsDefault } from "../../history/history-limits.ts";
@@ -8,10 +10,8 @@ import type { HistoryQuestion } from "../../history/history-reader.ts";
 import { parseDuration } from "../../rules/durations.ts";
 import { guardedDoor } from "../../users/guarded-door.ts";
 import { everyone } from "../../users/rights.ts";
-import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../command-arguments.ts";
-import type { CommandEntry, RespConnection } from "../connection-face.ts";
-import { replyAfter } from "../deferred-reply.ts";
-import { Refusal, syntaxError } from "../refusal.ts";
+import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
+import { replyAfter } from "../base/deferred-reply.ts";
 
 function why(connection: RespConnection, args: CommandArguments): void {
   const { door, client } = connection;

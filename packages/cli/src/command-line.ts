@@ -1,0 +1,90 @@
+/** The `quipu` command: parses the command line, runs the command, and turns an error into one line and an exit code. */
+import { Command, CommanderError } from "commander";
+import { version } from "quipudb/version";
+import { AlreadyReported, describeError, exitCodeOf, exitUsage } from "./commands/exit.ts";
+
+/**
+ * In the order of the help. Each is loaded only if the command line names it: together they take longer to load than a server
+ * takes to start.
+ */
+const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
+  ["start", async () => (await import("./commands/start.ts")).startCommand()],
+  ["dev", async () => (await import("./commands/dev.ts")).devCommand()],
+  ["status", async () => (await import("./commands/status.ts")).statusCommand()],
+  ["top", async () => (await import("./commands/top.ts")).topCommand()],
+  ["cell", async () => (await import("./commands/cell.ts")).cellCommand()],
+  ["shards", async () => (await import("./commands/shards.ts")).shardsCommand()],
+  ["engine", async () => (await import("./commands/engine.ts")).engineCommand()],
+  ["backup", async () => (await import("./commands/backup.ts")).backupCommand()],
+  ["restore", async () => (await import("./commands/restore.ts")).restoreCommand()],
+  ["gateway", async () => (await import("./commands/gateway.ts")).gatewayCommand()],
+  ["rules", async () => (await import("./commands/rules.ts")).rulesCommand()],
+  ["lock", async () => (await import("./commands/lock.ts")).lockCommand()],
+  ["locks", async () => (await import("./commands/lock.ts")).locksCommand()],
+  ["user", async () => (await import("./commands/user.ts")).userCommand()],
+  ["certificates", async () => (await import("./commands/certificates.ts")).certificatesCommand()],
+  ["transactions", async () => (await import("./commands/transactions.ts")).transactionsCommand()],
+  ["import", async () => (await import("./commands/import.ts")).importCommand()],
+  ["export", async () => (await import("./commands/export.ts")).exportCommand()],
+  ["history", async () => (await import("./commands/history.ts")).historyCommand()],
+  ["recount", async () => (await import("./commands/recount.ts")).recountCommand()],
+  ["commands", async () => (await import("./commands/commands.ts")).commandsCommand()],
+  ["changes", async () => (await import("./commands/changes.ts")).changesCommand()],
+  ["replay", async () => (await import("./commands/replay.ts")).replayCommand()],
+  ["bench", async () => (await import("./commands/bench.ts")).benchCommand()],
+]);
+
+/** `named`: the first word of the command line. If it is not a command, the program knows all of them, for help and suggestions. */
+async function createProgram(terminal: Terminal, named: string | undefined): Promise<Command> {
+  const program = new Command("quipu")
+    .description("A store for counters that must be right: durable, exactly once, within bounds.")
+    .version(version, "--version", "print the version")
+    .helpOption("--help", "show this help")
+    .addHelpText(
+      "after",
+      `
+Exit codes: 0 success, 1 failure, 2 wrong usage or configuration.
+
+Examples:
+  quipu start --data ./data
+  quipu dev --nodes 3
+  redis-cli -p 7379 INCR visits
+  quipu replay access.log --field path`,
+    );
+  const load = commandLoaders.get(named ?? "");
+  const commands = await Promise.all(
+    (load === undefined ? [...commandLoaders.values()] : [load]).map((each) => each()),
+  );
+  for (const command of commands) program.addCommand(command);
+  const all = [program, ...commands, ...commands.flatMap((command) => command.commands)];
+  for (const command of all.slice(1)) command.helpOption("--help", "show this help");
+  for (const command of all) {
+    command.configureOutput({ writeOut: terminal.stdout, writeErr: terminal.stderr });
+    command.exitOverride().showHelpAfterError(`(${commandLine(command)} --help shows all options)`);
+  }
+  return program;
+}
+
+function commandLine(command: Command): string {
+  return command.parent === null ? command.name() : `${commandLine(command.parent)} ${command.name()}`;
+}
+
+/** Where help and errors go. */
+export interface Terminal {
+  readonly stdout: (text: string) => void;
+  readonly stderr: (text: string) => void;
+}
+
+/** Runs one command line (without the program's name) and resolves to its exit code. */
+export async function runCommandLine(words: readonly string[], terminal: Terminal): Promise<number> {
+  try {
+    const program = await createProgram(terminal, words[0]);
+    await program.parseAsync(words, { from: "user" });
+    return 0;
+  } catch (error) {
+    // Commander has already printed the error, or the help that the user asked for.
+    if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : exitUsage;
+    if (!(error instanceof AlreadyReported)) terminal.stderr(`${describeError(error)}\n`);
+    return exitCodeOf(error);
+  }
+}

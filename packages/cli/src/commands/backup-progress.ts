@@ -1,0 +1,129 @@
+/** How far `quipu backup create`, `quipu backup verify` and `quipu restore` are. */
+import { type BackupSource, entriesOf, type OpenedState, type StoredBackup } from "@quipu/backup";
+import { Progress, type ProgressOptions } from "@quipu/platform/terminal/progress";
+import type { OnRead } from "quipudb/backup/part-format";
+
+type Screen = Pick<ProgressOptions, "output" | "nowMs">;
+
+const standardError: Screen = { output: process.stderr, nowMs: () => performance.now() };
+
+/** Totals are estimates, so only the end shows 100%. */
+const unfinishedShareMax = 0.99;
+
+class Bar {
+  readonly #progress: Progress;
+  readonly #isTerminal: boolean;
+  #share: number | undefined;
+
+  constructor(label: string, screen: Screen) {
+    this.#progress = new Progress({ label, share: () => this.#share, hasPercent: true, ...screen });
+    this.#isTerminal = screen.output.isTTY === true;
+  }
+
+  /** `share`: NaN if the total is not known. */
+  update(count: number, share: number): void {
+    this.#share = Number.isNaN(share) ? undefined : Math.min(share, unfinishedShareMax);
+    this.#progress.update(count);
+  }
+
+  /** In a log, the result of the command says enough. */
+  finish(count: number): void {
+    this.#share = 1;
+    if (this.#isTerminal) this.#progress.finish(count);
+  }
+}
+
+/** Counts the entries of the states. A backup opens all states before it reads the first, so the total is known by then. */
+export class CreateProgress {
+  readonly #bar: Bar;
+  /** By shard. If the backup begins again, it opens each state again, which replaces its numbers. */
+  readonly #shards = new Map<number, { done: number; readonly total: number }>();
+
+  constructor(screen: Screen = standardError) {
+    this.#bar = new Bar("entries stored", screen);
+  }
+
+  /** The same source. What is read of it moves the bar. */
+  counting(source: BackupSource): BackupSource {
+    return {
+      cell: () => source.cell(),
+      openState: async (shard) => this.#counted(shard, await source.openState(shard)),
+      readLog: (shard, after, pastMs) => source.readLog(shard, after, pastMs),
+    };
+  }
+
+  finish(): void {
+    this.#bar.finish(this.#sum("done"));
+  }
+
+  /** Not a generator: that would not close a state that was never read. */
+  #counted(shard: number, state: OpenedState): OpenedState {
+    const counts = { done: 0, total: state.entries ?? Number.NaN };
+    this.#shards.set(shard, counts);
+    const chunks: OpenedState["chunks"] = {
+      next: async () => {
+        const next = await state.chunks.next();
+        if (next.done === true) return next;
+        for (const entries = entriesOf(next.value); entries.next().done !== true;) counts.done++;
+        const done = this.#sum("done");
+        this.#bar.update(done, done / this.#sum("total"));
+        return next;
+      },
+      return: async () => (await state.chunks.return?.()) ?? { done: true, value: undefined },
+      [Symbol.asyncIterator]: () => chunks,
+    };
+    return { ...state, chunks };
+  }
+
+  #sum(what: "done" | "total"): number {
+    return [...this.#shards.values()].reduce((sum, counts) => sum + counts[what], 0);
+  }
+}
+
+/** Of an archived piece, until one is read: a few changes. */
+const pieceBytesGuess = 1024;
+
+/** Counts the bytes of files. A file that is read twice counts once. */
+export class ReadProgress {
+  readonly #bar: Bar;
+  /** By name. A manifest has the sizes of its parts, but nothing has those of archived pieces. */
+  #files = new Map<string, { offset: number; readonly isPiece: boolean }>();
+  #partBytes = 0;
+  #readBytes = 0;
+  #pieces = { count: 0, begun: 0, readBytes: 0 };
+
+  constructor(screen: Screen = standardError) {
+    this.#bar = new Bar("MiB read", screen);
+  }
+
+  /** These backups are read now. The bar begins again. */
+  begin(backups: readonly StoredBackup[]): void {
+    const sizes = new Map(backups.flatMap(({ files = [] }) => files.map(({ name, bytes }) => [name, bytes] as const)));
+    this.#files = new Map([...sizes].map(([name, bytes]) => [name, { offset: 0, isPiece: bytes === undefined }]));
+    this.#partBytes = [...sizes.values()].reduce((sum: number, bytes = 0) => sum + bytes, 0);
+    this.#readBytes = 0;
+    this.#pieces = { count: [...this.#files.values()].filter(({ isPiece }) => isPiece).length, begun: 0, readBytes: 0 };
+  }
+
+  readonly onRead: OnRead = (name, offset) => {
+    const file = this.#files.get(name);
+    if (file === undefined || offset <= file.offset) return;
+    const pieces = this.#pieces;
+    if (file.isPiece) {
+      if (file.offset === 0) pieces.begun++;
+      pieces.readBytes += offset - file.offset;
+    }
+    this.#readBytes += offset - file.offset;
+    file.offset = offset;
+    const pieceBytes = pieces.begun === 0 ? pieceBytesGuess : pieces.readBytes / pieces.begun;
+    this.#bar.update(this.#mebibytes, this.#readBytes / (this.#partBytes + pieces.count * pieceBytes));
+  };
+
+  finish(): void {
+    this.#bar.finish(this.#mebibytes);
+  }
+
+  get #mebibytes(): number {
+    return Math.round(this.#readBytes / 2 ** 20);
+  }
+}

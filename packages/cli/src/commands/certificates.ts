@@ -1,0 +1,57 @@
+/** `quipu certificates create`: certificates for a cell that has no authority of its own yet. */
+import type { Holder } from "@quipu/platform/tls/create-certificates";
+import { Command, InvalidArgumentError, Option } from "commander";
+
+interface CreateOptions {
+  readonly out: string;
+  readonly days: number;
+}
+
+export function certificatesCommand(): Command {
+  const command = new Command("certificates").description("create certificates for TLS");
+  command.addCommand(createCommand());
+  return command;
+}
+
+function createCommand(): Command {
+  return new Command("create")
+    .description("create certificates, and an authority that signs them")
+    .argument("<NAME...>", "a server or client; with its addresses: n1=10.0.0.1,n1.example.com", parseHolder)
+    .addOption(new Option("--out <DIR>", "where to write them").default("certificates"))
+    .addOption(new Option("--days <DAYS>", "how long they are valid").default(365).argParser(parseDays))
+    .addHelpText(
+      "after",
+      `
+Writes DIR/NAME/tls.crt, tls.key and ca.crt: the directory that --tls expects. All certificates are also valid for localhost.
+DIR/ca.key signs further certificates: run the command again to add or renew some. Keep this file in a safe place.
+
+Examples:
+  quipu certificates create n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
+  quipu start --data ./data --tls certificates/n1 ...
+  redis-cli --tls --cacert certificates/ca.crt -p 7379 INCR visits
+  QUIPU_CA_FILE=certificates/ca.crt quipu status --endpoint https://127.0.0.1:7380`,
+    )
+    .action(async (holders: readonly Holder[], { out, days }: CreateOptions) => {
+      const { createCertificates } = await import("@quipu/platform/tls/create-certificates");
+      for (const directory of await createCertificates(out, holders, days)) console.log(directory);
+    });
+}
+
+/** Names are directories, and hosts stand in certificates. */
+function parseHolder(text: string, before: readonly Holder[] | undefined): readonly Holder[] {
+  const [name = "", hosts = ""] = text.split(/=(.*)/s);
+  if (!/^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/.test(name)) {
+    throw new InvalidArgumentError('expected NAME or NAME=HOST,HOST; a name has letters, digits, ".", "-" and "_"');
+  }
+  const list = hosts.split(",").filter((host) => host !== "");
+  const wrong = list.find((host) => !/^[A-Za-z0-9.:*-]+$/.test(host));
+  if (wrong !== undefined) throw new InvalidArgumentError(`${JSON.stringify(wrong)} is not a host name or IP address`);
+  // A name with dots is the host itself, as in `n1.example.com`.
+  return [...(before ?? []), { name, hosts: list.length === 0 ? [name] : list }];
+}
+
+function parseDays(text: string): number {
+  const days = Number(text);
+  if (Number.isInteger(days) && days >= 1 && days <= 3_650) return days;
+  throw new InvalidArgumentError("expected a number of days, 1 to 3650");
+}

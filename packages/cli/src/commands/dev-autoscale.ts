@@ -1,0 +1,58 @@
+/** `quipu dev --autoscale`: processes on this machine, as many as the cell wants. */
+import type { NodeProvider } from "@quipu/connectors/provisioner/node-provider";
+import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
+import { QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import type { CellRequest } from "quipudb/api/cell-requests";
+import { askCell } from "quipudb/api/endpoint";
+import type { LocalCell, LocalNode } from "quipudb/local-cell/local-cell";
+import type { CellStatus } from "quipudb/status/node-status";
+
+/** Fast enough to watch. A real cell keeps a node for longer, because to copy its shards costs more. */
+const limits = { min: 3, max: 7, calmSeconds: 20 };
+const patienceMs = 60_000;
+
+export interface LocalProviderOptions {
+  readonly cell: LocalCell;
+  /** The node runs, and is to be started again if it ends. */
+  readonly started: (node: LocalNode) => void;
+}
+
+class LocalProvider implements NodeProvider {
+  readonly name = "quipu dev";
+  readonly #options: LocalProviderOptions;
+
+  constructor(options: LocalProviderOptions) {
+    this.#options = options;
+  }
+
+  async add(): Promise<string> {
+    const node = await this.#options.cell.prepareJoiner();
+    await node.server.restart();
+    this.#options.started(node);
+    return node.name;
+  }
+
+  async remove(name: string): Promise<void> {
+    await this.#options.cell.discard(this.#options.cell.node(name));
+  }
+}
+
+export function localProvisioner(options: LocalProviderOptions, tell: (text: string) => void): Provisioner {
+  const { cell } = options;
+  const ask = async (request: CellRequest): ReturnType<typeof askCell> => {
+    const node = cell.nodes.find(({ server }) => server.isRunning);
+    if (node === undefined) throw new QuipuError("OVERLOADED", "no node runs");
+    return await askCell(node.server.httpUrl, request, {});
+  };
+  const status = async (): Promise<CellStatus> => {
+    const present = (await cell.status())?.cell;
+    if (present === undefined || present === null) throw new QuipuError("OVERLOADED", "no node answers");
+    if (present.planning.autoscale !== null) return present;
+    await ask({ type: "autoscale", limits });
+    return { ...present, planning: { ...present.planning, autoscale: { ...limits, wanted: null, reason: null } } };
+  };
+  const provider = new LocalProvider(options);
+  const settings = { lookMs: 1_000, patienceMs, lostMs: patienceMs, pauseMsMin: 2_000 };
+  return new Provisioner({ provider, status, ask, clock: new NodeClock(), tell, settings });
+}

@@ -1,0 +1,78 @@
+/** `quipu dev`: runs a cell on this machine, for development. */
+import { shardsMax } from "@quipu/routing";
+import { Command, InvalidArgumentError, Option } from "commander";
+import { engineNames } from "quipudb/config/engine-names";
+import type { DevOptions } from "./run-dev.ts";
+
+/** More than seven voters hardly improve availability, and they slow down each write. */
+const nodesMax = 7;
+
+export function devCommand(): Command {
+  return new Command("dev")
+    .description("start a cell of several nodes on this machine, for development and tests")
+    .option("--nodes <N>", "number of nodes", parseNodes, 3)
+    .option("--data <DIR>", "data directory; by default a temporary one, which is deleted at the end")
+    .option("--shards <N>", "number of shards of a new cell; default 1", parseShards)
+    .addOption(
+      new Option("--commit-protocol <PROTOCOL>", "how transactions over several shards commit; default 2pc").choices([
+        "2pc",
+        "3pc",
+      ]),
+    )
+    .addOption(
+      new Option(
+        "--engine <ENGINE>",
+        "what stores the log of a new cell; default raft. With one node also local",
+      ).choices(engineNames),
+    )
+    .option("--endpoints <LIST>", "addresses of etcd, ZooKeeper or PostgreSQL, separated by commas")
+    .option(
+      "--resp-port <PORT>",
+      "port of the first node for the Redis protocol; each further node adds 10",
+      parsePort,
+      7379,
+    )
+    .option("--http-port <PORT>", "the same for HTTP", parsePort, 7380)
+    .option("--peer-port <PORT>", "the same for the other nodes", parsePort, 7381)
+    .option("--cluster-port <PORT>", "the same for Redis Cluster clients", parsePort, 7382)
+    .option("--autoscale", "start and stop nodes as the load asks for it, from 3 to 7 nodes", false)
+    .addHelpText(
+      "after",
+      `
+Every node accepts every request. If you kill a node (kill -9), the others continue, and it starts again after a second.
+Ctrl-C stops all nodes. FLUSHALL is allowed.
+
+Examples:
+  quipu dev --nodes 3
+  quipu dev --nodes 3 --shards 12
+  quipu dev --autoscale --shards 12      # then: quipu bench
+  quipu dev --nodes 3 --engine multi-paxos
+  redis-cli -p 7389 INCR visits          # through the second node
+  redis-cli -c -p 7382 CLUSTER NODES     # as a Redis Cluster client
+  quipu status`,
+    )
+    .action(async (options: DevOptions) => {
+      const { runDev } = await import("./run-dev.ts");
+      await runDev(options);
+    });
+}
+
+function parseNodes(text: string): number {
+  return parseCount(text, nodesMax);
+}
+
+function parseShards(text: string): number {
+  return parseCount(text, shardsMax);
+}
+
+function parseCount(text: string, max: number): number {
+  const value = Number(text);
+  if (Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
+  throw new InvalidArgumentError(`expected a whole number from 1 to ${max}`);
+}
+
+function parsePort(text: string): number {
+  const value = Number(text);
+  if (Number.isSafeInteger(value) && value >= 1 && value <= 65_000) return value;
+  throw new InvalidArgumentError("expected a port from 1 to 65000");
+}

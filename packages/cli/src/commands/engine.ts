@@ -1,0 +1,113 @@
+/** `quipu engine …`: shows which engine stores the log, and moves the log to another one while clients write. */
+import { Command, Option } from "commander";
+import { askCell, fetchStatus } from "quipudb/api/endpoint";
+import { engineDescriptions, type EngineName, engineNames } from "quipudb/config/engine-names";
+import type { NodeStatus } from "quipudb/status/node-status";
+import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+interface CommonOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+interface SwitchOptions extends CommonOptions {
+  readonly endpoints?: string;
+  readonly prefix?: string;
+}
+
+export function engineCommand(): Command {
+  const command = new Command("engine").description("show or change what stores the log").addHelpText(
+    "after",
+    `
+docs/engines.md compares the engines.
+
+Examples:
+  quipu engine list
+  quipu engine switch multi-paxos
+  quipu engine switch etcd               # start the nodes with --etcd-endpoints first
+  quipu engine switch postgresql         # start the nodes with --postgresql-endpoints first
+  quipu engine switch raft`,
+  );
+  command.addCommand(listCommand());
+  command.addCommand(switchCommand());
+  return command;
+}
+
+function listCommand(): Command {
+  return new Command("list")
+    .description("list all engines, and the log segments of each shard")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .action(async ({ endpoint, output }: CommonOptions) => {
+      const { shards } = await fetchStatus(endpoint, process.env);
+      const present = shards.map(({ chain }) => chain.at(-1)?.engine);
+      const engines = engineNames.map((name) => ({
+        name,
+        description: engineDescriptions[name],
+        isPresent: present.includes(name),
+      }));
+      const document = { engines, shards: shards.map(({ shard, chain }) => ({ shard, chain })) };
+      printResult(output, document, () => describe(document));
+    });
+}
+
+interface EngineList {
+  readonly engines: readonly { readonly name: string; readonly description: string; readonly isPresent: boolean }[];
+  readonly shards: readonly { readonly shard: number; readonly chain: NodeStatus["chain"] }[];
+}
+
+function describe({ engines, shards }: EngineList): string {
+  const width = Math.max(...engines.map(({ name }) => name.length));
+  const lines = engines.map(
+    ({ name, description, isPresent }) => `${isPresent ? "*" : " "} ${name.padEnd(width)}  ${description}`,
+  );
+  if (shards.length > 1) return [...lines, "", ...shards.map(describeShard)].join("\n");
+  for (const { shard, chain } of shards) {
+    lines.push("", `shard ${shard}: ${chain.length} ${chain.length === 1 ? "segment" : "segments"}`);
+    for (const { base, end, engine } of chain) {
+      const range = end === null ? `from ${base} on` : `from ${base} to before ${end}, sealed`;
+      lines.push(`  ${engine.padEnd(width)}  ${range}`);
+    }
+  }
+  return lines.join("\n");
+}
+
+/** With many shards, each takes one line. */
+function describeShard({ shard, chain }: EngineList["shards"][number]): string {
+  const segments = chain.map(
+    ({ base, end, engine }) => `${engine} from ${base}${end === null ? " on" : ` to before ${end}`}`,
+  );
+  return `shard ${String(shard).padStart(4)}: ${segments.join(", ")}`;
+}
+
+function switchCommand(): Command {
+  const names = engineNames.join("|");
+  return new Command("switch")
+    .description("move the log to another engine, while clients write")
+    .addArgument(new Command().createArgument("<ENGINE>", names).choices(engineNames))
+    .option(
+      "--endpoints <LIST>",
+      "etcd, zookeeper, postgresql: use only these of the addresses in the settings of the nodes, separated by commas",
+    )
+    .addOption(
+      new Option(
+        "--prefix <PREFIX>",
+        "etcd, zookeeper: store the keys below this prefix; default /quipu. postgresql: the schema; default quipu",
+      ),
+    )
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+No acknowledged change is lost, and none is applied twice. Writes wait for some milliseconds; the command prints the longest time without a
+successful write. Before you switch to etcd, ZooKeeper or PostgreSQL, start the nodes with its addresses and login: --etcd-endpoints,
+--zookeeper-endpoints, --postgresql-endpoints, --engine-user, QUIPU_ENGINE_PASSWORD. The log cannot move to other addresses.`,
+    )
+    .action(async (engine: EngineName, { endpoint, output, endpoints, prefix }: SwitchOptions) => {
+      const where = endpoints?.split(",").map((each) => each.trim());
+      const request = { type: "switchEngine", engine, endpoints: where, prefix } as const;
+      const answer = await askCell(endpoint, request, process.env);
+      printResult(output, answer, () => answer.text);
+    });
+}

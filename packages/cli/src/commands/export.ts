@@ -1,0 +1,148 @@
+/** `quipu export`: writes counters, strings, hashes and rules to standard output or a file. */
+import { once } from "node:events";
+import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
+import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
+import { formatOf } from "@quipu/connectors/import-export/import-file";
+import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
+import { databaseIn, withDatabase } from "@quipu/connectors/links/resp-address";
+import { QuipuError } from "@quipu/core";
+import { fileProblem } from "@quipu/platform/process/file-problem";
+import { Progress } from "@quipu/platform/terminal/progress";
+import { formatCount } from "@quipu/platform/terminal/table";
+import { Command, Option } from "commander";
+import { respAddressOf } from "quipudb/api/endpoint";
+import { databaseCount } from "quipudb/common/limits";
+import { databaseOption, requireOnlyDatabaseZero } from "./databases.ts";
+import { AlreadyReported } from "./exit.ts";
+import { endpointOption } from "./output.ts";
+
+interface ExportCommandOptions {
+  readonly endpoint: string;
+  readonly prefix: string;
+  readonly database?: number;
+  readonly format?: ExportFormat;
+}
+
+export function exportCommand(): Command {
+  return new Command("export")
+    .description("write counters, strings, hashes and rules to a file")
+    .argument("[FILE]", "file to write; - for standard output", "-")
+    .option("--prefix <TEXT>", "only keys that begin with this, and rules for such prefixes", "")
+    .addOption(
+      new Option("--format <FORMAT>", "default: by the name of the file, otherwise jsonl").choices(exportFormats),
+    )
+    .addOption(databaseOption("the database to export; needed if others than 0 have keys"))
+    .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
+    .addHelpText(
+      "after",
+      `
+quipu import reads JSON lines and CSV: values, expiries, and bounds of single counters. Rules are only in JSON lines. The format redis
+has commands for redis-cli --pipe.
+
+Clients can write during the export. Up to 512 counters with the same {hash tag} are exported as they were at one moment; others can be
+from different moments.
+
+Examples:
+  quipu export counters.jsonl
+  quipu export --prefix stock: stock.csv
+  quipu export | gzip > counters.jsonl.gz
+  quipu export --format redis | redis-cli -p 6379 --pipe`,
+    )
+    .action(runExport);
+}
+
+async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
+  const format = options.format ?? formatOf(file) ?? "jsonl";
+  const address = await respAddressOf(options.endpoint, process.env);
+  const database = options.database ?? databaseIn(address);
+  if (database === undefined) {
+    const advice = "export each to a file of its own, with --database";
+    requireOnlyDatabaseZero("Quipu", await databasesWithKeys(address, options.prefix), advice);
+  }
+  const reader = await QuipuReader.open(withDatabase(address, database ?? 0));
+  let output: Output | undefined;
+  try {
+    const total = options.prefix === "" ? { total: await reader.keyCount() } : {};
+    output = await openOutput(file);
+    const bar = new Progress({ label: "exporting", output: process.stderr, nowMs: () => performance.now(), ...total });
+    const result = await exportAll({
+      reader,
+      format,
+      prefix: options.prefix,
+      database: database ?? 0,
+      write: output.write,
+      onProgress: (entries) => bar.update(entries),
+    });
+    await output.end();
+    bar.finish(result.entries);
+    describe(result);
+  } finally {
+    output?.discard();
+    reader.close();
+  }
+}
+
+async function databasesWithKeys(address: string, prefix: string): Promise<readonly number[]> {
+  const used: number[] = [];
+  for (let database = 0; database < databaseCount; database++) {
+    const reader = await QuipuReader.open(withDatabase(address, database));
+    if (await reader.hasKeys(prefix).finally(() => reader.close())) used.push(database);
+  }
+  return used;
+}
+
+function describe({ omitted }: ExportResult): void {
+  if (omitted === 0) return;
+  const text = `${formatCount(omitted)} entries were omitted: they have bytes that are not text, or a field without a name`;
+  process.stderr.write(`${text}. Use --format jsonl for them.\n`);
+  throw new AlreadyReported();
+}
+
+interface Output {
+  readonly write: (bytes: Uint8Array) => Promise<void>;
+  readonly end: () => Promise<void>;
+  /** Removes the file unless it is complete. */
+  readonly discard: () => void;
+}
+
+/** A file gets its name when it is complete, so a part of an export never looks like the whole, and never replaces an older one. */
+async function openOutput(file: string): Promise<Output> {
+  const failed = (cause: unknown): never => {
+    // `quipu export | head` has read enough.
+    if ((cause as NodeJS.ErrnoException).code === "EPIPE") throw new AlreadyReported();
+    const code = (cause as NodeJS.ErrnoException).code === "ENOSPC" ? "DISK_FULL" : "INVALID_CONFIGURATION";
+    const name = file === "-" ? "to standard output" : file;
+    throw new QuipuError(code, `cannot write ${name}: ${fileProblem(cause)}`, { cause });
+  };
+  const isFile = file !== "-" && isRegularOrNew(file);
+  const written = isFile ? `${file}.incomplete` : file;
+  const stream = file === "-" ? process.stdout : createWriteStream(written, { mode: 0o600, flush: isFile });
+  // The callbacks of the writes report it.
+  stream.on("error", () => undefined);
+  if (file !== "-") await once(stream, "open").catch(failed);
+  return {
+    write: (bytes) =>
+      new Promise<void>((resolve, reject) => {
+        stream.write(bytes, (error) => (error instanceof Error ? reject(error) : resolve()));
+      }).catch(failed),
+    end: async () => {
+      if (file === "-") return;
+      stream.end();
+      await once(stream, "close").catch(failed);
+      if (isFile) renameSync(written, file);
+    },
+    discard: () => {
+      if (isFile) rmSync(written, { force: true });
+    },
+  };
+}
+
+/** False for a pipe, a device or a link, such as /dev/stdout. */
+function isRegularOrNew(file: string): boolean {
+  try {
+    return lstatSync(file).isFile();
+  } catch {
+    // Opening it says why, if that fails too.
+    return true;
+  }
+}

@@ -1,0 +1,100 @@
+/** `quipu lock`: runs a command in one place at a time. `quipu locks`: who has locks. */
+import { formatTable } from "@quipu/platform/terminal/table";
+import { Command, InvalidArgumentError, Option } from "commander";
+import { requestDocument } from "quipudb/api/endpoint";
+import type { ListedLock } from "quipudb/http/lock-schemas";
+import { formatDuration, parseDuration } from "quipudb/rules/durations";
+import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+export function lockCommand(): Command {
+  return new Command("lock")
+    .description("run a command while this process has a lock")
+    .argument("<NAME>", "name of the lock")
+    .argument("<COMMAND...>", "the command and its arguments, behind --")
+    .addOption(durationOption("--wait <TIME>", "how long to wait for the lock: 0s, 30s, 10m", "1d"))
+    .addOption(
+      durationOption("--for <TIME>", "how long others wait if this process dies; it is renewed meanwhile", "30s"),
+    )
+    .addOption(new Option("--permits <N>", "how many may have the lock at once").argParser(parsePermits))
+    .addOption(
+      new Option("--shared", "any number may have the lock at once, but only those that say this too").conflicts(
+        "permits",
+      ),
+    )
+    .option("--owner <TEXT>", "who has it, for quipu locks", `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`)
+    .addOption(endpointOption("HTTP address of any node"))
+    .addHelpText(
+      "after",
+      `
+The command gets the name of the lock and its fencing token in QUIPU_LOCK_NAME and QUIPU_LOCK_TOKEN. If the lock is lost, for example because
+no server can be reached, the command gets SIGTERM, and soon after SIGKILL. So do all processes that it has started.
+That is before others can get the lock, unless "quipu lock" itself is paused, for example because the machine sleeps: then the command may go on while
+others have the lock. Writes with Q.FENCE are refused then.
+
+The lock is released when the command and all processes that it has started have ended. If "quipu lock" is killed, they get SIGKILL.
+
+Exit codes: that of the command; 1 if others have the lock for the whole time, or if it was lost.
+
+Examples:
+  quipu lock backup --wait 0s -- ./backup.sh           # not twice at the same time
+  quipu lock resize --permits 4 -- ./resize.sh a.png   # at most four at once
+  quipu lock payout -- sh -c 'redis-cli -p 7379 Q.FENCE payout $QUIPU_LOCK_TOKEN DECRBY credit 250'`,
+    )
+    .action(async (name: string, command: readonly string[], options) => {
+      const { runLocked } = await import("./run-locked.ts");
+      await runLocked(name, command, options);
+    });
+}
+
+function durationOption(flags: string, description: string, value: string): Option {
+  return new Option(flags, description).argParser(parseTime).default(parseTime(value), value);
+}
+
+function parseTime(text: string): number {
+  const ms = parseDuration(text);
+  if (ms === undefined) throw new InvalidArgumentError("expected a time with its unit: 250ms, 30s, 10m");
+  return ms;
+}
+
+function parsePermits(text: string): number {
+  if (!/^[1-9]\d{0,4}$/.test(text)) throw new InvalidArgumentError("expected a number from 1 to 10000");
+  return Number(text);
+}
+
+interface ListOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+  readonly limit: string;
+}
+
+export function locksCommand(): Command {
+  return new Command("locks")
+    .description("list who has locks and who waits for them")
+    .argument("[PATTERN]", "only locks with such names: 'job:*'")
+    .option("--limit <N>", "show at most so many holders and waiters", "100")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .action(async (pattern: string | undefined, { endpoint, output, limit }: ListOptions) => {
+      const query = new URLSearchParams({ limit, ...(pattern === undefined ? {} : { match: pattern }) });
+      const list = (await requestDocument(endpoint, "GET", `/v1/locks?${query.toString()}`, process.env)) as {
+        readonly locks: readonly ListedLock[];
+      };
+      printResult(output, list, () => describeLocks(list.locks, Date.now()));
+    });
+}
+
+export function describeLocks(locks: readonly ListedLock[], nowMs: number): string {
+  if (locks.length === 0) return "there are no locks";
+  const left = (endsAtMs: string): string => {
+    const seconds = Math.max(0, Math.round((Number(endsAtMs) - nowMs) / 1000));
+    return formatDuration(seconds * 1000);
+  };
+  const states = { held: "has it", lost: "has lost it", waiting: "waits" } as const;
+  return formatTable(
+    [{ title: "lock" }, { title: "token", align: "right" }, { title: "owner" }, { title: "" }, { title: "still for" }],
+    locks.map(({ name, token, owner, state, endsAtMs }) => [
+      ...[name, token, owner ?? "-"],
+      ...[states[state as keyof typeof states], left(endsAtMs)],
+    ]),
+  );
+}

@@ -1,0 +1,33 @@
+/** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
+import { Option } from "commander";
+import { defaultEndpoint } from "quipudb/api/endpoint";
+
+export const outputForms = ["table", "json"] as const;
+export type OutputForm = (typeof outputForms)[number];
+
+export function outputOption(): Option {
+  return new Option("--output <FORM>", "output format: table, or json for scripts")
+    .choices(outputForms)
+    .default("table");
+}
+
+export function endpointOption(description: string): Option {
+  return new Option("--endpoint <URL>", description).env("QUIPU_ENDPOINT").default(defaultEndpoint);
+}
+
+/** A command for the reader to copy. It has to reach the server that was asked, which need not be the one that `quipu` asks by default. */
+export function commandFor(endpoint: string, command: string): string {
+  const isDefault = endpoint === (process.env["QUIPU_ENDPOINT"] ?? defaultEndpoint);
+  return isDefault ? command : `${command} --endpoint ${endpoint}`;
+}
+
+/** A line for each node that is drained: it looks healthy, but the cell leaves it without work. */
+export function drainedLines(endpoint: string, draining: readonly string[]): readonly string[] {
+  return draining.map(
+    (name) => `${name} is drained; to undo it: ${commandFor(endpoint, `quipu cell drain ${name} --cancel`)}`,
+  );
+}
+
+export function printResult(form: OutputForm, document: unknown, table: () => string): void {
+  process.stdout.write(`${form === "json" ? JSON.stringify(document, null, 2) : table()}\n`);
+}

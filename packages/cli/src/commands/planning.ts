@@ -1,0 +1,121 @@
+/** `quipu cell planner`: pauses the planner; `quipu cell autoscale`: how many nodes a cell wants; with a provider, it gets them. */
+import { QuipuError } from "@quipu/core";
+import { Argument, Command, InvalidArgumentError } from "commander";
+import { askCell } from "quipudb/api/endpoint";
+import { cellNodesMax } from "quipudb/config/cell-settings";
+import type { PlanningStatus } from "quipudb/status/node-status";
+import { CellLink, cellOf } from "./cell-link.ts";
+import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+interface AutoscaleOptions {
+  readonly min?: number;
+  readonly max?: number;
+  readonly calmSeconds: number;
+  readonly off: boolean;
+  readonly provider?: string;
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+/** Copying shards costs more than a node that is idle for a while. */
+const calmSecondsDefault = 1_200;
+
+export function plannerCommand(): Command {
+  return new Command("planner")
+    .description("pause the planner, which moves and splits shards by itself, or let it go on")
+    .addArgument(new Argument("<STATE>", "off: nothing moves by itself; on: it goes on").choices(["on", "off"]))
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .action(async (state: string, { endpoint, output }: Pick<AutoscaleOptions, "endpoint" | "output">) => {
+      const answer = await askCell(endpoint, { type: "planner", isPaused: state === "off" }, process.env);
+      printResult(output, answer, () => answer.text);
+    });
+}
+
+export function replicasCommand(): Command {
+  return new Command("replicas")
+    .description("set how many nodes have each shard, in a cell with more nodes than that")
+    .addArgument(new Argument("<N>", "an odd number, so that a majority is clear").choices(["1", "3", "5", "7"]))
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .action(async (count: string, { endpoint, output }: Pick<AutoscaleOptions, "endpoint" | "output">) => {
+      const answer = await askCell(endpoint, { type: "replicas", count: Number(count) }, process.env);
+      printResult(output, answer, () => answer.text);
+    });
+}
+
+export function autoscaleCommand(): Command {
+  return new Command("autoscale")
+    .description("show how many nodes the cell wants, and why; set the limits; or get and give back nodes")
+    .option("--min <N>", "fewest nodes; at least as many as a shard has replicas", parseNodes)
+    .option("--max <N>", "most nodes", parseNodes)
+    .option(
+      "--calm-seconds <N>",
+      "with --min and --max: how long fewer nodes must be enough before one is given back",
+      parseSeconds,
+      calmSecondsDefault,
+    )
+    .option("--off", "the cell no longer says how many nodes it wants", false)
+    .option(
+      "--provider <COMMAND>",
+      "run until stopped, and call COMMAND add to get a node, COMMAND remove NAME to give back an empty one",
+    )
+    .addOption(endpointOption("HTTP address of one or more nodes, separated by commas; --provider finds the others"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+The cell looks at how busy its nodes are, at their memory, and at what the day usually brings next. It publishes the number as the
+metric quipu_nodes_wanted, which other autoscalers can follow: docs/autoscaling.md.
+
+Examples:
+  quipu cell autoscale --min 3 --max 9
+  quipu cell autoscale
+  quipu cell autoscale --provider ./provider.sh`,
+    )
+    .action(autoscale);
+}
+
+async function autoscale(options: AutoscaleOptions): Promise<void> {
+  const { min, max, calmSeconds, off, provider, endpoint, output } = options;
+  if ((min === undefined) !== (max === undefined)) throw refuse("--min and --max go together");
+  if (off && (min !== undefined || provider !== undefined)) throw refuse("--off goes with no other option");
+  const link = new CellLink(endpoint, process.env);
+  const limits = min === undefined || max === undefined ? null : { min, max, calmSeconds };
+  if (off || limits !== null) {
+    const answer = await link.ask({ type: "autoscale", limits });
+    printResult(output, answer, () => answer.text);
+  } else if (provider === undefined) {
+    const { planning } = await cellOf(link);
+    printResult(output, planning.autoscale, () => describe(planning));
+  }
+  if (provider === undefined) return;
+  const { runProvisioner } = await import("./run-provisioner.ts");
+  await runProvisioner(provider, link);
+}
+
+function describe({ autoscale: present }: PlanningStatus): string {
+  if (present === null) return "the cell was not asked how many nodes it wants: quipu cell autoscale --min 3 --max 9";
+  const { min, max, wanted, reason } = present;
+  return wanted === null
+    ? `from ${min} to ${max} nodes; the cell looks at its load, ask again in some seconds`
+    : `the cell wants ${wanted} nodes (from ${min} to ${max}): ${reason}`;
+}
+
+function refuse(message: string): QuipuError {
+  return new QuipuError("INVALID_ARGUMENT", message);
+}
+
+function parseNodes(text: string): number {
+  return parseCount(text, cellNodesMax);
+}
+
+function parseSeconds(text: string): number {
+  return parseCount(text, 86_400);
+}
+
+function parseCount(text: string, max: number): number {
+  const value = Number(text);
+  if (/^\d+$/.test(text) && value >= 1 && value <= max) return value;
+  throw new InvalidArgumentError(`expected a whole number from 1 to ${max}`);
+}

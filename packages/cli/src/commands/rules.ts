@@ -1,0 +1,153 @@
+/** `quipu rules …`: what holds for all counters with a prefix, from a file. */
+import { readFile } from "node:fs/promises";
+import { QuipuError } from "@quipu/core";
+import { formatTable } from "@quipu/platform/terminal/table";
+import { Command, InvalidArgumentError } from "commander";
+import { requestDocument } from "quipudb/api/endpoint";
+import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
+import type { RuleDocument } from "quipudb/rules/rule-document";
+import { parse as parseYaml } from "yaml";
+import { z } from "zod";
+import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+interface CommonOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+  readonly database: number;
+}
+
+interface ApplyOptions extends CommonOptions {
+  readonly dryRun?: boolean;
+  readonly prune?: string;
+  readonly force?: boolean;
+}
+
+export function rulesCommand(): Command {
+  return new Command("rules")
+    .description("show and change what holds for all counters with a prefix")
+    .addHelpText(
+      "after",
+      `
+A file of rules:
+  rules:
+    - prefix: "stock:"
+      min: 0                       # no client takes stock below 0
+    - prefix: "api:"
+      max: 1000
+      every: day                   # a quota that begins anew at midnight
+      zone: Europe/Berlin
+    - prefix: "invoice:"
+      onlyUp: true
+
+Examples:
+  quipu rules apply rules.yaml --dry-run         # shows what would change
+  quipu rules apply rules.yaml --prune stock:    # deletes rules for stock: that are not in the file
+  quipu rules list`,
+    )
+    .addCommand(applyCommand())
+    .addCommand(listCommand());
+}
+
+function common(name: string, description: string): Command {
+  return new Command(name)
+    .description(description)
+    .option("--database <NUMBER>", "one of the 16 databases", parseDatabase, 0)
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption());
+}
+
+function applyCommand(): Command {
+  return common("apply", "set the rules of a file, all in one step")
+    .argument("<FILE>", "YAML or JSON; - for standard input")
+    .option("--dry-run", "only show what would change")
+    .option(
+      "--prune <PREFIX>",
+      'delete the rules of prefixes that begin with this and are not in the file; "" for all of the database',
+    )
+    .option("--force", "leave counters that break the rules as they are, instead of refusing")
+    .action(async (file: string, options: ApplyOptions) => {
+      const { dryRun = false, prune, force = false } = options;
+      const body = { rules: readRules(await readText(file), file), prune, force, dryRun };
+      const path = `/v1/rules?database=${options.database}`;
+      const reply = (await requestDocument(options.endpoint, "PUT", path, process.env, body)) as RuleChangesReply;
+      printResult(options.output, reply, () => describeChanges(reply, dryRun));
+    });
+}
+
+function listCommand(): Command {
+  return common("list", "list the rules")
+    .argument("[PREFIX]", "only rules whose prefix begins with this", "")
+    .action(async (prefix: string, { endpoint, output, database }: CommonOptions) => {
+      const query = new URLSearchParams({ database: String(database), prefix });
+      const list = (await requestDocument(
+        endpoint,
+        "GET",
+        `/v1/rules?${query.toString()}`,
+        process.env,
+      )) as RuleListReply;
+      printResult(output, list, () => describeList(list));
+    });
+}
+
+async function readText(file: string): Promise<string> {
+  try {
+    return await readFile(file === "-" ? "/dev/stdin" : file, "utf8");
+  } catch (cause) {
+    throw new QuipuError("INVALID_CONFIGURATION", `${file} cannot be read: ${String(cause)}`, { cause });
+  }
+}
+
+/** Numbers may be written without quotes. */
+const fileSchema = z.strictObject({
+  rules: z.array(
+    z
+      .record(z.string(), z.union([z.string(), z.boolean(), z.bigint(), z.number(), z.date()]))
+      .transform((rule) =>
+        Object.fromEntries(
+          Object.entries(rule).map(([name, value]) => [name, typeof value === "boolean" ? value : textOf(value)]),
+        ),
+      ),
+  ),
+});
+
+function textOf(value: string | bigint | number | Date): string {
+  return value instanceof Date ? value.toISOString().slice(0, 10) : String(value);
+}
+
+export function readRules(text: string, file: string): readonly RuleDocument[] {
+  try {
+    // The server checks each rule.
+    return fileSchema.parse(parseYaml(text, { intAsBigInt: true })).rules as unknown as readonly RuleDocument[];
+  } catch (cause) {
+    const reason = cause instanceof z.ZodError ? z.prettifyError(cause) : String(cause);
+    throw new QuipuError("INVALID_CONFIGURATION", `${file} is not a list of rules: ${reason}`, { cause });
+  }
+}
+
+export function describeChanges({ changes }: RuleChangesReply, isDry: boolean): string {
+  if (changes.length === 0) return "nothing to change";
+  const lines = changes.flatMap(({ prefix, before, after }) => [
+    ...(before === null ? [] : [`- ${quoted(prefix)} ${before}`]),
+    ...(after === null ? [] : [`+ ${quoted(prefix)} ${after}`]),
+  ]);
+  return [...lines, "", isDry ? "nothing was changed (--dry-run)" : "applied"].join("\n");
+}
+
+const quoted = (prefix: string): string => JSON.stringify(prefix);
+
+function describeList({ rules }: RuleListReply): string {
+  if (rules.length === 0) return "there are no rules; add some: quipu rules apply FILE, or Q.RULE SET stock: MIN 0";
+  const rest = ({ prefix: _, ...properties }: RuleDocument): string =>
+    Object.entries(properties)
+      .map(([name, value]) => `${name}: ${value}`)
+      .join(", ");
+  return formatTable(
+    [{ title: "prefix" }, { title: "rule" }],
+    rules.map((rule) => [quoted(rule.prefix), rest(rule)]),
+  );
+}
+
+function parseDatabase(text: string): number {
+  if (!/^(\d|1[0-5])$/.test(text)) throw new InvalidArgumentError("a database is a number from 0 to 15");
+  return Number(text);
+}

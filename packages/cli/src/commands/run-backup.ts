@@ -1,0 +1,258 @@
+/** `quipu backup`: what the commands do. */
+import { setTimeout as pause } from "node:timers/promises";
+import { type BackupSource, createBackup, restoreMachines, type StoredBackup } from "@quipu/backup";
+import { QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { archivedShards, ArchiveFiles, plainFileNotes } from "quipudb/backup/archive-files";
+import {
+  BackupFiles,
+  type BackupFilesOptions,
+  type BackupWriter,
+  type ListedBackup,
+  timeOf,
+} from "quipudb/backup/backup-files";
+import { backupsOfCell, type CellWish } from "quipudb/backup/cell-choice";
+import { openPlace, readKey } from "quipudb/backup/place";
+import { RemoteSource } from "quipudb/backup/remote-source";
+import { clockDifferenceMsMax } from "quipudb/backup/retention";
+import { version } from "quipudb/version";
+import { CreateProgress, ReadProgress } from "./backup-progress.ts";
+import { undoneIfInterrupted } from "./interrupt.ts";
+import { lowerPriority } from "./low-priority.ts";
+import { type OutputForm, printResult } from "./output.ts";
+
+export interface PlaceOptions {
+  readonly from: string;
+  readonly keyFile?: string;
+  readonly output: OutputForm;
+}
+
+interface CreateOptions extends Omit<PlaceOptions, "from"> {
+  readonly to: string;
+  readonly endpoint: string;
+}
+
+/** If a shard is split while a backup is made, or a connection is cut, it begins again. */
+const attemptsMax = 3;
+const splitMsMax = 120_000;
+const splitLookMs = 200;
+
+export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
+  lowerPriority();
+  const progress = new CreateProgress();
+  const files = new BackupFiles({ blobs: await openPlace(to), key: readKey(keyFile) });
+  await files.requireKeyIfUsed();
+  const source = progress.counting(new RemoteSource([endpoint], process.env));
+  const startMs = performance.now();
+  const { id, createdAt, byteLength: bytes, shards } = await create(files, source);
+  progress.finish();
+  const seconds = Math.round((performance.now() - startMs) / 100) / 10;
+  const result = { id, createdAt, shards, bytes, seconds };
+  printResult(output, result, () => {
+    const what = `${countOf(shards, "shard")}, ${sizeText(bytes)}, ${seconds} s`;
+    const check = `quipu backup verify --from ${to}${keyFile === undefined ? "" : ` --key-file ${keyFile}`} ${id}`;
+    return `Backup ${id} is complete: ${what}.\nCheck it with: ${check}`;
+  });
+}
+
+export interface Created extends Pick<BackupWriter, "id" | "createdAt" | "byteLength"> {
+  readonly shards: number;
+}
+
+/** Without a manifest, the parts of a backup are of no use: they are removed if it fails. */
+export async function create(files: BackupFiles, source: BackupSource, attempt: number = 1): Promise<Created> {
+  const writer = files.create(version, new Date());
+  const remove = (): Promise<void> => files.remove(writer.id).catch(() => undefined);
+  try {
+    const { shards } = await undoneIfInterrupted(() => createBackup(source, writer), remove);
+    const { id, createdAt, byteLength } = writer;
+    return { id, createdAt, byteLength, shards: shards.length };
+  } catch (error) {
+    await remove();
+    const isAgain =
+      error instanceof QuipuError && ["CONFLICT", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
+    if (!isAgain) throw error;
+    await untilNoSplit(source);
+    return await create(files, source, attempt + 1);
+  }
+}
+
+/** A large shard is copied for some time before it is split. If that takes too long, the next attempt fails and says why. */
+async function untilNoSplit(source: BackupSource): Promise<void> {
+  const endMs = performance.now() + splitMsMax;
+  while (((await source.cell()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitLookMs);
+}
+
+export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {
+  const files = new BackupFiles({ blobs: await openPlace(from), key: readKey(keyFile) });
+  const { cells, unreadable } = await files.catalog();
+  const backups = [...[...cells.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
+  printResult(output, { backups }, () => {
+    if (backups.length === 0) return `There are no complete backups in ${from}.`;
+    const columns = [
+      { title: "id" },
+      { title: "made at" },
+      { title: "cell" },
+      { title: "restored from" },
+      { title: "shards", align: "right" },
+      { title: "size", align: "right" },
+      { title: "" },
+    ] as const;
+    const rows = backups.map(({ id, createdAt, cell, restoredFrom, shards, bytes, problem }) => {
+      const size = [shards === null ? "" : String(shards), bytes === null ? "" : sizeText(bytes)];
+      return [id, createdAt, cell ?? "", restoredFrom ?? "", ...size, problem ?? ""];
+    });
+    return formatTable(columns, rows);
+  });
+}
+
+interface Summary {
+  readonly id: string;
+  readonly createdAt: string;
+  /** Null: it cannot be read. */
+  readonly cell: string | null;
+  /** Id of a cell. Null: none, or it cannot be read. */
+  readonly restoredFrom: string | null;
+  /** Null: it cannot be read. */
+  readonly shards: number | null;
+  readonly bytes: number | null;
+  readonly problem?: string;
+}
+
+function summaryOf({ id, createdAt, description: { cell, ancestors, shards }, parts }: ListedBackup): Summary {
+  const bytes = parts.reduce((sum, part) => sum + part.bytes, 0);
+  const summary = { id, createdAt, cell, restoredFrom: ancestors?.at(-1) ?? null, shards: shards.length, bytes };
+  const isAhead = Date.parse(createdAt) > Date.now() + clockDifferenceMsMax;
+  return isAhead ? { ...summary, problem: "its date is in the future" } : summary;
+}
+
+/** Of a backup that is damaged or has another key, only its name is known. */
+function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): Summary {
+  const createdAt = new Date(timeOf(id) || 0).toISOString();
+  return { id, createdAt, cell: null, restoredFrom: null, shards: null, bytes: null, problem: message };
+}
+
+interface RemoveOptions extends Omit<PlaceOptions, "output">, CellWish {
+  readonly yes?: boolean;
+}
+
+export async function runRemove(given: readonly string[], { from, keyFile, cell, yes }: RemoveOptions): Promise<void> {
+  if ((cell === undefined) === (given.length === 0)) {
+    throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cell; quipu backup list shows them");
+  }
+  const place = { blobs: await openPlace(from), key: readKey(keyFile) };
+  const files = new BackupFiles(place);
+  const present = await files.ids();
+  const missing = given.find((id) => !present.includes(id));
+  if (missing !== undefined) throw new QuipuError("NOT_FOUND", `${from} has no backup ${missing}. Nothing was removed`);
+  const { cells, unreadable } = await files.catalog();
+  const ids = cell === undefined ? given : (cells.get(cell) ?? []).map(({ id }) => id);
+  if (cell !== undefined && ids.length === 0) {
+    // They may be its backups, and need its archive.
+    for (const error of unreadable.values()) throw error;
+    const isArchived = (await archivedShards(place.blobs)).has(cell);
+    if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cell ${cell}. Nothing was removed`);
+  }
+  const what = countOf(ids.length, "backup") + (cell === undefined ? "" : ` and the archive of cell ${cell}`);
+  if (yes !== true)
+    throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
+  for (const id of ids) await files.remove(id);
+  if (cell !== undefined) await new ArchiveFiles({ ...place, cell }).remove();
+  process.stdout.write(`Removed ${what}.\n`);
+}
+
+export async function runVerify(given: string | undefined, options: PlaceOptions & CellWish): Promise<void> {
+  const { from, keyFile, output } = options;
+  const progress = new ReadProgress();
+  const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
+  const files = new BackupFiles(place);
+  const id = given ?? (await newestOf(place, options));
+  const result =
+    given === undefined
+      ? await loadedWithArchive(files, place, id, progress)
+      : await loaded(files, id, await files.open(id), progress);
+  progress.finish();
+  const { keys, shards, moment, notes = [] } = result;
+  const what = moment === undefined ? "is sound" : `and the archive after it, up to ${moment}, are sound`;
+  const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}.`;
+  printResult(output, { id, ...result }, () => [text, ...notes].join("\n"));
+}
+
+interface Loaded {
+  readonly shards: number;
+  readonly keys: number;
+  /** The latest one in the archive. */
+  readonly moment?: string;
+  readonly notes?: readonly string[];
+}
+
+/** Reads what a restore to the latest moment reads. Rejects with BACKUP_CORRUPT if something is missing in the archive. */
+async function loadedWithArchive(
+  files: BackupFiles,
+  place: BackupFilesOptions,
+  id: string,
+  progress: ReadProgress,
+): Promise<Loaded> {
+  const backup = await files.open(id);
+  const archive = new ArchiveFiles({ ...place, cell: backup.description.cell });
+  for (;;) {
+    const { damageCount } = archive;
+    const { later, problems } = await archive.since(backup, Infinity);
+    const moment = later && new Date(later.description.cutMs).toISOString();
+    try {
+      const found = await loaded(files, id, later ?? backup, progress);
+      const notes = plainFileNotes([archive]);
+      if (problems.length === 0) return { ...found, notes, ...(moment === undefined ? {} : { moment }) };
+    } catch (error) {
+      // Once more without it, to find what else is damaged.
+      if (archive.damageCount > damageCount) continue;
+      throw error;
+    }
+    const end = moment === undefined ? "nothing of it can be used" : `only changes until ${moment} can be used`;
+    const text = `backup ${id} is sound, but the archive after it is not: ${end}\n  ${problems.join("\n  ")}`;
+    throw new QuipuError("BACKUP_CORRUPT", `${text}\nMake a new backup now: quipu backup create`);
+  }
+}
+
+/** Does all that a restore does, but writes nothing. If something is damaged, names all damaged files. */
+async function loaded(files: BackupFiles, id: string, backup: StoredBackup, progress: ReadProgress): Promise<Loaded> {
+  progress.begin([backup]);
+  const { shards } = backup.description;
+  const clock = new NodeClock();
+  let keys = 0;
+  try {
+    for (const shard of shards) {
+      const options = { backup, shard, clock, founder: 1, ageMs: 0, skip: 0, forgotten: [] };
+      for await (const { machine } of restoreMachines(options)) {
+        for (const database of machine.databases) keys += database.keys;
+      }
+    }
+    return { shards: shards.length, keys };
+  } catch (cause) {
+    if (!(cause instanceof QuipuError) || cause.code !== "BACKUP_CORRUPT") throw cause;
+    const damages = await files.damages(id);
+    if (damages.length < 2) throw cause;
+    throw new QuipuError("BACKUP_CORRUPT", `${damages.length} files are damaged:\n  ${damages.join("\n  ")}`, {
+      cause,
+    });
+  }
+}
+
+/** Rejects if a backup that cannot be read may be the newest one. */
+async function newestOf(place: BackupFilesOptions, wish: CellWish): Promise<string> {
+  const catalog = await new BackupFiles(place).catalog();
+  const newest = (await backupsOfCell(place, catalog, wish)).at(-1) as ListedBackup;
+  for (const [id, error] of catalog.unreadable) {
+    if (timeOf(id) + 1_000 > Math.min(timeOf(newest.id), newest.description.cutMs)) throw error;
+  }
+  return newest.id;
+}
+
+export function countOf(count: number, what: string): string {
+  return `${formatCount(count)} ${what}${count === 1 ? "" : "s"}`;
+}
+
+function sizeText(bytes: number): string {
+  return bytes < 2 ** 20 ? `${Math.ceil(bytes / 1024)} KiB` : `${formatCount(Math.round(bytes / 2 ** 20))} MiB`;
+}

@@ -1,0 +1,85 @@
+/** Runs `quipu changes` until a signal ends it. */
+import { setTimeout as pause } from "node:timers/promises";
+import { ChangesTable, type Values } from "@quipu/connectors/changes/changes-table";
+import { followChanges } from "@quipu/connectors/changes/follow-changes";
+import { integerOf } from "@quipu/connectors/import-export/entry";
+import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
+import { openFirst } from "@quipu/connectors/links/resp-link";
+import { QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { createLog, type LogLevel } from "@quipu/platform/process/log";
+import { replyText, type ReplyValue } from "@quipu/protocol";
+import type { WatchOptions } from "quipudb-client";
+import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { changesOf, checkDatabaseAddress, leadUntilStopped, type LeadWorkOptions, whenReachable } from "./lead-work.ts";
+
+export interface ChangesOptions {
+  readonly endpoint: string;
+  readonly prefix: string;
+  readonly create?: boolean;
+  readonly logLevel: LogLevel;
+}
+
+export async function runChanges(address: string, options: ChangesOptions): Promise<void> {
+  const { prefix, endpoint, create = false, logLevel } = options;
+  const log = createLog(logLevel);
+  let hasLeftOut = false;
+  const onLeftOut = (key: string): void => {
+    if (hasLeftOut) return;
+    hasLeftOut = true;
+    const text =
+      "a counter is not in the table: its key has more than 2,600 bytes, or characters that the database cannot store. Others like it are left out without a message";
+    log.warn({ key: key.slice(0, 100) }, text);
+  };
+  const table = new ChangesTable(checkDatabaseAddress("changes", address), prefix, onLeftOut);
+  const quipu = await whenReachable(log, () => respAddressOf(endpoint, process.env));
+  const client = await whenReachable(log, () => connectTo(quipu, process.env));
+  const close = async (): Promise<void> => {
+    await Promise.all([table.close(), client.close()]);
+  };
+  try {
+    await whenReachable(log, () => table.prepare(create));
+    const onTrouble = changesOf((why) => log.warn({ why }, "changes have to wait"));
+    const onWatchTrouble = changesOf((why) => log.warn({ why }, "Quipu sends no changes, so the table falls behind"));
+    const source = {
+      watch: (watched: WatchOptions) =>
+        client.watch({ ...watched, onTrouble: (error) => onWatchTrouble(error?.message) }),
+      position: () => positionOf(quipu, prefix),
+      pages: () => pagesOf(quipu, prefix),
+    };
+    const clock = new NodeClock();
+    const work: LeadWorkOptions["work"] = (_, signal) =>
+      followChanges({ ...source, table, prefix, signal, clock, pause, onTrouble });
+    const name = async (): Promise<string> => `${await table.name()}:${prefix}`;
+    await leadUntilStopped("quipu changes", { client, name, work, log, onTrouble }, close);
+  } finally {
+    await close();
+  }
+}
+
+async function positionOf(quipu: string, prefix: string): Promise<string> {
+  const link = await openFirst(quipu);
+  try {
+    const reply = await link.run("Q.EVENTS", prefix, "PREFIX");
+    const position = Array.isArray(reply) ? replyText((reply as readonly ReplyValue[])[0] ?? null) : undefined;
+    if (position === undefined) throw new QuipuError("INDOUBT", "the server sent an invalid reply to Q.EVENTS");
+    return position;
+  } finally {
+    link.close();
+  }
+}
+
+async function* pagesOf(quipu: string, prefix: string): AsyncGenerator<Values, void, undefined> {
+  const reader = await QuipuReader.open(quipu);
+  try {
+    for await (const page of reader.pages(prefix)) {
+      const counters = page.flatMap(({ key, field, value }) => {
+        const integer = field === undefined ? integerOf(value) : undefined;
+        return integer === undefined ? [] : [[Buffer.from(key).toString(), integer] as const];
+      });
+      yield new Map(counters);
+    }
+  } finally {
+    reader.close();
+  }
+}

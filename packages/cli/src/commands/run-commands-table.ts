@@ -1,0 +1,63 @@
+/** Runs `quipu commands` until a signal ends it. */
+import { setTimeout as pause } from "node:timers/promises";
+import { openFirst } from "@quipu/connectors/links/resp-link";
+import { OnceSender, type Sent } from "@quipu/connectors/outbox/once-sender";
+import { PostgresRows } from "@quipu/connectors/outbox/postgres-rows";
+import { schema } from "@quipu/connectors/outbox/schema";
+import { serveTable } from "@quipu/connectors/outbox/serve-table";
+import { Waker } from "@quipu/connectors/outbox/waker";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { createLog, type LogLevel } from "@quipu/platform/process/log";
+import type { Lock } from "quipudb-client";
+import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { changesOf, checkDatabaseAddress, leadUntilStopped, whenReachable } from "./lead-work.ts";
+
+export interface CommandsOptions {
+  readonly endpoint: string;
+  readonly create?: boolean;
+  readonly schema?: boolean;
+  readonly logLevel: LogLevel;
+}
+
+export async function runCommandsTable(address: string | undefined, options: CommandsOptions): Promise<void> {
+  if (options.schema === true) {
+    process.stdout.write(schema);
+    return;
+  }
+  const database = checkDatabaseAddress("commands", address);
+  const log = createLog(options.logLevel);
+  const clock = new NodeClock();
+  const waker = new Waker(clock);
+  const rows = new PostgresRows(database);
+  const quipu = await whenReachable(log, () => respAddressOf(options.endpoint, process.env));
+  const client = await whenReachable(log, () => connectTo(quipu, process.env));
+  const onTrouble = changesOf((why) => log.warn({ why }, "commands have to wait"));
+  const sender = new OnceSender({ openLink: (attempt) => openFirst(quipu, attempt), clock, onTrouble });
+  const close = async (): Promise<void> => {
+    sender.close();
+    await Promise.all([rows.close(), client.close()]);
+  };
+  try {
+    await whenReachable(log, async () => {
+      if (options.create === true && (await rows.create())) log.info({}, "created the table quipu_commands");
+      // Without the table, the command ends here.
+      const table = await rows.name();
+      const others = await rows.namesakes();
+      if (others.length === 0) return;
+      const text = "other schemas have a table quipu_commands too, and this process does not run their rows";
+      log.warn({ table, others }, `${text}; the search_path of its role chooses the table`);
+    });
+    const onSettled = ({ refused, open }: Sent): void => {
+      if (open === 0) onTrouble(undefined);
+      for (const { row, error } of refused) log.warn({ id: row.id, command: row.command, error }, "refused");
+    };
+    const service = { rows, sender, waker, pause, onTrouble, onSettled };
+    const work = (leadership: Lock, signal: AbortSignal): Promise<void> => {
+      signal.addEventListener("abort", () => waker.wake(), { once: true });
+      return serveTable(service, leadership, signal);
+    };
+    await leadUntilStopped("quipu commands", { client, name: () => rows.name(), work, log, onTrouble }, close);
+  } finally {
+    await close();
+  }
+}

@@ -1,0 +1,197 @@
+/** Runs `quipu dev`: starts the nodes, shows their state, restarts nodes that die, and stops all nodes at the end. */
+import type { Provisioner } from "@quipu/connectors/provisioner/provisioner";
+import { QuipuError } from "@quipu/core";
+import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";
+import { Screen } from "@quipu/platform/terminal/screen";
+import { TemporaryDirectory } from "@quipu/processes";
+import type { EngineName } from "quipudb/config/engine-names";
+import { LocalCell, type LocalNode } from "quipudb/local-cell/local-cell";
+import type { CellStatus } from "quipudb/status/node-status";
+import { localProvisioner } from "./dev-autoscale.ts";
+import { handleSignals } from "./signals.ts";
+import { describeCell } from "./status.ts";
+
+export interface DevOptions {
+  readonly nodes: number;
+  readonly data?: string;
+  readonly shards?: number;
+  readonly commitProtocol?: "2pc" | "3pc";
+  readonly engine?: EngineName;
+  readonly endpoints?: string;
+  readonly respPort: number;
+  readonly httpPort: number;
+  readonly peerPort: number;
+  readonly clusterPort: number;
+  readonly autoscale: boolean;
+}
+
+/** The nodes exchange their status about as often. */
+const refreshMs = 500;
+/** How long a node stays down before it is restarted: long enough to see that the others continue without it. */
+const restartDelayMs = 1_000;
+
+/** How long a node of a new cell may take to become ready, on a busy machine. */
+const startMsMax = 30_000;
+const startMsMaxPerShard = 200;
+
+export async function runDev(options: DevOptions): Promise<void> {
+  const { data } = options;
+  const directory = data === undefined ? new TemporaryDirectory("dev") : { path: data, remove: () => undefined };
+  const cell = await LocalCell.prepare({
+    startTimeoutMs: startMsMax + (options.shards ?? 1) * startMsMaxPerShard,
+    directory: directory.path,
+    nodes: options.nodes,
+    firstPorts: {
+      resp: options.respPort,
+      http: options.httpPort,
+      peer: options.peerPort,
+      cluster: options.clusterPort,
+    },
+    extraArguments: ["--allow-flush", "--log-level", "error", ...logArguments(options)],
+  });
+  const dev = new DevCell(cell, standardLines(1), options.autoscale);
+  let isStopping = false;
+  handleSignals({
+    end: async () => {
+      isStopping = true;
+      await dev.stop();
+      directory.remove();
+    },
+    endAtOnce: () => {
+      cell.killNow();
+      directory.remove();
+    },
+  });
+  try {
+    await dev.run(directory.path);
+  } catch (error) {
+    if (isStopping) return;
+    dev.abandon();
+    cell.killNow();
+    directory.remove();
+    throw new QuipuError("INVALID_CONFIGURATION", firstLines(error), { cause: error });
+  }
+}
+
+function logArguments({ shards, commitProtocol, engine, endpoints }: DevOptions): readonly string[] {
+  return [
+    ...(shards === undefined ? [] : ["--shards", String(shards)]),
+    ...(commitProtocol === undefined ? [] : ["--commit-protocol", commitProtocol]),
+    ...(engine === undefined ? [] : ["--engine", engine]),
+    ...(endpoints === undefined ? [] : ["--endpoints", endpoints]),
+  ];
+}
+
+/** The child's error message (a port in use, a locked directory), without the rest of its output. */
+function firstLines(error: unknown): string {
+  const text = error instanceof Error ? error.message : String(error);
+  const said = text.split("\n").filter((line) => line.startsWith("quipu"));
+  return (said.at(-1) ?? text).replace(/^quipu: /, "").replace(/ \[[A-Z_]+\]$/, "");
+}
+
+class DevCell {
+  readonly #cell: LocalCell;
+  readonly #output: LineOutput;
+  readonly #screen: Screen;
+  #isStopping = false;
+  #lastEvents = "";
+
+  readonly #provisioner: Provisioner | undefined;
+
+  constructor(cell: LocalCell, output: LineOutput, isAutoscaled: boolean) {
+    this.#cell = cell;
+    this.#output = output;
+    this.#screen = new Screen({
+      isTTY: process.stdout.isTTY,
+      // A getter, because the size of the window can change.
+      get columns() {
+        return process.stdout.columns;
+      },
+      write: (text) => output.write(text),
+    });
+    const provider = { cell, started: (node: LocalNode) => this.#keep(node) };
+    this.#provisioner = isAutoscaled ? localProvisioner(provider, (text) => this.#screen.note(text)) : undefined;
+  }
+
+  async run(directory: string): Promise<void> {
+    const started = this.#cell.nodes.map((node) => node.server.restart());
+    this.#refresh();
+    await Promise.all(started);
+    for (const node of this.#cell.nodes) this.#keep(node);
+    const [first] = this.#cell.nodes;
+    this.#screen.note(
+      `${this.#cell.nodes.length} nodes are ready, data in ${directory}. Try: redis-cli -p ${first?.server.respPort ?? 0} INCR visits`,
+    );
+    void this.#provisioner?.run();
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    this.#provisioner?.stop();
+    this.#screen.end();
+    this.#screen.note("stopping");
+    await this.#cell.stop("SIGTERM");
+    this.#screen.note("stopped; everything acknowledged is on the nodes' disks");
+  }
+
+  /** Called when the start failed: stops the status refresh, which would keep the process alive. */
+  abandon(): void {
+    this.#isStopping = true;
+    this.#screen.end();
+  }
+
+  /** Restarts a node that ends unexpectedly. */
+  #keep(node: LocalNode): void {
+    void node.server.exited.then(({ code, signal }) => {
+      // One that was given back ends for good.
+      if (this.#isStopping || !this.#cell.nodes.includes(node)) return;
+      this.#screen.note(`${node.name} ended (${signal ?? `code ${code}`}); restarting it`);
+      setTimeout(() => {
+        if (this.#isStopping) return;
+        const restarted = node.server.restart();
+        this.#keep(node);
+        restarted.then(
+          () => this.#screen.note(`${node.name} is back`),
+          (error: unknown) => this.#screen.note(firstLines(error)),
+        );
+      }, restartDelayMs);
+    });
+  }
+
+  #refresh(): void {
+    if (this.#isStopping) return;
+    void this.#status().then((cell) => {
+      if (this.#isStopping) return;
+      if (cell !== undefined) this.#show(cell);
+      setTimeout(() => this.#refresh(), refreshMs);
+    });
+  }
+
+  /** From a node that knows a leader, if there is one. A node that is starting takes all others for unreachable. */
+  async #status(): Promise<CellStatus | undefined> {
+    let found: CellStatus | undefined;
+    const answers = this.#cell.nodes.map(async (node) => {
+      const cell = (await this.#cell.status([node]))?.cell ?? undefined;
+      found ??= cell;
+      if (cell === undefined || cell.leader === null) throw new Error("it knows no leader");
+      return cell;
+    });
+    return await Promise.any(answers).catch(() => found);
+  }
+
+  #show(cell: CellStatus): void {
+    if (this.#screen.isLive) {
+      // While the terminal is paused (Ctrl-S), skip the update: an old status is useless when output resumes.
+      if (this.#output.isHeld) return;
+      this.#screen.show(`${describeCell(cell, this.#screen.columns)}\n\nCtrl-C stops the cell`);
+      return;
+    }
+    // In a file or a pipe, write a line only when something changes.
+    const states = cell.nodes.map(
+      (node) => `${node.name} ${node.isReachable ? (node.isReady ? "ready" : "starting") : "unreachable"}`,
+    );
+    const events = `leader ${cell.leader ?? "none"}, term ${cell.term}: ${states.join(", ")}`;
+    if (events !== this.#lastEvents) this.#screen.note(events);
+    this.#lastEvents = events;
+  }
+}

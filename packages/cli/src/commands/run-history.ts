@@ -1,0 +1,74 @@
+/** `quipu history`: what the command does. */
+import { QuipuError } from "@quipu/core";
+import { openStream } from "quipudb/api/endpoint";
+import { openPlace, readKey } from "quipudb/backup/place";
+import { readHistory } from "quipudb/history/archived-history";
+import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
+import { archivedName, wrongName } from "quipudb/history/history-name";
+import { describeError, exitFailure } from "./exit.ts";
+import { lowerPriority } from "./low-priority.ts";
+import { type OutputForm, printResult } from "./output.ts";
+
+interface HistoryOptions {
+  readonly since: number;
+  readonly until?: number;
+  readonly limit: number;
+  readonly database: number;
+  /** Of a hash. */
+  readonly field?: string;
+  readonly from?: string;
+  readonly keyFile?: string;
+  /** Id. Only with `from`. */
+  readonly cell?: string;
+  /** More than this in use ends the command. */
+  readonly memory?: number;
+  /** Key and field are in Base64. Only with `from`. */
+  readonly base64?: boolean;
+  /** Only the last change in each step of so many ms. Only with `from`. */
+  readonly step?: number;
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+const memoryLookMs = 100;
+
+export async function runHistory(key: string, options: HistoryOptions): Promise<void> {
+  const document = options.from === undefined ? await asked(key, options) : await read(key, options.from, options);
+  printResult(options.output, document, () => historyTable(document));
+}
+
+async function read(text: string, from: string, options: HistoryOptions): Promise<HistoryDocument> {
+  lowerPriority();
+  if (options.memory !== undefined) limitMemory(options.memory);
+  const { since: sinceMs, until: untilMs = Infinity, limit, database, keyFile, step: stepMs } = options;
+  const place = { name: from, blobs: await openPlace(from), key: readKey(keyFile), cell: options.cell };
+  const bytesOf = (each: string): Buffer => Buffer.from(each, options.base64 === true ? "base64" : "utf8");
+  const key = bytesOf(text);
+  const field = options.field === undefined ? undefined : bytesOf(options.field);
+  const query = { ...archivedName({ database, key, field }), sinceMs, untilMs, limit, stepMs };
+  const found = await readHistory(place, query);
+  if (found.isHash && found.changes.length === 0) throw wrongName({ database, key });
+  return historyDocument({ text: key.toString(), field: field?.toString(), database }, found);
+}
+
+function limitMemory(mebibytes: number): void {
+  const look = (): void => {
+    if (process.memoryUsage.rss() <= mebibytes * 1024 * 1024) return;
+    const text = `the history needs more than ${mebibytes} MiB of memory: run quipu history --from where there is more`;
+    process.stderr.write(`${describeError(new QuipuError("OVERLOADED", text))}\n`);
+    process.exit(exitFailure);
+  };
+  setInterval(look, memoryLookMs).unref();
+}
+
+async function asked(key: string, options: HistoryOptions): Promise<HistoryDocument> {
+  const { since, until, limit, database, field, endpoint } = options;
+  const query = new URLSearchParams({ sinceMs: String(since), limit: String(limit), database: String(database) });
+  if (until !== undefined) query.set("untilMs", String(until));
+  if (field !== undefined) query.set("field", field);
+  const path = `/v1/counters/${encodeURIComponent(key)}/history?${query.toString()}`;
+  // It may take longer than other answers.
+  const pieces: Uint8Array[] = [];
+  for await (const piece of await openStream(endpoint, path, process.env)) pieces.push(piece);
+  return JSON.parse(Buffer.concat(pieces).toString()) as HistoryDocument;
+}

@@ -1,0 +1,268 @@
+/** Runs `quipu import`, and reports what it has done. */
+import path from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
+import { type ComparedStores, comparePage, Comparison } from "@quipu/connectors/import-export/compare";
+import { targetOn } from "@quipu/connectors/import-export/create-entry";
+import { ImportDirectory } from "@quipu/connectors/import-export/import-directory";
+import { type FileFormat, formatOf, importFile, readRecords } from "@quipu/connectors/import-export/import-file";
+import { importRedis } from "@quipu/connectors/import-export/import-redis";
+import { type BoundedEntry, QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
+import { RedisSource } from "@quipu/connectors/import-export/redis-source";
+import { Report } from "@quipu/connectors/import-export/report";
+import { databaseIn, isRespAddress, parseRespAddress, withDatabase } from "@quipu/connectors/links/resp-address";
+import { openFirst } from "@quipu/connectors/links/resp-link";
+import { SessionLink } from "@quipu/connectors/links/session-link";
+import { QuipuError } from "@quipu/core";
+import { sizeOf } from "@quipu/platform/process/file-problem";
+import { Progress } from "@quipu/platform/terminal/progress";
+import type { Client } from "quipudb-client";
+import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { requireOnlyDatabaseZero } from "./databases.ts";
+import { AlreadyReported } from "./exit.ts";
+import { describeComparison, describeReport } from "./import-texts.ts";
+import { type OutputForm, printResult } from "./output.ts";
+
+export interface ImportCommandOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+  readonly match?: string;
+  readonly state: string;
+  readonly counters?: readonly string[];
+  readonly sameSource?: boolean;
+  readonly takeOver?: boolean;
+  /** In Quipu. */
+  readonly database?: number;
+  readonly overwrite?: boolean;
+  readonly verify?: boolean;
+  readonly dryRun?: boolean;
+  readonly format?: FileFormat;
+}
+
+export async function runImport(source: string, options: ImportCommandOptions): Promise<void> {
+  const isComparing = options.verify === true || options.dryRun === true;
+  if (/^quipus?:/.test(source)) {
+    const text = "quipu import reads from Redis and from files; for another Quipu, use quipu export first";
+    throw new QuipuError("INVALID_CONFIGURATION", text);
+  }
+  if (!isRespAddress(source)) {
+    const format = options.format ?? formatOf(source);
+    if (format === undefined && source.endsWith(".rdb")) throw rdbFile(source);
+    if (format === undefined) {
+      const text = `${source} is neither an address (redis://host:port) nor a file ending in .csv or .jsonl; set --format for others`;
+      throw new QuipuError("INVALID_CONFIGURATION", text);
+    }
+    return isComparing ? compareFile(source, format, options) : fromFile(source, format, options);
+  }
+  const redis = await RedisSource.open(parseRespAddress(source), { match: options.match });
+  try {
+    const from = databaseIn(source);
+    const advice = `name each in the address, as in ${redis.name}/0, with a --state of its own`;
+    if (from === undefined) requireOnlyDatabaseZero(redis.name, await redis.databases(), advice);
+    const settled = { ...options, database: options.database ?? from ?? 0 };
+    await (isComparing ? compareRedis(redis, settled) : fromRedis(redis, from ?? 0, settled));
+  } finally {
+    redis.close();
+  }
+}
+
+/** Only Redis itself reads all versions of the format, with what its modules store. */
+function rdbFile(file: string): QuipuError {
+  const { dir, base } = path.parse(path.resolve(file));
+  const server = `redis-server --port 6380 --save '' --dir '${dir}' --dbfilename '${base}'`;
+  const text = `${file} is a file of Redis: load it there (${server}), and import from redis://127.0.0.1:6380`;
+  return new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+async function fromRedis(source: RedisSource, from: number, options: ImportCommandOptions): Promise<void> {
+  const startMs = performance.now();
+  const names = { database: `${from} to ${options.database}`, match: options.match ?? "" };
+  const directory = await ImportDirectory.open(options.state, names);
+  const stop = stopOnInterrupt();
+  try {
+    const report = await copyFrom(source, directory, options, () => stop.isAsked);
+    finish(report, source.name, startMs, options);
+  } finally {
+    stop.end();
+    await directory.close();
+  }
+}
+
+async function copyFrom(
+  source: RedisSource,
+  directory: ImportDirectory,
+  options: ImportCommandOptions,
+  isStopped: () => boolean,
+): Promise<Report> {
+  const total = options.match === undefined ? await source.keyCount() : undefined;
+  const reading = progressBar("reading", total);
+  // Begins when the first keys are written, so that its rate is right.
+  let writing: Progress | undefined;
+  const report = await withTarget(options, (target, address) =>
+    importRedis({
+      target,
+      openLink: () => openFirst(address),
+      pause,
+      source,
+      directory,
+      overwrites: options.overwrite === true,
+      counters: options.counters ?? [],
+      isSameSource: options.sameSource === true,
+      takesOver: options.takeOver === true,
+      nowMs: () => source.nowMs(),
+      onRead: (keys) => reading.update(keys),
+      onTaken: (keys) => {
+        writing ??= progressBar("writing", total);
+        writing.update(keys);
+      },
+      isStopped,
+    }),
+  );
+  writing?.finish(report.read);
+  return report;
+}
+
+async function fromFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
+  const bytes = fileProgress(file, "importing");
+  const startMs = performance.now();
+  const report = await withTarget(options, (target, address) =>
+    importFile({
+      target,
+      openLink: () => openFirst(address),
+      pause,
+      file,
+      format,
+      overwrites: options.overwrite === true,
+      onBytes: bytes.onBytes,
+      onProgress: (records) => bytes.bar.update(records),
+    }),
+  );
+  bytes.bar.finish(report.read);
+  finish(report, file, startMs, options);
+}
+
+function finish(report: Report, source: string, startMs: number, { output }: ImportCommandOptions): void {
+  const seconds = (performance.now() - startMs) / 1000;
+  printResult(output, Object.assign({}, report, { seconds }), () => describeReport(report, source, seconds));
+  const hasProblems = report.problemCount > 0 || report.badLineCount > 0 || report.conflicts !== undefined;
+  if (hasProblems || report.isStopped) throw new AlreadyReported();
+}
+
+async function compareRedis(source: RedisSource, options: ImportCommandOptions): Promise<void> {
+  await source.marks();
+  const result = new Comparison();
+  const bar = progressBar("comparing", options.match === undefined ? await source.keyCount() : undefined);
+  await withReader(options, async (reader) => {
+    const stores: ComparedStores = {
+      quipu: (keys) => reader.read(keys),
+      source: (keys) => source.read(keys),
+      expiryToleranceMs: source.expiryToleranceMs,
+    };
+    for await (const { entries } of source.pages()) {
+      await comparePage(result, entries, stores);
+      bar.update(result.compared);
+    }
+  });
+  // Slots may have moved meanwhile.
+  await source.marks();
+  bar.finish(result.compared);
+  finishComparison(result, Object.assign(new Report(), { skipped: Object.fromEntries(source.skipped) }), options);
+}
+
+/** Lines that are looked up in Quipu together. */
+const linesPerPage = 1000;
+
+async function compareFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
+  const result = new Comparison();
+  const report = new Report();
+  const { bar, onBytes } = fileProgress(file, "comparing");
+  await withReader(options, async (reader) => {
+    const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
+    let page: BoundedEntry[] = [];
+    for await (const record of readRecords({ file, format, onBytes }, report)) {
+      if ("rule" in record) continue;
+      page.push(record);
+      if (page.length < linesPerPage) continue;
+      await comparePage(result, page, stores);
+      bar.update(result.compared);
+      page = [];
+    }
+    await comparePage(result, page, stores);
+  });
+  bar.finish(result.compared);
+  finishComparison(result, report, options);
+}
+
+function finishComparison(result: Comparison, report: Report, options: ImportCommandOptions): void {
+  const { badLines, badLineCount, skipped } = report;
+  const document = Object.assign({}, result, { badLineCount, badLines, skipped });
+  printResult(options.output, document, () => describeComparison(result, report));
+  if (!result.isAllSame || badLineCount > 0) throw new AlreadyReported();
+}
+
+/** `use` also gets the address of the database, for more connections. */
+async function withTarget<Result>(
+  { endpoint, database = 0 }: ImportCommandOptions,
+  use: (target: Pick<Client, "run" | "setRule">, address: string) => Promise<Result>,
+): Promise<Result> {
+  const server = await respAddressOf(endpoint, process.env);
+  const address = withDatabase(server, database);
+  const client = await connectTo(server, process.env);
+  const link = new SessionLink(() => openFirst(address), pause);
+  try {
+    if (database === 0) return await use(client, address);
+    // A database that Quipu does not have is refused here, not for each key.
+    (await openFirst(address)).close();
+    return await use({ ...targetOn(link), setRule: client.setRule.bind(client) }, address);
+  } finally {
+    await Promise.all([client.close(), link.close()]);
+  }
+}
+
+async function withReader(
+  { endpoint, database }: ImportCommandOptions,
+  use: (reader: QuipuReader) => Promise<void>,
+): Promise<void> {
+  const address = await respAddressOf(endpoint, process.env);
+  const reader = await QuipuReader.open(withDatabase(address, database ?? databaseIn(address) ?? 0));
+  try {
+    await use(reader);
+  } finally {
+    reader.close();
+  }
+}
+
+function progressBar(label: string, total: number | undefined, share?: () => number): Progress {
+  const known = { ...(total === undefined ? {} : { total }), ...(share === undefined ? {} : { share }) };
+  return new Progress({ label, output: process.stderr, nowMs: () => performance.now(), ...known });
+}
+
+/** The bar shows how much of the file is read. */
+function fileProgress(
+  file: string,
+  label: string,
+): { readonly bar: Progress; readonly onBytes: (bytes: number) => void } {
+  const size = file === "-" ? 0 : sizeOf(file);
+  let read = 0;
+  return {
+    bar: progressBar(label, undefined, size > 0 ? () => read / size : undefined),
+    onBytes: (bytes) => {
+      read = bytes;
+    },
+  };
+}
+
+/** The first Ctrl-C finishes what is in progress, the second one ends the process. */
+function stopOnInterrupt(): { readonly isAsked: boolean; end(): void } {
+  let isAsked = false;
+  const ask = (): void => {
+    isAsked = true;
+    process.stderr.write("\nstopping; press Ctrl-C again to end at once\n");
+  };
+  process.once("SIGINT", ask);
+  return {
+    get isAsked() {
+      return isAsked;
+    },
+    end: () => void process.removeListener("SIGINT", ask),
+  };
+}

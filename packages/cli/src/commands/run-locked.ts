@@ -1,0 +1,96 @@
+/** `quipu lock`: takes the lock, runs the command, and stops it if the lock is lost. */
+import { setTimeout as pause } from "node:timers/promises";
+import { QuipuError } from "@quipu/core";
+import type { Lock } from "quipudb-client";
+import { connectTo } from "quipudb/api/endpoint";
+import { ExitWith } from "./exit.ts";
+import { LockedJob } from "./locked-job.ts";
+
+export interface LockedOptions {
+  readonly endpoint: string;
+  readonly wait: number;
+  readonly for: number;
+  readonly permits?: number;
+  readonly shared?: boolean;
+  readonly owner: string;
+}
+
+/** The SDK tells us when a tenth of the time is left. The command must have ended before the server gives the lock to others. */
+const graceShare = 1 / 20;
+
+export async function runLocked(name: string, words: readonly string[], options: LockedOptions): Promise<void> {
+  const { endpoint, wait, for: forMs, permits, shared = false, owner } = options;
+  const client = await connectTo(endpoint, process.env);
+  try {
+    const kind = permits === undefined ? { shared } : { permits };
+    const lock = await client.lock(name, { waitMs: wait, forMs, owner, ...kind });
+    if (lock === null) throw new QuipuError("CONFLICT", `others have the lock ${name}`);
+    let code: number;
+    try {
+      code = await run(lock, words, forMs * graceShare);
+    } finally {
+      await lock[Symbol.asyncDispose]();
+    }
+    if (lock.signal.aborted) throw new QuipuError("FENCED", `the lock ${name} was lost, so the command was stopped`);
+    if (code !== 0) throw new ExitWith(code);
+  } finally {
+    await client.close();
+  }
+}
+
+/** Signals that are meant for the command. A terminal sends SIGINT to both. */
+const forwarded: readonly NodeJS.Signals[] = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"];
+
+/** Between two looks for processes that the command has left. Each reads two small files for every process of the machine. */
+const lookMs = 100;
+
+/** Resolves to the exit code of the command, when all its processes have ended. */
+async function run(lock: Lock, words: readonly string[], graceMs: number): Promise<number> {
+  const environment = { ...process.env, QUIPU_LOCK_NAME: lock.name, QUIPU_LOCK_TOKEN: lock.token.toString() };
+  const job = new LockedJob(words, environment);
+  let hasExited = false;
+  const forward = (signal: NodeJS.Signals): void => {
+    if (signal !== "SIGINT" || !job.hasTerminal) job.signal(signal);
+    // Processes that a shell has put into the background ignore SIGINT.
+    else if (hasExited) job.signal("SIGTERM");
+  };
+  for (const signal of forwarded) process.on(signal, forward);
+  let killTimer: NodeJS.Timeout | undefined;
+  // Again and again, because a process may start another one meanwhile.
+  const kill = (): void => {
+    job.signal("SIGKILL");
+    killTimer = setTimeout(kill, lookMs);
+  };
+  const stop = (): void => {
+    job.signal("SIGTERM");
+    killTimer = setTimeout(kill, graceMs);
+  };
+  lock.signal.addEventListener("abort", stop, { once: true });
+  if (lock.signal.aborted) stop();
+  try {
+    const code = await job.exited;
+    hasExited = true;
+    await untilNoneIsLeft(job, lock);
+    return code;
+  } finally {
+    clearTimeout(killTimer);
+    lock.signal.removeEventListener("abort", stop);
+    for (const signal of forwarded) process.removeListener(signal, forward);
+    job.close();
+  }
+}
+
+async function untilNoneIsLeft(job: LockedJob, { name, signal }: Lock): Promise<void> {
+  // Twice, because one look misses a process that starts another one and ends meanwhile.
+  const isOver = (): boolean => job.processes().length === 0 && job.processes().length === 0;
+  for (let looks = 0; !isOver(); looks++) {
+    // Not at once: most end a moment after the command.
+    if (looks === 5 && !signal.aborted) {
+      const left = job.processes().join(", ");
+      process.stderr.write(
+        `quipu: the command has ended; keeping the lock ${name} until its processes have too: ${left}\n`,
+      );
+    }
+    await pause(lookMs);
+  }
+}

@@ -1,0 +1,40 @@
+/** `quipu cell autoscale --provider`: runs a {@link Provisioner} with the user's command until it is stopped. */
+import { CommandProvider } from "@quipu/connectors/provisioner/command-provider";
+import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { standardLines } from "@quipu/platform/process/line-output";
+import { type CellLink, cellOf } from "./cell-link.ts";
+import { handleSignals } from "./signals.ts";
+
+export async function runProvisioner(command: string, link: CellLink): Promise<void> {
+  const clock = new NodeClock();
+  const output = standardLines(1);
+  const provider = new CommandProvider(command, clock);
+  const provisioner = new Provisioner({
+    provider,
+    status: () => cellOf(link),
+    ask: (request) => link.ask(request),
+    clock,
+    tell: (text) => output.write(`${text}\n`),
+  });
+  const running = provisioner.run();
+  handleSignals({
+    end: async () => {
+      provisioner.stop();
+      // Whoever interrupts it may leave a machine behind that nobody knows of.
+      if (provider.running !== undefined) {
+        output.write(`stops when ${provider.running} has ended; a second signal interrupts it\n`);
+      }
+      await running.catch(() => undefined);
+    },
+    endAtOnce: () => {
+      const { running: what } = provider;
+      const group = provider.interrupt();
+      if (group === undefined) return;
+      output.write(
+        `${what} was asked to end, and may have started a machine. If it does not end: kill -9 -- -${group}\n`,
+      );
+    },
+  });
+  await running;
+}

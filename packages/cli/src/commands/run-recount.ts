@@ -1,0 +1,110 @@
+/** Runs `quipu recount`, and reports what is wrong. */
+import { setTimeout as pause } from "node:timers/promises";
+import { type FileFormat, formatOf } from "@quipu/connectors/import-export/import-file";
+import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
+import { recount, type RecountResult } from "@quipu/connectors/recount/recount";
+import { type Truth, truthOfFile } from "@quipu/connectors/recount/truth";
+import { QuipuError } from "@quipu/core";
+import { sizeOf } from "@quipu/platform/process/file-problem";
+import { Progress } from "@quipu/platform/terminal/progress";
+import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { connectTo, respAddressOf } from "quipudb/api/endpoint";
+import { AlreadyReported } from "./exit.ts";
+import { type OutputForm, printResult } from "./output.ts";
+
+export interface RecountCommandOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+  readonly sql?: string;
+  readonly prefix?: string;
+  readonly mend?: boolean;
+  readonly settle: number;
+  readonly format?: FileFormat;
+}
+
+export async function runRecount(source: string, options: RecountCommandOptions): Promise<void> {
+  const truth = await truthOf(source, options);
+  const address = await respAddressOf(options.endpoint, process.env);
+  const client = options.mend === true ? await connectTo(address, process.env) : undefined;
+  const reader = await QuipuReader.open(address);
+  const bar = new Progress({ label: "comparing", output: process.stderr, nowMs: () => performance.now() });
+  try {
+    const result = await recount({
+      truth,
+      reader,
+      prefix: options.prefix,
+      target: client,
+      settle: async () => {
+        bar.note(`some counters differ; comparing them again in ${options.settle} s`);
+        await pause(options.settle * 1000);
+      },
+      id: `recount ${new Date().toISOString()}`,
+      onProgress: (compared) => bar.update(compared),
+    });
+    bar.finish(result.compared);
+    const document = { ...result, drifts: result.drifts.map(documentOf) };
+    printResult(options.output, document, () => describe(result, options.mend === true));
+    if (result.drifts.length > result.mended) throw new AlreadyReported();
+  } finally {
+    reader.close();
+    await client?.close();
+  }
+}
+
+async function truthOf(
+  source: string,
+  { sql, prefix, format = formatOf(source) }: RecountCommandOptions,
+): Promise<Truth> {
+  if (/^postgres(?:ql)?:\/\//.test(source)) {
+    if (sql === undefined)
+      throw new QuipuError("INVALID_CONFIGURATION", "--sql is missing: a SELECT with two columns, name and value");
+    const { truthOfPostgres } = await import("@quipu/connectors/recount/postgres-truth");
+    return truthOfPostgres(source, sql, prefix ?? "");
+  }
+  if (format === undefined) {
+    const text =
+      "the source must be an address (postgresql://…) or a file ending in .csv or .jsonl; set --format for others";
+    throw new QuipuError("INVALID_CONFIGURATION", text);
+  }
+  if (source === "-")
+    throw new QuipuError("INVALID_CONFIGURATION", "a recount reads the file twice, so it cannot be standard input");
+  sizeOf(source);
+  return truthOfFile({ file: source, format });
+}
+
+/** JSON has no exact 64-bit integers. */
+function documentOf({ key, truth, quipu, problem }: RecountResult["drifts"][number]): object {
+  return { key, truth: String(truth), quipu: quipu === null ? null : String(quipu), problem };
+}
+
+/** The others are in --output json. */
+const rowsShown = 20;
+
+function describe({ compared, changing, mended, drifts }: RecountResult, isMending: boolean): string {
+  const counts = [
+    `${formatCount(compared)} compared`,
+    `${formatCount(drifts.length)} wrong`,
+    ...(isMending ? [`${formatCount(mended)} mended`] : []),
+    ...(changing > 0 ? [`${formatCount(changing)} changed meanwhile; compare them again`] : []),
+  ];
+  const lines = [`counters: ${counts.join(", ")}`];
+  if (drifts.length === 0) return lines.join("\n");
+  const rows = drifts.slice(0, rowsShown).map(({ key, truth, quipu, isHash, problem }) => {
+    const difference = (quipu ?? 0n) - truth;
+    const shown = `${difference > 0n ? "+" : ""}${formatCount(difference)}`;
+    const found = isHash === true ? "(hash)" : quipu === null ? "(missing)" : formatCount(quipu);
+    return [key, formatCount(truth), found, shown, problem ?? ""];
+  });
+  const right = { align: "right" } as const;
+  const columns = [
+    { title: "key" },
+    { title: "truth", ...right },
+    { title: "Quipu", ...right },
+    { title: "drift", ...right },
+    { title: "" },
+  ];
+  lines.push("", formatTable(columns, rows));
+  if (drifts.length > rowsShown)
+    lines.push(`and ${formatCount(drifts.length - rowsShown)} more; --output json has all`);
+  return lines.join("\n");
+}

@@ -1,0 +1,184 @@
+/** `quipu restore`: what the command does. */
+import path from "node:path";
+import { existsSync, readdirSync, rmSync } from "node:fs";
+import { lastSystemState, type RestoreReport, type Skipped } from "@quipu/backup";
+import { QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { fileProblem } from "@quipu/platform/process/file-problem";
+import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { openPlace, readKey } from "quipudb/backup/place";
+import { type Chosen, RestoreChoice, type RestoreWish } from "quipudb/backup/restore-choice";
+import { restoreInto } from "quipudb/backup/restore-into";
+import { userNotes } from "quipudb/backup/restored-users";
+import { volumeEntries } from "quipudb/data-directory/data-directory";
+import { type UserAccess, usersIn } from "quipudb/users/users";
+import { ReadProgress } from "./backup-progress.ts";
+import { undoneIfInterrupted } from "./interrupt.ts";
+import { printResult } from "./output.ts";
+import { countOf, type PlaceOptions } from "./run-backup.ts";
+
+interface RestoreOptions extends PlaceOptions, RestoreWish {
+  readonly data: string;
+  readonly skip: number;
+  readonly shards?: number;
+  /** `at` is meant as log time, also where that was behind the clocks. */
+  readonly logTime?: boolean;
+}
+
+/** More would hide the rest of the answer; --output json has all. */
+const skippedShownMax = 20;
+
+export async function runRestore(options: RestoreOptions): Promise<void> {
+  const { from, keyFile, data, output } = options;
+  requireEmpty(data);
+  const progress = new ReadProgress();
+  const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
+  const wasThere = existsSync(data);
+  const choice = new RestoreChoice(place, options);
+  const { report, id, cell, moment, notes } = await choice.use(async (chosen) => {
+    // No server would start on what is left of a failed restore.
+    const restored = await undoneIfInterrupted(
+      () => restoreChosen(options, chosen, progress),
+      () => empty(data, !wasThere),
+    ).catch((error: unknown) => {
+      empty(data, !wasThere);
+      throw error;
+    });
+    return { ...restored, id: chosen.id, cell: chosen.backup.description.cell, moment: chosen.moment };
+  });
+  progress.finish();
+  const skipped = report.skipped.map(textsOf);
+  const result = {
+    cell,
+    backup: id,
+    moment,
+    data: path.resolve(data),
+    keys: report.keys,
+    shards: report.shards,
+    skipped,
+    notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped)],
+  };
+  printResult(output, result, () => textOf(result));
+}
+
+async function restoreChosen(
+  options: RestoreOptions,
+  { backup, later, successors, notes }: Chosen,
+  progress: ReadProgress,
+): Promise<{ readonly report: RestoreReport; readonly notes: readonly string[] }> {
+  // Other cells are read for their fencing tokens too.
+  const read = later.filter(({ description }) => options.skip > 0 || description.cell !== backup.description.cell);
+  progress.begin([backup, ...read]);
+  let users: readonly UserAccess[] = [];
+  const report = await restoreInto(
+    { ...options, onSystemState: (machine) => (users = usersIn(machine)) },
+    backup,
+    read,
+  );
+  if (options.at !== undefined && options.logTime !== true) requireNothingLater(report, options.at);
+  const laterUsers: (readonly UserAccess[])[] = [];
+  for (const state of users.length > 0 ? successors : []) {
+    laterUsers.push(usersIn(await lastSystemState(state, new NodeClock())));
+  }
+  const unrelated = read
+    .filter(({ isUnrelated }) => isUnrelated === true && report.skipped.length > 0)
+    .map(({ description: { cell } }) => {
+      return `Counters with the rule ONLYUP also go on above those of cell ${cell}. If that belongs to another application, restore again with --ignore-cell ${cell}.`;
+    });
+  return { report, notes: [...notes, ...unrelated, ...userNotes(users, laterUsers)] };
+}
+
+/** For a minute after a start, log time goes on from where it stood, so it does not say when changes were made. */
+function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void {
+  const [first] = lateByClock.toSorted((left, right) => left.logTimeMs - right.logTimeMs);
+  if (first === undefined) return;
+  const [at, clock, logTime, before] = [atMs, first.clockMs, first.logTimeMs, first.logTimeMs - 1].map((ms) =>
+    new Date(ms).toISOString(),
+  );
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `the state of ${at} has changes that were made after it. The servers had been off, and for a minute after their start, log time was behind ` +
+      `their clocks: a change at ${clock} has the log time ${logTime}. Nothing was restored.\n` +
+      `To go back to just before that change, use --at ${before} --log-time. If you meant a log time, as quipu status shows it, add --log-time`,
+  );
+}
+
+type Result = Pick<RestoreReport, "keys" | "shards"> & {
+  readonly cell: string;
+  readonly backup: string;
+  /** That it shows. */
+  readonly moment: string;
+  readonly data: string;
+  readonly skipped: readonly SkippedTexts[];
+  readonly notes: readonly string[];
+};
+
+/** The directory was empty before. */
+function empty(directory: string, isRemoved: boolean): void {
+  if (!existsSync(directory)) return;
+  for (const name of contentOf(directory)) rmSync(path.join(directory, name), { recursive: true, force: true });
+  if (isRemoved) rmSync(directory, { recursive: true, force: true });
+}
+
+function contentOf(directory: string): readonly string[] {
+  try {
+    return readdirSync(directory).filter((name) => !volumeEntries.has(name));
+  } catch (cause) {
+    throw new QuipuError("INVALID_CONFIGURATION", `--data ${directory} cannot be used: ${fileProblem(cause)}`, {
+      cause,
+    });
+  }
+}
+
+function requireEmpty(data: string): void {
+  if (!existsSync(data) || contentOf(data).length === 0) return;
+  const text = `${path.resolve(data)} is not empty: restore into a new directory. Nothing was changed`;
+  throw new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+interface SkippedTexts {
+  readonly key: string;
+  readonly database: number;
+  readonly from: string;
+  readonly to: string;
+  readonly hasRule: boolean;
+}
+
+function textsOf({ database, key, from, to, hasRule }: Skipped): SkippedTexts {
+  return { key: Buffer.from(key).toString(), database, from, to, hasRule };
+}
+
+/** A restore does not bring back later rules: the operator may go back because of them. */
+function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
+  const count = skipped.filter(({ hasRule }) => !hasRule).length;
+  if (count === 0) return [];
+  return [
+    `The rule ONLYUP of ${countOf(count, "counter")} came after this moment, so the restored cell does not have it. ` +
+      "Set it again before clients connect: quipu rules apply, or Q.RULE SET prefix ONLYUP.",
+  ];
+}
+
+function textOf({ cell, backup, moment, data, keys, shards, skipped, notes }: Result): string {
+  const lines = [
+    `${data} has the ${countOf(keys, "key")} of backup ${backup} of cell ${cell}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+    ...notes,
+  ];
+  if (skipped.length > 0) {
+    const columns = [
+      { title: "key" },
+      { title: "was", align: "right" },
+      { title: "goes on after", align: "right" },
+      { title: "rule ONLYUP" },
+    ] as const;
+    const rows = skipped
+      .slice(0, skippedShownMax)
+      .map(({ key, from, to, hasRule }) => [key, from, to, hasRule ? "restored" : "missing"]);
+    lines.push("", "These counters may only grow, and jumped ahead. The numbers between are not used:", "");
+    lines.push(formatTable(columns, rows));
+    const more = skipped.length - rows.length;
+    if (more > 0) lines.push(`… and ${formatCount(more)} more; --output json shows all.`);
+  }
+  return [...lines, "", "Next: make sure that no node of the old cell runs, and start it: quipu start --data …"].join(
+    "\n",
+  );
+}

@@ -1,0 +1,123 @@
+/** `quipu backup schedule`: makes backups and removes old ones, until it is stopped. */
+import { setTimeout as pause } from "node:timers/promises";
+import { QuipuError } from "@quipu/core";
+import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "quipudb/backup/backup-files";
+import { openPlace, readKey } from "quipudb/backup/place";
+import { RemoteSource } from "quipudb/backup/remote-source";
+import { dueInMs, expendableOf, expiredOf, inLogTime, removeOldest, type Retention } from "quipudb/backup/retention";
+import { describeError } from "./exit.ts";
+import { countOf, runCreate } from "./run-backup.ts";
+
+interface ScheduleFlags {
+  readonly to: string;
+  readonly keyFile?: string;
+  readonly endpoint: string;
+  readonly every: number;
+  readonly keep: number;
+}
+
+/** After a failure: a node may be starting, or a store away for a moment. */
+const retryMs = 60_000;
+/** The cell may have been restored meanwhile: then it needs a backup at once. */
+const lookMs = 5 * 60_000;
+
+export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
+  const source = new RemoteSource([endpoint], process.env);
+  const schedule = new Schedule({
+    place: { blobs: await openPlace(to), key: readKey(keyFile) },
+    retention: { everyMs: every, keepMs: keep },
+    cell: async () => (await source.cell()).cell,
+    create: () => runCreate({ to, endpoint, output: "table", ...(keyFile === undefined ? {} : { keyFile }) }),
+    nowMs: Date.now,
+    say: (text) => void process.stdout.write(`${text}\n`),
+    warn: (text) => void process.stderr.write(`${text}\n`),
+  });
+  for (;;) await pause(await schedule.step());
+}
+
+export interface ScheduleOptions {
+  readonly place: BackupFilesOptions;
+  readonly retention: Retention;
+  /** Asks the server for the id of its cell. */
+  readonly cell: () => Promise<string>;
+  /** Makes a backup. */
+  readonly create: () => Promise<void>;
+  /** The date of this machine. */
+  readonly nowMs: () => number;
+  readonly say: (text: string) => void;
+  readonly warn: (text: string) => void;
+}
+
+export class Schedule {
+  readonly #options: ScheduleOptions;
+  readonly #files: BackupFiles;
+
+  constructor(options: ScheduleOptions) {
+    this.#options = options;
+    this.#files = new BackupFiles(options.place);
+  }
+
+  /**
+   * Makes a backup if one is due. Resolves to the ms after which it wants to be called again. Never rejects: also a store that refuses the
+   * credentials may accept them a minute later.
+   */
+  async step(): Promise<number> {
+    const { retention, nowMs, warn } = this.#options;
+    try {
+      const cell = await this.#options.cell();
+      const dueMs = dueInMs(await this.#backupsOf(cell), retention.everyMs, nowMs());
+      if (dueMs > 0) return Math.min(dueMs, lookMs);
+      await this.#create(cell);
+      await this.#tidy(cell).catch((error: unknown) => {
+        warn(`${describeError(error)}; old backups stay, and new ones are made as before`);
+      });
+      // Whatever the dates say, backups do not follow each other without a pause.
+      return Math.min(retryMs, retention.everyMs / 2);
+    } catch (error) {
+      warn(`${describeError(error)}; trying again in a minute`);
+      return retryMs;
+    }
+  }
+
+  async #backupsOf(cell: string): Promise<readonly ListedBackup[]> {
+    return inLogTime((await this.#files.catalog()).cells.get(cell) ?? []);
+  }
+
+  /** In a full place, it makes room: one old backup after another. */
+  async #create(cell: string): Promise<void> {
+    const { place, retention, create, nowMs, say } = this.#options;
+    for (;;) {
+      try {
+        return await create();
+      } catch (error) {
+        if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
+        const backups = await this.#backupsOf(cell);
+        if ((await this.#removeIncomplete(backups)) > 0) continue;
+        const [oldest] = expendableOf(backups, retention.keepMs, nowMs());
+        if (oldest === undefined) throw error;
+        await removeOldest(place, backups, 1);
+        say(`The place is full. Removed ${oldest.id}, which is older than --keep.`);
+      }
+    }
+  }
+
+  async #tidy(cell: string): Promise<void> {
+    const { place, retention, nowMs, say } = this.#options;
+    const { cells, unreadable } = await this.#files.catalog();
+    const backups = inLogTime(cells.get(cell) ?? []);
+    const expired = expiredOf(backups, retention, nowMs()).length;
+    await removeOldest(place, backups, expired);
+    if (expired > 0) say(`Removed ${countOf(expired, "backup")} older than --keep.`);
+    await this.#removeIncomplete(backups);
+    const others = [...cells.values()].flat().length - backups.length + unreadable.size;
+    if (others === 0) return;
+    const how = "see quipu backup list, and quipu backup remove";
+    say(`Not covered by --keep: ${countOf(others, "backup")} of other cells, or unreadable; ${how}.`);
+  }
+
+  /** Resolves to the number of files. They may belong to a backup in progress, so the log time of the cell has to agree that they are old. */
+  #removeIncomplete(backups: readonly ListedBackup[]): Promise<number> {
+    const { retention, nowMs } = this.#options;
+    return this.#files.removeIncomplete(Math.min(nowMs(), backups.at(-1)?.description.cutMs ?? 0) - retention.keepMs);
+  }
+}

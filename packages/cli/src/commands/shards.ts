@@ -1,0 +1,210 @@
+/**
+ * `quipu shards`: shows the slots, leader, replicas and load of each shard; `quipu shards move`: moves a shard to other nodes; `quipu shards
+ * split`: divides one; `quipu shards void`: lets one go on without a command that has stopped it.
+ */
+import { formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { keySlot, shardsMax, slotCount } from "@quipu/routing";
+import { Command, InvalidArgumentError, Option } from "commander";
+import { askCell, fetchStatus } from "quipudb/api/endpoint";
+import { parseNodeName } from "quipudb/config/cell-settings";
+import type { CellShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "quipudb/status/node-status";
+import { commandFor, drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+export function shardsCommand(): Command {
+  const command = new Command("shards")
+    .description("show the shards of a cell: slots, leaders, replicas, load; or move or split one")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cell of more than three nodes splits shards that are
+large or busy, and moves them, by itself (quipu cell planner off: it does not).
+
+Examples:
+  quipu shards
+  quipu shards --output json
+  quipu shards split 0                 # half of its slots get a shard of their own, while clients read and write
+  quipu shards split 0 --key stock:7   # the slot of this key gets one
+  quipu shards move 3 --to n4,n5,n6    # while clients read and write`,
+    )
+    .action(async ({ endpoint, output }: { readonly endpoint: string; readonly output: OutputForm }) => {
+      const status = await fetchStatus(endpoint, process.env);
+      const shards = shardsOf(status);
+      printResult(output, shards, () =>
+        [describe(shards), ...describePlanning(endpoint, status.cell?.planning)].join("\n"),
+      );
+    });
+  return command.addCommand(moveCommand()).addCommand(splitCommand()).addCommand(voidCommand());
+}
+
+interface VoidOptions {
+  readonly acceptLoss?: true;
+  readonly othersAreLost?: true;
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+function voidCommand(): Command {
+  return new Command("void")
+    .description("let a shard go on without a command that has stopped all its replicas")
+    .argument("<SHARD>", "number of the shard", parseShard)
+    .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
+    .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
+    .option("--others-are-lost", "for nodes in front of a service: all that have not stopped too are gone for good")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+Every node has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
+Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
+    )
+    .action(async (shard: number, place: string, _: VoidOptions, command: Command) => {
+      const { acceptLoss = false, othersAreLost, endpoint, output } = command.optsWithGlobals<VoidOptions>();
+      const request = { type: "voidCommand", shard, command: place, acceptLoss, othersAreLost } as const;
+      const answer = await askCell(endpoint, request, process.env);
+      printResult(output, answer, () => answer.text);
+    });
+}
+
+type SlotRange = Readonly<Record<"first" | "last", number>>;
+
+interface SplitOptions {
+  readonly slots?: readonly SlotRange[];
+  readonly key?: string;
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+function splitCommand(): Command {
+  return new Command("split")
+    .description("give some slots of a shard, half of them by default, a shard of their own")
+    .argument("<SHARD>", "number of the shard", parseShard)
+    .addOption(new Option("--slots <RANGES>", "these slots: 0-99,200").argParser(parseSlots).conflicts("key"))
+    .option("--key <KEY>", "the slot of this key")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .action(async (shard: number, _: SplitOptions, command: Command) => {
+      const { slots, key, endpoint, output } = command.optsWithGlobals<SplitOptions>();
+      const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
+      const answer = await askCell(endpoint, { type: "splitShard", shard, slots: slots ?? ofKey }, process.env);
+      printResult(output, answer, () => answer.text);
+    });
+}
+
+function parseSlots(text: string): readonly SlotRange[] {
+  return text.split(",").map((range) => {
+    const [, first, last = first] = /^\s*(\d+)(?:-(\d+))?\s*$/.exec(range) ?? [];
+    const slots = { first: Number(first), last: Number(last) };
+    if (first !== undefined && slots.first <= slots.last && slots.last < slotCount) return slots;
+    throw new InvalidArgumentError(`"${range}" is no range of slots between 0 and ${slotCount - 1}, such as 0-99.`);
+  });
+}
+
+function oneSlot(slot: number): SlotRange {
+  return { first: slot, last: slot };
+}
+
+interface MoveOptions {
+  readonly to: readonly string[];
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+function moveCommand(): Command {
+  return new Command("move")
+    .description("place the replicas of a shard on these nodes, and on no others")
+    .argument("<SHARD>", "number of the shard; not 0, which has a replica on every node", parseShard)
+    .requiredOption("--to <NAMES>", "names of 1 to 7 nodes, separated by commas; the first one leads", parseNames)
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .action(async (shard: number, _: MoveOptions, command: Command) => {
+      // `quipu shards` has the same options, and takes them although they stand behind `move`.
+      const options = command.optsWithGlobals<MoveOptions>();
+      const request = { type: "moveShard", shard, to: options.to } as const;
+      const answer = await askCell(options.endpoint, request, process.env);
+      printResult(options.output, answer, () => answer.text);
+    });
+}
+
+function parseShard(text: string): number {
+  const shard = Number(text);
+  if (/^\d+$/.test(text) && shard < shardsMax) return shard;
+  throw new InvalidArgumentError(`not the number of a shard: 0 to ${shardsMax - 1}.`);
+}
+
+function parseNames(text: string): readonly string[] {
+  return text.split(",").map((name) => parseNodeName(name.trim(), "quipu shards move"));
+}
+
+/** A node in front of a service serves all slots itself. */
+function shardsOf({ cell, shards }: NodeStatus): readonly CellShardStatus[] {
+  if (cell !== null) return cell.shards;
+  const slots = [{ first: 0, last: 16_383 }];
+  const alone = {
+    leader: null,
+    term: 0,
+    replicas: [],
+    move: null,
+    split: null,
+    commandsPerSecond: 0,
+    followers: [],
+    divergences: 0,
+    disputed: false,
+  };
+  return shards.map(({ shard }) => ({ shard, slots, ...alone }));
+}
+
+/** Lines after the table. */
+function describePlanning(endpoint: string, planning: PlanningStatus | undefined): readonly string[] {
+  if (planning === undefined) return [];
+  const { isPaused, remarks, draining } = planning;
+  const goOn = commandFor(endpoint, "quipu cell planner on");
+  const paused = isPaused ? [`the planner is paused, and moves nothing; to let it go on: ${goOn}`] : [];
+  const lines = [...drainedLines(endpoint, draining), ...paused, ...remarks];
+  return lines.length === 0 ? [] : ["", ...lines];
+}
+
+function describe(shards: readonly CellShardStatus[]): string {
+  if (shards.length === 0) return "no shards are known yet, because the node is waiting for its cell; see quipu status";
+  const moves = shards.flatMap(({ shard, move }) => (move === null ? [] : [`shard ${shard} ${describeMove(move)}`]));
+  const splits = shards.flatMap(({ shard, split }) => (split === null ? [] : [describeSplit(shard, split)]));
+  const lines = [...moves, ...splits];
+  return [describeShards(shards), ...(lines.length === 0 ? [] : ["", ...lines])].join("\n");
+}
+
+function describeSplit(shard: number, { shard: child, slots }: NonNullable<CellShardStatus["split"]>): string {
+  return `shard ${shard} is being split: the slots ${describeSlots(slots)} go to the new shard ${child}`;
+}
+
+function describeSlots(slots: readonly SlotRange[]): string {
+  return slots.map(({ first, last }) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
+}
+
+/** "moves from n1 to n4: the data is copied … (n1 is emptied)" */
+function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
+  const origin = from.length === 0 ? "" : ` from ${from.join(", ")}`;
+  return `moves${origin} to ${to.join(", ")}: ${state} (${reason})`;
+}
+
+function describeShards(shards: readonly CellShardStatus[]): string {
+  return formatTable(
+    [
+      { title: "shard", align: "right" },
+      { title: "slots" },
+      { title: "leader" },
+      { title: "term", align: "right" },
+      { title: "replicas" },
+      { title: "commands/s", align: "right" },
+    ],
+    shards.map(({ shard, slots, leader, term, replicas, commandsPerSecond }) => [
+      String(shard),
+      describeSlots(slots),
+      leader ?? "-",
+      String(term),
+      replicas.length === 0 ? "-" : replicas.join(", "),
+      formatCount(commandsPerSecond),
+    ]),
+  );
+}

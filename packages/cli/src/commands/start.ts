@@ -1,0 +1,72 @@
+/** `quipu start`: flags and help. */
+import { Command, Option } from "commander";
+import { describeSetting, type SettingName, settingNames, variableOf } from "quipudb/config/settings";
+import { handleSignals } from "./signals.ts";
+
+export function startCommand(): Command {
+  const command = new Command("start").description("start a server, alone or as a node of a cell (cluster)");
+  command.addOption(
+    new Option("--config <FILE>", "YAML file; its keys are the names of the flags").env("QUIPU_CONFIG"),
+  );
+  for (const name of settingNames) {
+    const setting = describeSetting(name);
+    if (setting.environmentOnly !== true) command.addOption(optionOf(name));
+  }
+  return command
+    .addHelpText(
+      "after",
+      `
+Flags override environment variables (QUIPU_DATA, QUIPU_RESP_PORT, ...), and these override the file.
+With --admin-secret-file or QUIPU_ADMIN_SECRET, clients have to log in; quipu user adds users.
+
+With --cell-secret-file or QUIPU_CELL_SECRET, other nodes can join the server while it runs. They need the same secret, an empty data directory
+and --join with the address of any node. Later starts need only the secret: the data directory knows the other nodes.
+With --engine etcd, zookeeper or postgresql, and without a cell secret, the server stores its log in that service. Several servers can share it.
+
+SIGTERM and Ctrl-C stop the server without losing changes; a second signal ends it at once. SIGHUP, SIGUSR1 and SIGUSR2 do nothing, but a
+server that was started in a terminal stops when the terminal is closed.
+
+Examples:
+  quipu start --data ./data
+  quipu start --data ./data --cell-secret-file secret                             # the first node, on 10.0.0.1
+  quipu start --data ./data --cell-secret-file secret --join 10.0.0.1:7381        # on each other machine
+  quipu start --data ./data --engine etcd --endpoints http://127.0.0.1:2379
+  quipu start --data ./data --engine postgresql --endpoints postgres://quipu@127.0.0.1/shop   # and QUIPU_ENGINE_PASSWORD
+  QUIPU_ADMIN_SECRET=$(openssl rand -hex 32) quipu start --data /var/lib/quipu --bind 0.0.0.0`,
+    )
+    .action(async (_options: unknown, self: Command) => {
+      // Until the server is loaded, there is nothing to save.
+      handleSignals({ end: () => Promise.resolve() });
+      // Loaded only when needed: the server and its dependencies take far longer to load than the other commands.
+      const { runStart } = await import("./run-start.ts");
+      await runStart(givenFlags(self));
+    });
+}
+
+/**
+ * Defaults and variables appear here only as text. The configuration loader applies them, in the same way for all three
+ * sources.
+ */
+function optionOf(name: SettingName): Option {
+  const { argument, description, default: value, isRepeatable } = describeSetting(name);
+  const isShown = (typeof value === "string" || typeof value === "number") && argument !== undefined;
+  const note = isShown ? `; default ${value}` : "";
+  const flags = argument === undefined ? `--${name}` : `--${name} <${argument}>`;
+  const option = new Option(flags, `${description} (${variableOf(name)}${note})`);
+  if (isRepeatable !== true) return option;
+  return option.argParser((text: string, before: string | undefined) =>
+    before === undefined ? text : `${before},${text}`,
+  );
+}
+
+/** The flags from the command line, by the names of the settings. */
+export function givenFlags(command: Command): Readonly<Record<string, unknown>> {
+  const given = command.opts<Readonly<Record<string, unknown>>>();
+  const flags: Record<string, unknown> = { config: given["config"] };
+  for (const name of settingNames) flags[name] = given[camelCase(name)];
+  return flags;
+}
+
+function camelCase(name: string): string {
+  return name.replaceAll(/-([a-z])/g, (_match, letter: string) => letter.toUpperCase());
+}

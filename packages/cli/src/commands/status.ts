@@ -1,0 +1,223 @@
+/** `quipu status`: shows the health of a server. */
+import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
+import { Command } from "commander";
+import { fetchStatus } from "quipudb/api/endpoint";
+import { healthOf, isArchiveBehind } from "quipudb/status/node-health";
+import type { CellStatus, NodeStatus } from "quipudb/status/node-status";
+import { AlreadyReported } from "./exit.ts";
+import { drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+export function statusCommand(): Command {
+  return new Command("status")
+    .description("show the health of a server and its cell")
+    .addOption(endpointOption("HTTP address of the server"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+The first line summarizes the health, and says what to do if there is a problem.
+If the server requires a token, set QUIPU_TOKEN.
+Exit codes: 0 the server accepts changes, 1 it rejects some, does not answer, or its archive is more than a minute behind, 2 wrong usage.
+
+Examples:
+  quipu status
+  quipu status --endpoint http://10.0.0.5:7380 --output json`,
+    )
+    .action(async (options: { readonly endpoint: string; readonly output: OutputForm }) => {
+      const status = await fetchStatus(options.endpoint, process.env);
+      const { sentence, acceptsChanges } = healthOf(status);
+      printResult(options.output, status, () => `${sentence}\n\n${describe(status, options.endpoint)}`);
+      if (!acceptsChanges || isArchiveBehind(status)) throw new AlreadyReported(sentence);
+    });
+}
+
+function describe(status: NodeStatus, endpoint: string): string {
+  const { resp, http, cluster } = status.endpoints;
+  const { shards } = status;
+  const [shard] = shards;
+  const sum = (count: (each: NodeStatus["shards"][number]) => number): string =>
+    formatCount(shards.reduce((total, each) => total + count(each), 0));
+  const chain = status.chain.map(
+    (link) => `${link.engine} from ${link.base}${link.end === null ? "" : ` to ${link.end}`}`,
+  );
+  const pairs: (readonly [string, string])[] = [
+    ["node", `${status.node}, incarnation ${status.incarnation}, version ${status.version}`],
+    ["state", status.overloaded ? "overloaded: changes are refused" : status.ready ? "ready" : "not ready"],
+    ["up", duration(status.uptimeSeconds)],
+    ["RESP", `${resp.host}:${resp.port}`],
+    ["HTTP", `${http.host}:${http.port}`],
+    ["cluster", `${cluster.host}:${cluster.port} (RESP for Redis Cluster clients)`],
+  ];
+  if (chain.length > 0) pairs.push(["log", chain.join(", ")]);
+  const { waitingFor = null } = status;
+  if (waitingFor !== null) pairs.push(["waiting for", waitingFor]);
+  if (shard !== undefined) {
+    const where = shards.length === 1 ? "" : `, in ${shards.length} shards`;
+    pairs.push(
+      ["applied", `${shard.appliedPosition} (tail ${shard.tailPosition}, checkpoint ${shard.checkpointedPosition})`],
+      ["log time", new Date(Number(shard.logTimeMs)).toISOString()],
+      ["keys", `${sum(({ keys }) => keys)} (${sum(({ keysWithExpiry }) => keysWithExpiry)} expire)${where}`],
+      ["sessions", formatCount(shard.sessions)],
+      ["idempotency", `${sum(({ idempotencyEntries }) => idempotencyEntries)} entries`],
+      [
+        "waiting",
+        `${sum(({ queuedCommands }) => queuedCommands)} commands, ${sum(({ queuedBytes }) => queuedBytes)} bytes`,
+      ],
+      ["state hash", shard.stateHash ?? "being computed"],
+    );
+  }
+  const clock = shard === undefined ? undefined : clockText(shard);
+  if (clock !== undefined) pairs.push(["clock", clock]);
+  pairs.push(...restoreLines(status), ...settingLines(status));
+  const { cell } = status;
+  if (cell === null) return formatPairs(pairs);
+  const drained = drainedLines(endpoint, cell.planning.draining);
+  return [describeCell(cell), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join("\n\n");
+}
+
+type Pair = readonly [string, string];
+
+function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair[] {
+  if (settings === undefined || follows !== undefined) return [];
+  if (archive === undefined) {
+    const isOff = settings.values["archive"] === undefined;
+    return [["restorable", isOff ? "only from your own backups: there is no --archive" : "not known to this node"]];
+  }
+  const { restorableUntilMs, lastBackupMs, readAgoMs, problem } = archive;
+  if (readAgoMs === null) return [["restorable", `not known: ${problem ?? "the archive is being read"}`]];
+  const until = restorableUntilMs === null ? "nothing" : `until ${new Date(restorableUntilMs).toISOString()}`;
+  return [
+    [
+      "restorable",
+      `${until}, as read from the archive ${duration(readAgoMs / 1000)} ago${problem === null ? "" : `: ${problem}`}`,
+    ],
+    ["last backup", lastBackupMs === null ? "none" : new Date(lastBackupMs).toISOString()],
+  ];
+}
+
+function settingLines({ settings }: NodeStatus): readonly Pair[] {
+  return Object.entries(settings?.values ?? {}).map(([name, text], at) => [
+    at === 0 ? "settings" : "",
+    `${name} ${text}`,
+  ]);
+}
+
+/** Smaller differences disappear within ten minutes. */
+const behindMsMax = 60_000;
+
+/** Explains why log time differs from this machine's clock; undefined if it does not. */
+export function clockText({
+  clockAheadMs,
+  clockBelievedInMs,
+  clockOffsetMs,
+}: Pick<NodeStatus["shards"][number], "clockAheadMs" | "clockBelievedInMs" | "clockOffsetMs">): string | undefined {
+  if (clockOffsetMs < -behindMsMax) {
+    const behind = `this machine's clock is ${duration(-clockOffsetMs / 1000)} behind the time by which keys expire`;
+    return `${behind}: correct it; if it is right, a clock was ahead before: then EXAT and the windows of rules come early until the difference is gone, which takes ten times as long`;
+  }
+  if (clockAheadMs === 0) return undefined;
+  const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of the time by which keys expire`;
+  if (clockBelievedInMs === null) {
+    return `${ahead}: it was set while the server ran, and is followed slowly, in a cell only if most clocks say the same`;
+  }
+  const seconds = Math.ceil(clockBelievedInMs / 1000);
+  return `${ahead}; it is believed in ${seconds} s if it runs evenly, or at once after a start with --trust-clock`;
+}
+
+type Row = CellStatus["nodes"][number];
+
+interface CellColumn {
+  readonly title: string;
+  readonly align?: "right";
+  readonly text: (node: Row) => string;
+  /** Hidden on narrow terminals. */
+  readonly isDetail?: true;
+}
+
+const cellColumns: readonly CellColumn[] = [
+  { title: "node", text: (node) => node.name },
+  {
+    title: "role",
+    text: (node) => (node.isLeader ? "leader" : node.standing === "none" ? "not in it" : node.standing),
+  },
+  { title: "state", text: stateOf },
+  { title: "applied", align: "right", text: (node) => node.appliedPosition ?? "-" },
+  { title: "lag", align: "right", text: (node) => (node.lag === null ? "-" : formatCount(node.lag)) },
+  {
+    title: "round trip",
+    align: "right",
+    text: (node) => (node.roundTripMs === null ? "-" : `${node.roundTripMs.toFixed(1)} ms`),
+    isDetail: true,
+  },
+  { title: "peers", text: (node) => node.address ?? "-", isDetail: true },
+  { title: "RESP", text: (node) => place(node.resp) },
+  { title: "HTTP", text: (node) => place(node.http) },
+  { title: "version", text: (node) => node.version ?? "-", isDetail: true },
+];
+
+/** The nodes of the cell and their state: the first thing that an operator needs. */
+export function describeCell(cell: CellStatus, columnsOfTerminal: number = Number.POSITIVE_INFINITY): string {
+  const head = formatPairs([
+    ["cell", `${cell.id ?? "not formed yet"}, seen from ${cell.name}`],
+    ["leader", cell.leader === null ? "none" : `${cell.leader}, term ${cell.term}`],
+    ["committed", cell.committedPosition],
+    ...(cell.nodes.length === 1 ? [] : [["compared", comparedText(cell)] as const]),
+    ...(cell.waitingFor === null ? [] : [["waiting for", cell.waitingFor] as const]),
+  ]);
+  const problems = cell.nodes
+    .filter(({ problem, isReachable, through }) => problem !== null && (!isReachable || through !== null))
+    .map(({ name, problem }) => `${name}: ${problem}`);
+  const whole = cellTable(cell, cellColumns);
+  const isWide = whole.split("\n").every((line) => line.length < columnsOfTerminal);
+  const table = isWide
+    ? whole
+    : cellTable(
+        cell,
+        cellColumns.filter(({ isDetail }) => isDetail !== true),
+      );
+  const labels = cell.nodes.flatMap(({ name, labels: own }) =>
+    own === undefined ? [] : [`${name} has the labels ${own.join(", ")}`],
+  );
+  return [head, table, ...[labels, problems].filter((lines) => lines.length > 0).map((lines) => lines.join("\n"))].join(
+    "\n\n",
+  );
+}
+
+function comparedText({ divergences, comparedPosition }: CellStatus): string {
+  return divergences === 0
+    ? `equal on a majority up to ${comparedPosition}`
+    : `differed ${divergences} times; equal up to ${comparedPosition}`;
+}
+
+function cellTable(cell: CellStatus, columns: readonly CellColumn[]): string {
+  return formatTable(
+    columns,
+    cell.nodes.map((node) => columns.map(({ text }) => text(node))),
+  );
+}
+
+function place(address: { readonly host: string; readonly port: number } | null): string {
+  return address === null ? "-" : `${address.host}:${address.port}`;
+}
+
+function stateOf(node: Row): string {
+  if (!node.isReachable) return "unreachable";
+  const state = node.isReady ? "ready" : (node.phase ?? "starting");
+  return node.through === null ? state : `${state}, through ${node.through}`;
+}
+
+function duration(seconds: number): string {
+  const whole = Math.floor(seconds);
+  const parts = [
+    [Math.floor(whole / 86_400), "d"],
+    [Math.floor(whole / 3600) % 24, "h"],
+    [Math.floor(whole / 60) % 60, "min"],
+    [whole % 60, "s"],
+  ] as const;
+  const first = parts.findIndex(([value]) => value > 0);
+  return parts
+    .slice(first < 0 ? 3 : first)
+    .slice(0, 2)
+    .map(([value, unit]) => `${value} ${unit}`)
+    .join(" ");
+}

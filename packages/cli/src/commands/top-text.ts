@@ -1,0 +1,178 @@
+/** What `quipu top` shows, as text. */
+import { type CellSection, type CountersSection, type OpenHold, type Overview, withEndpoint } from "@quipu/page";
+import { type Block, fitBlocks, wrapLine } from "@quipu/platform/terminal/fit";
+import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
+
+export interface TopView {
+  readonly sort: "left" | "changes";
+  /** Index of the chosen counter. */
+  readonly chosen: number;
+  /** The counter that is open. */
+  readonly opened: Pick<CounterRow, "database" | "key"> | undefined;
+}
+
+export interface CounterRow {
+  readonly database: number;
+  readonly key: string;
+  readonly value: string | null;
+  readonly left: string;
+  readonly changes: string;
+}
+
+/** The counter that is open: of `GET /v1/counters/{key}/available`. */
+export interface TopAmounts {
+  readonly counter: { readonly value: string };
+  readonly available: string;
+  readonly held: string;
+  readonly room: string | null;
+  /** How many. */
+  readonly holds: number;
+}
+
+export interface TopScreen {
+  readonly columns: number;
+  readonly linesMax: number;
+  /** Address of the node. */
+  readonly endpoint: string;
+  readonly nowMs: number;
+  /** Undefined: it is being read. */
+  readonly amounts: TopAmounts | Error | undefined;
+}
+
+const holdsShown = 8;
+const countersShown = 12;
+/** Names of columns, the line below them, and the empty line before. */
+const headingLines = 3;
+
+/** In the order that the reader has chosen. */
+export function counterRows({ scarce, empty, busiest }: CountersSection, sort: TopView["sort"]): readonly CounterRow[] {
+  const nameOf = (row: { readonly database: number; readonly key: string }): string => `${row.database}:${row.key}`;
+  const left = new Map([...empty, ...(scarce ?? [])].map((row) => [nameOf(row), row.left]));
+  const shares = new Map(busiest.map((row) => [nameOf(row), `${(row.share * 100).toFixed(1)} %`]));
+  const listed = sort === "left" ? [...empty.slice(0, countersShown / 3), ...(scarce ?? [])] : busiest;
+  return listed.slice(0, countersShown).map(({ database, key, value }) => {
+    const name = nameOf({ database, key });
+    return { database, key, value, left: countText(left.get(name)), changes: shares.get(name) ?? "" };
+  });
+}
+
+const countText = (text: string | null | undefined): string =>
+  text === null || text === undefined ? "" : formatCount(BigInt(text));
+
+export function topText(overview: Overview, view: TopView, screen: TopScreen): string {
+  const head = headText(overview, screen);
+  const left = screen.linesMax - head.split("\n").length;
+  const { counters, holds, cell } = overview;
+  const blocks =
+    view.opened === undefined
+      ? [counterBlock(counters, view), holdBlock(holds.oldest, holds.open, screen.nowMs), nodeBlock(cell)]
+      : openedBlocks(overview, view.opened, screen);
+  return [head, ...fitBlocks(blocks, left)].join("\n\n");
+}
+
+/** What is wrong, and what mends it. Of many commands, the first ones: below them has to be room for the rest. */
+function headText({ health, transactions }: Overview, { columns, linesMax, endpoint }: TopScreen): string {
+  const sentence = wrapLine(health.sentence, columns);
+  const advice = [
+    ...health.remedies.map(({ when, command, asksNode }) => {
+      return `  ${when}: ${asksNode ? withEndpoint(command, endpoint) : command}`;
+    }),
+    ...transactions.map(({ id }) => `Transaction ${id} does not end: ${withEndpoint("quipu transactions", endpoint)}`),
+  ].flatMap((line) => wrapLine(line, columns).split("\n"));
+  return [sentence, ...advice.slice(0, Math.ceil(linesMax / 2))].join("\n");
+}
+
+const textBlock = (text: string): Block => ({ rows: 1, otherLines: 1, text: () => text });
+
+function counterBlock(counters: CountersSection, { sort, chosen }: TopView): Block {
+  if (counters.scarce === null && sort === "left") return textBlock("the server is looking through its counters");
+  const all = counterRows(counters, sort);
+  if (all.length === 0) return textBlock("no counters to show");
+  const columns = [
+    { title: " " },
+    { title: "counter" },
+    { title: "value", align: "right" },
+    { title: "left", align: "right" },
+    { title: "changes", align: "right" },
+  ] as const;
+  const text = (count: number): string => {
+    // The chosen one is always among them.
+    const first = Math.max(0, Math.min(chosen, all.length - 1) - count + 1);
+    const rows = all.slice(first, first + count).map(({ key, value, left, changes }, index) => {
+      return [first + index === chosen ? ">" : "", key, countText(value), left, changes];
+    });
+    return formatTable(columns, rows);
+  };
+  return { rows: all.length, otherLines: headingLines, text };
+}
+
+function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>, screen: TopScreen): readonly Block[] {
+  const { amounts, nowMs } = screen;
+  if (amounts === undefined || amounts instanceof Error) {
+    return [textBlock(formatPairs([["counter", opened.key]])), textBlock(amounts?.message ?? "reading it …")];
+  }
+  const { counter, available, held, room, holds } = amounts;
+  const figures = [
+    ["counter", opened.key],
+    ["value", countText(counter.value)],
+    ["available", countText(available)],
+    ["held", countText(held)],
+    ...(room === null ? [] : [["room", countText(room)] as const]),
+  ] as const;
+  const its = overview.holds.oldest.filter((hold) => {
+    return hold.database === opened.database && hold.amounts.some(({ key }) => key === opened.key);
+  });
+  const block = { rows: 1, otherLines: figures.length, text: () => formatPairs(figures) };
+  return [block, holdBlock(its, holds, nowMs)];
+}
+
+/** `open`: how many there are. The reader may not see them all. */
+function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Block {
+  if (open === 0) return textBlock("nothing is held");
+  if (holds.length === 0) return textBlock(open === 1 ? "1 open hold" : `${formatCount(open)} open holds`);
+  const columns = [
+    { title: "hold" },
+    { title: "owner" },
+    { title: "held" },
+    { title: "age", align: "right" },
+    { title: "ends in", align: "right" },
+  ] as const;
+  const text = (count: number): string => {
+    const rows = holds
+      .slice(0, count)
+      .map(({ id, owner, amounts, openedAtMs, endsAtMs }) => [
+        id,
+        owner ?? "",
+        amounts.map(({ key, delta }) => `${key} ${delta}`).join(", "),
+        seconds(nowMs - openedAtMs),
+        seconds(endsAtMs - nowMs),
+      ]);
+    const more = open - rows.length;
+    return `${formatTable(columns, rows)}${more > 0 ? `\nand ${formatCount(more)} more` : ""}`;
+  };
+  return { rows: Math.min(holds.length, holdsShown), otherLines: headingLines + 1, text };
+}
+
+const seconds = (ms: number): string => `${formatCount(Math.max(0, Math.round(ms / 1_000)))} s`;
+
+/** Those with a problem first: there may be more than fit. */
+function nodeBlock({ nodes }: CellSection): Block {
+  const isWell = ({ isReachable, isReady }: CellSection["nodes"][number]): boolean => isReachable && isReady;
+  const all = nodes.toSorted((left, right) => Number(isWell(left)) - Number(isWell(right)));
+  const columns = [
+    { title: "node" },
+    { title: "state" },
+    { title: "commands/s", align: "right" },
+    { title: "behind", align: "right" },
+  ] as const;
+  const text = (count: number): string => {
+    const rows = all.slice(0, count).map((node) => {
+      const { name, isReachable, isReady, isLeader, standing, isDrained, commandsPerSecond, lag } = node;
+      const state = isReachable ? (isReady ? (isLeader ? "leader" : standing) : "not ready") : "not reachable";
+      const load = formatCount(Math.round(commandsPerSecond));
+      return [name, isDrained ? `${state}, drained` : state, load, lag === null ? "-" : formatCount(lag)];
+    });
+    return formatTable(columns, rows);
+  };
+  return { rows: all.length, otherLines: headingLines, text };
+}

@@ -1,0 +1,78 @@
+/** `quipu transactions`: those over several shards that are in progress, and how one is brought to its end by hand. */
+import { formatTable } from "@quipu/platform/terminal/table";
+import type { ListedTransaction } from "@quipu/shard";
+import { Command } from "commander";
+import { fetchTransactions, resolveTransaction } from "quipudb/api/endpoint";
+import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+
+interface CommonOptions {
+  readonly endpoint: string;
+  readonly output: OutputForm;
+}
+
+export function transactionsCommand(): Command {
+  const command = new Command("transactions")
+    .description("show the transactions over several shards that are in progress")
+    .addOption(endpointOption("HTTP address of any node"))
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+A transaction takes milliseconds. If the node that coordinates it fails, other nodes complete it: at most two seconds after its deadline,
+which is three seconds after its start. If a transaction stays longer, one of its shards has no majority: see quipu shards.
+
+Examples:
+  quipu transactions
+  quipu transactions resolve 1203-2-7-4711`,
+    )
+    .action(async ({ endpoint, output }: CommonOptions) => {
+      const document = await fetchTransactions(endpoint, process.env);
+      printResult(output, document, () => describe(document.transactions));
+    });
+  command.addCommand(
+    new Command("resolve")
+      .description("end a transaction now: complete it if it is committed, otherwise abort it")
+      .argument("<ID>", "id of the transaction, as quipu transactions shows it")
+      .action(async (id: string, _: unknown, self: Command) => {
+        const { endpoint, output } = self.optsWithGlobals<CommonOptions>();
+        const answer = await resolveTransaction(endpoint, id, process.env);
+        printResult(output, answer, () => answer.text);
+      }),
+  );
+  return command;
+}
+
+function describe(transactions: readonly ListedTransaction[]): string {
+  if (transactions.length === 0) return "no transaction is in progress";
+  return formatTable(
+    [
+      { title: "id" },
+      { title: "state" },
+      { title: "phases", align: "right" },
+      { title: "age", align: "right" },
+      { title: "deadline", align: "right" },
+      { title: "shards" },
+    ],
+    transactions.map(({ id, state, protocol, ageMs, remainingMs, participants }) => [
+      id,
+      state,
+      protocol === "two" ? "2" : "3",
+      seconds(ageMs),
+      remainingMs < 0 ? `${seconds(-remainingMs)} ago` : `in ${seconds(remainingMs)}`,
+      describeShards(participants),
+    ]),
+  );
+}
+
+/** Of a few each; of many the one that decides, and how many of the others are how far. */
+function describeShards(participants: ListedTransaction["participants"]): string {
+  const texts = participants.map(({ shard, isAnchor, state }) => `${shard}${isAnchor ? "*" : ""} ${state ?? "-"}`);
+  if (texts.length <= 4) return texts.join(", ");
+  const counts = new Map<string, number>();
+  for (const { state } of participants.slice(1)) counts.set(state ?? "-", (counts.get(state ?? "-") ?? 0) + 1);
+  return [texts[0], ...[...counts].map(([state, count]) => `${count} others ${state}`)].join(", ");
+}
+
+function seconds(ms: number): string {
+  return `${(ms / 1000).toFixed(1)} s`;
+}

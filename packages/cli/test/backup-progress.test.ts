@@ -1,0 +1,78 @@
+/** The commands for backups show how many percent are done: as a bar on a terminal, as lines in a log. */
+import path from "node:path";
+import { type BackupSource, ChunkBuilder, createBackup } from "@quipu/backup";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { add, chunksOf, printedBy, WrittenCell } from "@quipu/testkit/fixtures/written-cell";
+import { expect, test, vi } from "vitest";
+import { CreateProgress } from "../src/commands/backup-progress.ts";
+import { runVerify } from "../src/commands/run-backup.ts";
+import { runRestore } from "../src/commands/run-restore.ts";
+
+const root = temporaryDirectory();
+
+/** A clock by which each update is late enough to be shown. */
+function hastyClock(): () => number {
+  let nowMs = 0;
+  return () => (nowMs += 2_000);
+}
+
+const percentsIn = (text: string): readonly number[] => [...text.matchAll(/\((\d+)%\)/g)].map(([, n]) => Number(n));
+
+/** What a backup of two shards shows. Each has two chunks of five entries, and says that it has `entries`. */
+async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }): Promise<string> {
+  const builder = new ChunkBuilder();
+  for (let i = 0; i < 5; i++) builder.entry(Uint8Array.of(i), Uint8Array.of(i));
+  const chunk = builder.take();
+  const ranges = [0, 1].map((shard) => [shard, shard, shard] as const);
+  const source: BackupSource = {
+    cell: () => Promise.resolve({ cell: "7", map: { epoch: 1, ranges } }),
+    openState: () =>
+      Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, ...said, chunks: chunksOf(chunk, chunk) }),
+    readLog: () => chunksOf(),
+  };
+  let shown = "";
+  const progress = new CreateProgress({ output: { isTTY, write: (text) => (shown += text) }, nowMs: hastyClock() });
+  await createBackup(progress.counting(source), {
+    write: async (_, chunks) => {
+      for await (const each of chunks) expect(each).toBe(chunk);
+    },
+    finish: () => Promise.resolve(),
+  });
+  progress.finish();
+  return shown;
+}
+
+test("create shows a bar over all shards on a terminal, and plain lines without one", async () => {
+  const bar = await shownByCreate(true, { entries: 10 });
+  expect(percentsIn(bar)).toEqual([25, 50, 75, 99, 100]);
+  expect(bar).toMatch(/entries stored \[#{14}\.{14}\] 10 \(50%\)/);
+  expect(await shownByCreate(false, { entries: 10 })).toMatch(/^(entries stored: \d+ \(\d+%\), \d+\/s\n){4}$/);
+});
+
+test("create only counts if the nodes do not say how many entries they have", async () => {
+  expect(await shownByCreate(false, {})).toMatch(/^(entries stored: \d+, \d+\/s\n){4}$/);
+});
+
+test.each([
+  ["verify", (from: string) => runVerify(undefined, { from, output: "json" })],
+  ["restore", (from: string) => runRestore({ from, data: path.join(root, "data"), skip: 1, output: "json" })],
+])("%s counts the backup and the archive", async (name, run) => {
+  const from = path.join(root, name);
+  const cell = new WrittenCell(from);
+  cell.apply(0, add("visits", 1));
+  await cell.backUp();
+  for (const second of [1, 2, 3]) await cell.archive(second, add("visits", 1));
+  const clock = vi.spyOn(performance, "now").mockImplementation(hastyClock());
+  const written = vi.spyOn(process.stderr, "write").mockReturnValue(true);
+  try {
+    await printedBy(() => run(from));
+    const percents = percentsIn(written.mock.calls.join(""));
+    // One part and three pieces.
+    expect(new Set(percents).size).toBeGreaterThanOrEqual(4);
+    expect(percents).toEqual(percents.toSorted((left, right) => left - right));
+    expect(percents).toContain(99);
+  } finally {
+    clock.mockRestore();
+    written.mockRestore();
+  }
+});

@@ -1,0 +1,89 @@
+/** Backup over HTTP and restore, of a node in this process; what the commands add is in backup.deep.test.ts. */
+import path from "node:path";
+import { createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { connect } from "quipudb-client";
+import { BackupFiles } from "quipudb/backup/backup-files";
+import { DirectoryStore } from "quipudb/backup/directory-store";
+import { openPlace } from "quipudb/backup/place";
+import { RemoteSource } from "quipudb/backup/remote-source";
+import { holdDataDirectory, restoreBegun, restoreEnded } from "quipudb/data-directory/data-directory";
+import type { QuipuNode } from "quipudb/node/node";
+import { expect, test } from "vitest";
+import { parseMoment } from "../src/commands/moment.ts";
+
+const root = temporaryDirectory();
+const files = new BackupFiles({ blobs: new DirectoryStore(path.join(root, "backups")), key: undefined });
+
+async function restore(id: string, data: string): Promise<RestoreReport> {
+  const directory = await holdDataDirectory(data);
+  const { clock, openDisk } = nodePorts(() => undefined);
+  try {
+    restoreBegun(directory);
+    const disk = openDisk(directory.path);
+    const common = { disk, store: directory.store, clock, random: new CryptoRandom(), forgotten: [] };
+    const report = await restoreBackup({ backup: await files.open(id), ...common, skip: 500, shardCount: 3 });
+    restoreEnded(directory);
+    return report;
+  } finally {
+    await directory.release();
+  }
+}
+
+const url = ({ endpoints }: QuipuNode): string => `quipu://127.0.0.1:${endpoints.resp.port}`;
+
+test("a server goes on from a backup, with more shards; invoice numbers jump ahead", async () => {
+  const node = await openNodeIn(path.join(root, "first"));
+  const client = await connect(url(node));
+  for (let i = 0; i < 50; i++) await client.counter(`key ${i}`).set(BigInt(i));
+  await client.setRule("invoice:", { onlyUp: true });
+  await client.counter("invoice:2026").add(41n);
+  const writer = files.create("1.0.0", new Date());
+  const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
+  await createBackup(source, writer);
+  // The total of the progress bar: the keys, and what the session of the client has left.
+  const { entries, chunks } = await source.openState(0);
+  for await (const chunk of chunks) expect(chunk.length).toBeGreaterThan(0);
+  expect(entries).toBeGreaterThanOrEqual(51);
+  await client.close();
+  await node.close();
+
+  const data = path.join(root, "second");
+  const report = await restore(writer.id, data);
+  expect(report).toMatchObject({ shards: 3, keys: 51, skipped: [{ from: "41", to: "541" }] });
+  const restored = await openNodeIn(data);
+  const other = await connect(url(restored));
+  for (let i = 0; i < 50; i++) expect(await other.counter(`key ${i}`).get()).toBe(BigInt(i));
+  expect(await other.counter("invoice:2026").add(1n)).toBe(542n);
+  await other.close();
+  await restored.close();
+});
+
+test("no server starts on a directory whose restore was interrupted", async () => {
+  const data = path.join(root, "interrupted");
+  const directory = await holdDataDirectory(data);
+  restoreBegun(directory);
+  await directory.release();
+  await expect(openNodeIn(data)).rejects.toThrow("quipu restore was interrupted");
+});
+
+test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken for a directory", async (place) => {
+  await expect(openPlace(place)).rejects.toThrow("s3://BUCKET/PREFIX");
+});
+
+test("a moment whose form leaves room for a guess is refused, and a day alone begins at local midnight", () => {
+  for (const text of ["01.12.2026 18:00", "12/01/2026", "18", "backup 1", "2026-12-24 25:00"]) {
+    expect(parseMoment(text), text).toBeNaN();
+  }
+  expect(parseMoment("2026-12-24")).toBe(new Date(2026, 11, 24).getTime());
+  expect(parseMoment("2026-12-24 18:00")).toBe(new Date(2026, 11, 24, 18).getTime());
+  expect(parseMoment("2026-12-24 18:00:01.500+01:00")).toBe(Date.UTC(2026, 11, 24, 17, 0, 1, 500));
+});
+
+test("a day that its month does not have is no moment", () => {
+  expect(parseMoment("2026-02-29 10:00")).toBeNaN();
+  expect(parseMoment("2028-02-29T10:00:00Z")).toBe(Date.UTC(2028, 1, 29, 10));
+});

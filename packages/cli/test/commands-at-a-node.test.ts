@@ -1,0 +1,56 @@
+/** Commands of `quipu` in this process, at a node in this process. */
+import path from "node:path";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
+import { QuipuError } from "@quipu/core";
+import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { printedBy } from "@quipu/testkit/fixtures/written-cell";
+import { ServerArchive } from "quipudb/node/archive-logs";
+import type { QuipuNode } from "quipudb/node/node";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { exportCommand } from "../src/commands/export.ts";
+import { statusCommand } from "../src/commands/status.ts";
+
+const root = temporaryDirectory();
+let node: QuipuNode;
+let endpoint: readonly string[] = [];
+
+beforeAll(async () => {
+  node = await openNodeIn(path.join(root, "data"), {
+    archive: { place: path.join(root, "place"), keyFile: undefined },
+  });
+  endpoint = ["--endpoint", `http://127.0.0.1:${node.endpoints.http.port}`];
+});
+afterAll(() => node.close());
+afterEach(() => void vi.restoreAllMocks());
+
+test("a failed export leaves the file as it was, and a complete one replaces it", async () => {
+  const directory = path.join(root, "exports");
+  mkdirSync(directory);
+  const file = path.join(directory, "counters.csv");
+  writeFileSync(file, "yesterday");
+  vi.spyOn(process.stderr, "write").mockReturnValue(true);
+  const run = (): Promise<unknown> => exportCommand().parseAsync([file, ...endpoint], { from: "user" });
+  const lost = new QuipuError("CONNECTION_LOST", "the server is gone");
+  // The first line of the file is written by then.
+  vi.spyOn(QuipuReader.prototype, "pages").mockImplementationOnce(() => {
+    throw lost;
+  });
+  await expect(run()).rejects.toBe(lost);
+  expect(readFileSync(file, "utf8")).toBe("yesterday");
+  expect(readdirSync(directory)).toEqual(["counters.csv"]);
+  await run();
+  expect(readFileSync(file, "utf8")).toMatch(/^key,/);
+  expect(readdirSync(directory)).toEqual(["counters.csv"]);
+});
+
+test("status names a lag of the archive of more than a minute", async () => {
+  const archive = vi.spyOn(ServerArchive.prototype, "status", "get");
+  const restorable = { restorableUntilMs: 0, lastBackupMs: 0, readAgoMs: 0, problem: null };
+  const printed = (): Promise<string> => printedBy(() => statusCommand().parseAsync(endpoint, { from: "user" }));
+  archive.mockReturnValue({ ...restorable, lagMs: 60_000 });
+  expect(await printed()).toMatch(/^The server is healthy/);
+  archive.mockReturnValue({ ...restorable, lagMs: 61_000 });
+  await expect(printed()).rejects.toThrow("needs attention. The archive is 61 s behind");
+});

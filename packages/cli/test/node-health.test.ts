@@ -1,0 +1,346 @@
+/** What `quipu status`, `/readyz` and `/metrics` report about a cell that lost nodes: a sentence, a code, an exit code. */
+import type { Replica } from "@quipu/shard";
+import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { Metrics } from "quipudb/metrics/metrics";
+import { healthOf } from "quipudb/status/node-health";
+import type { CellNodeStatus, CellShardStatus, CellStatus, NodeStatus, ShardStatus } from "quipudb/status/node-status";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { runCommandLine } from "../src/command-line.ts";
+
+const address = { host: "127.0.0.1", port: 1 };
+
+function node(name: string, change: Partial<CellNodeStatus> = {}): CellNodeStatus {
+  return {
+    name,
+    node: Number(name.slice(1)),
+    member: Number(name.slice(1)),
+    address: "127.0.0.1:7381",
+    standing: "voter",
+    isLeader: name === "n1",
+    isReachable: true,
+    through: null,
+    isReady: true,
+    phase: "serving",
+    version: "1.2.3",
+    appliedPosition: "5",
+    lag: 0,
+    roundTripMs: null,
+    resp: address,
+    http: address,
+    problem: null,
+    ...change,
+  };
+}
+
+function shard(number: number, change: Partial<CellShardStatus> = {}): CellShardStatus {
+  const followers = [{ name: "n2", lag: 3 }];
+  const rest = {
+    slots: [],
+    leader: "n1",
+    term: 1,
+    replicas: [],
+    commandsPerSecond: 0,
+    divergences: 0,
+    disputed: false,
+    move: null,
+    split: null,
+  };
+  return { shard: number, ...rest, followers, ...change };
+}
+
+const away = { isReachable: false, isReady: false } as const;
+
+function cellOf(nodes: readonly CellNodeStatus[], shards: readonly CellShardStatus[] = [shard(0)]): CellStatus {
+  return {
+    id: "1",
+    name: "n1",
+    waitingFor: null,
+    role: "leader",
+    term: 1,
+    leader: "n1",
+    committedPosition: "5",
+    featureLevel: 1,
+    comparedPosition: "5",
+    divergences: 0,
+    nodes,
+    shards,
+    planning: { isPaused: false, remarks: [], draining: [], machines: [], autoscale: null },
+  };
+}
+
+function statusOf(change: Partial<NodeStatus>): NodeStatus {
+  return {
+    version: "1.2.3",
+    node: 1,
+    incarnation: 1,
+    uptimeSeconds: 1,
+    ready: true,
+    overloaded: false,
+    endpoints: { resp: address, http: address, cluster: address },
+    engine: "raft",
+    chain: [],
+    shards: [],
+    cell: null,
+    limits: {},
+    ...change,
+  };
+}
+
+const notReady = { isReady: false, phase: "fetching" } as const;
+
+/** A cell with one log, which was on these engines. */
+function growing(engines: readonly string[], cell: CellStatus): NodeStatus {
+  const chain = engines.map((engine, place) => ({ engine, base: String(1 + place * 10), end: null }));
+  return statusOf({ cell, engine: engines.at(-1) ?? "", chain, shards: [{ chain } as unknown as ShardStatus] });
+}
+
+const lost = statusOf({ ready: false, cell: cellOf([node("n1"), node("n2", away), node("n3", away)]) });
+
+test.each<[string, NodeStatus, boolean, RegExp]>([
+  ["a single server", statusOf({ engine: "local" }), true, /^The server is healthy/],
+  ["all nodes", statusOf({ cell: cellOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
+  [
+    "the second node only follows",
+    statusOf({ cell: cellOf([node("n1"), node("n2", { standing: "learner" })]) }),
+    true,
+    /all 2 nodes are ready\. One copy votes, and n2 follows; add a third node to survive a failure\.$/,
+  ],
+  [
+    "a third node has come, but the second one is drained",
+    statusOf({
+      cell: {
+        ...cellOf([node("n1"), node("n2", { standing: "learner" }), node("n3", { standing: "learner" })]),
+        planning: { isPaused: false, remarks: [], draining: ["n2"], machines: [], autoscale: null },
+      },
+    }),
+    true,
+    /But only n1 votes, .* quipu cell drain n2 --cancel\.$/,
+  ],
+  [
+    "two nodes are left of three",
+    statusOf({ cell: cellOf([node("n1"), node("n2")]) }),
+    true,
+    /Both copies vote, so the cell needs both; add a third node to survive a failure\.$/,
+  ],
+  [
+    "one of three nodes is unreachable",
+    statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3")]) }),
+    true,
+    /accepts changes, but n2 is not reachable\. If one more node fails, the cell cannot accept changes\.$/,
+  ],
+  [
+    "one of five nodes is unreachable",
+    statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3"), node("n4"), node("n5")]) }),
+    true,
+    /n2 is not reachable\.$/,
+  ],
+  [
+    "two nodes cannot reach each other directly",
+    statusOf({ cell: cellOf([node("n1"), node("n2", { through: "n3" }), node("n3")]) }),
+    true,
+    /accepts changes, but n1 reaches n2 only through n3\. Repair the network/,
+  ],
+  [
+    "two of three nodes are unreachable",
+    lost,
+    false,
+    /n1 reaches 1 of 3 voters, but needs 2\. Start n2, n3, or repair/,
+  ],
+  [
+    "this node was taken out of the cell, so that no other one talks to it",
+    { ...lost, cell: { ...(lost.cell as CellStatus), removal: "n1 was taken out of the cell" } },
+    false,
+    /^This server serves no clients: n1 was taken out of the cell\. Stop it; to let it join again, start it with an empty/,
+  ],
+  [
+    "two of three nodes are unreachable, before this node stops serving",
+    { ...lost, ready: true },
+    false,
+    /but needs 2/,
+  ],
+  [
+    "a shard without a leader",
+    statusOf({ cell: cellOf([node("n1")], [shard(0), shard(1, { leader: null })]) }),
+    false,
+    /shard 1 has no leader/,
+  ],
+  [
+    "a single server grows: the log is still on its disk",
+    growing(["local"], cellOf([node("n1"), node("n2", notReady), node("n3", away)])),
+    true,
+    /until n2, n3 are ready, only n1 has all data on disk\. Start n3, or repair the network\.$/,
+  ],
+  [
+    "the log has moved, but the other nodes still copy the state",
+    growing(["local", "raft"], cellOf([node("n1"), node("n2", notReady), node("n3", notReady)])),
+    true,
+    /until n2, n3 are ready, only n1 has all data on disk\.$/,
+  ],
+  [
+    "one of the other nodes has copied the state",
+    growing(["local", "raft"], cellOf([node("n1"), node("n2"), node("n3", notReady)])),
+    true,
+    /but n3 is not ready/,
+  ],
+  [
+    "all nodes have copied the state",
+    growing(["local", "raft"], cellOf([node("n1"), node("n2"), node("n3")])),
+    true,
+    /^The cell is healthy: all 3 nodes are ready/,
+  ],
+  ["a cell of one node", growing(["local"], cellOf([node("n1")])), true, /^The server is healthy/],
+  ["a full disk", statusOf({ overloaded: true }), false, /rejects changes/],
+])("%s", (_, status, acceptsChanges, sentence) => {
+  expect(healthOf(status)).toMatchObject({ acceptsChanges, sentence: expect.stringMatching(sentence) });
+});
+
+let replica: Replica;
+let http: TestApplication;
+let status: NodeStatus = lost;
+
+beforeAll(async () => {
+  replica = await memoryReplica();
+  http = await testApplication(replica, () => status);
+  await http.application.listen({ host: "127.0.0.1", port: 0 });
+});
+
+afterAll(async () => {
+  await http.application.close();
+  replica.close();
+});
+
+test.each<[NodeStatus, string, RegExp]>([
+  [lost, "NOQUORUM", /1 of 3 voters/],
+  [statusOf({ ready: false, stopping: true }), "SHUTTING_DOWN", /is stopping/],
+  [statusOf({ ready: false }), "NOT_READY", /is starting/],
+  [statusOf({ ready: false, waitingFor: "etcd" }), "NOT_READY", /is waiting for etcd/],
+])("/readyz tells why no requests are taken: %#", async (now, code, detail) => {
+  status = now;
+  const reply = await http.send("GET", "/readyz");
+  expect(reply).toMatchObject({ status: 503, body: { code, detail: expect.stringMatching(detail) } });
+});
+
+test.each<[NodeStatus, number]>([
+  [lost, 1],
+  [statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3")]) }), 0],
+])("quipu status begins with the sentence and ends with %#", async (now, code) => {
+  status = now;
+  const [printed, complained]: string[][] = [[], []];
+  const { write } = process.stdout;
+  process.stdout.write = (text) => (printed?.push(String(text)) ?? 0) > 0;
+  const { port } = http.application.server.address() as { readonly port: number };
+  try {
+    const terminal = { stdout: () => undefined, stderr: (text: string): void => void complained?.push(text) };
+    expect(await runCommandLine(["status", "--endpoint", `http://127.0.0.1:${port}`], terminal)).toBe(code);
+  } finally {
+    process.stdout.write = write;
+  }
+  expect(printed?.join("").split("\n")[0]).toBe(healthOf(now).sentence);
+  expect(complained).toEqual([]);
+});
+
+const archived = {
+  lagMs: 7_000,
+  restorableUntilMs: 1e12,
+  lastBackupMs: 1e12 - 60_000,
+  readAgoMs: 2_000,
+  problem: null,
+};
+const withArchive = { values: { archive: "/backups" }, warnings: [] };
+
+test.each<[string, Partial<NodeStatus>, number, RegExp]>([
+  [
+    "an archive that goes on",
+    { settings: withArchive, archive: archived },
+    0,
+    /^The server is healthy.*restorable +until 2001-09-09T01:46:40.000Z, as read .* 2 s ago\nlast backup +2001-09-09T01:45:40.000Z\nsettings +archive \/backups/s,
+  ],
+  [
+    "an archive that stands still",
+    { settings: withArchive, archive: { ...archived, lagMs: 61_000, problem: "the store is away" } },
+    1,
+    /^The server accepts changes, but needs attention\. The archive is 61 s behind, .* 2001-09-09T01:46:40.000Z: the store is away/,
+  ],
+  [
+    "an archive that has just got a problem",
+    { settings: withArchive, archive: { ...archived, problem: "the cell was set back" } },
+    0,
+    /^The server accepts changes, but needs attention\. The archive is 7 s behind, .*: the cell was set back/,
+  ],
+  [
+    "a first backup in progress",
+    { settings: withArchive, archive: { ...archived, restorableUntilMs: null, problem: "no backup" } },
+    0,
+    /^The server is healthy/,
+  ],
+  [
+    "an archive that was never reached",
+    {
+      settings: withArchive,
+      archive: { lagMs: 61_000, restorableUntilMs: null, lastBackupMs: null, readAgoMs: null, problem: "no bucket" },
+    },
+    1,
+    /This node cannot read the archive: no bucket.*restorable +not known: no bucket/s,
+  ],
+  ["a node that lacks the key of the archive", { settings: withArchive }, 1, /attention\. This node archives nothing/],
+  ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*there is no --archive/s],
+  [
+    "another node with other settings",
+    { cell: cellOf([node("n1"), node("n2", { differingSettings: ["login"] }), node("n3")]) },
+    0,
+    /^The cell accepts changes, but needs attention\. The setting login of the cell does not fit n2/,
+  ],
+])("quipu status with %s", async (_, change, code, text) => {
+  status = statusOf(change);
+  const endpoint = http.application.listeningOrigin;
+  const written = vi.spyOn(process.stdout, "write").mockImplementation(() => true);
+  try {
+    const terminal = { stdout: () => undefined, stderr: () => undefined };
+    expect(await runCommandLine(["status", "--endpoint", endpoint], terminal)).toBe(code);
+    expect(written.mock.calls.join("")).toMatch(text);
+  } finally {
+    written.mockRestore();
+  }
+});
+
+test("/metrics shows leaders, unreachable nodes, lag and differing states, and drops nodes that left", async () => {
+  const metrics = new Metrics();
+  const shards = [shard(0, { divergences: 2 }), shard(1, { leader: null, followers: [], disputed: true })];
+  let now = statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3")], shards) });
+  metrics.watch(() => now);
+  const text = await metrics.text();
+  for (const line of [
+    'quipu_shard_has_leader{shard="0"} 1',
+    'quipu_shard_has_leader{shard="1"} 0',
+    'quipu_shard_is_leader{shard="0"} 1',
+    'quipu_follower_lag_records{shard="0",node="n2"} 3',
+    'quipu_peer_reachable{node="n2"} 0',
+    'quipu_peer_reachable{node="n3"} 1',
+    'quipu_state_divergences_total{shard="0"} 2',
+    'quipu_state_disputed{shard="1"} 1',
+  ]) {
+    expect(text.split("\n")).toContain(line);
+  }
+  now = statusOf({ cell: cellOf([node("n1"), node("n3")], [shard(0, { followers: [] })]) });
+  expect(await metrics.text()).not.toMatch(/n2|shard="1"/);
+});
+
+test("quipu status and quipu shards name drained nodes, with a command that works as it is printed", async () => {
+  const cell = cellOf([node("n1"), node("n2"), node("n3")]);
+  status = statusOf({ cell: { ...cell, planning: { ...cell.planning, draining: ["n2"] } } });
+  const { port } = http.application.server.address() as { readonly port: number };
+  const endpoint = `http://127.0.0.1:${port}`;
+  const written = vi.spyOn(process.stdout, "write").mockReturnValue(true);
+  try {
+    const terminal = { stdout: () => undefined, stderr: () => undefined };
+    for (const command of ["status", "shards"]) {
+      written.mockClear();
+      expect(await runCommandLine([command, "--endpoint", endpoint], terminal)).toBe(0);
+      const line = `n2 is drained; to undo it: quipu cell drain n2 --cancel --endpoint ${endpoint}`;
+      expect(written.mock.calls.join("").split("\n")).toContain(line);
+    }
+  } finally {
+    written.mockRestore();
+  }
+});

@@ -1,0 +1,214 @@
+/**
+ * The nodes behind a gateway. The gateway finds them through the cell's status, asks each whether it is ready, and chooses
+ * one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is ready.
+ */
+import { type Clock, QuipuError, type Random } from "@quipu/core";
+import type { Log } from "@quipu/platform/process/log";
+import { type Balancer, createBalancer, type PolicyName } from "@quipu/routing";
+import { Recurring } from "@quipu/shard";
+import { fetchStatus } from "quipudb/api/endpoint";
+import { type NodeAddresses, nodesIn, urlOf } from "./discovery.ts";
+import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
+
+export interface GatewayNodesOptions {
+  /** HTTP addresses of some nodes; the gateway finds the others. */
+  readonly endpoints: readonly string[];
+  readonly policy: PolicyName;
+  /** For `weighted` and `locality`, by node name. */
+  readonly weights: ReadonlyMap<string, number>;
+  readonly zones: ReadonlyMap<string, string>;
+  /** Zone of the gateway itself. */
+  readonly zone: string | undefined;
+  /** The token with which the gateway reads the cell's status. Clients send their own tokens. */
+  readonly token: string | undefined;
+  /** Use only nodes that require a token, because the gateway accepts connections from other machines. */
+  readonly mustRequireToken: boolean;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Log;
+}
+
+export interface GatewayNode {
+  readonly name: string;
+  /** Index in the balancer. */
+  readonly index: number;
+  addresses: NodeAddresses;
+  isReady: boolean;
+  /** When it was last found not ready, in monotonic ms. */
+  unreadySinceMs: number;
+}
+
+export class GatewayNodes {
+  /** Called after each check of all nodes. */
+  onLook: () => void = () => undefined;
+  readonly #options: GatewayNodesOptions;
+  readonly #balancer: Balancer;
+  readonly #nodes = new Map<string, GatewayNode>();
+  readonly #refused = new Set<string>();
+  #looks: readonly Recurring[] = [];
+
+  constructor(options: GatewayNodesOptions) {
+    this.#options = options;
+    const { policy, random, zone } = options;
+    this.#balancer = createBalancer({ policy, random, zone });
+  }
+
+  get all(): readonly GatewayNode[] {
+    return [...this.#nodes.values()];
+  }
+
+  /**
+   * Checks the nodes once, and then periodically. Resolves even if no node answers yet. Rejects if waiting cannot help: a
+   * node refuses the token, or does not require one although the gateway accepts other machines.
+   */
+  async start(): Promise<void> {
+    await this.#discover(true);
+    await this.#probeAll();
+    const { clock, random } = this.#options;
+    this.#looks = [
+      new Recurring({ clock, random, everyMs: discoveryMs, run: () => this.#discover(false) }),
+      new Recurring({ clock, random, everyMs: probeMs, run: () => this.#probeAll() }),
+    ];
+  }
+
+  /** Does not wait for a check in progress, which may be waiting for a dead node. */
+  close(): void {
+    for (const look of this.#looks) void look.close();
+  }
+
+  /**
+   * Chooses a node for a new connection or request, but none of `tried`. The caller reports the result with {@link finished}.
+   */
+  take(tried: ReadonlySet<GatewayNode>): GatewayNode | undefined {
+    const nodes = this.all;
+    const triedIndexes = new Set([...tried].map(({ index }) => index));
+    const index = this.#balancer.pick(this.#options.clock.monotonicMs(), (each) => !triedIndexes.has(each));
+    const node = nodes.find((each) => each.index === index);
+    if (node !== undefined) this.#balancer.started(node.index);
+    return node;
+  }
+
+  /** As {@link take}, but the same one each time, as long as it is ready. */
+  takeSame(tried: ReadonlySet<GatewayNode>): GatewayNode | undefined {
+    const ready = this.all.filter((node) => node.isReady && !tried.has(node));
+    const [node] = ready.toSorted((left, right) => (left.name < right.name ? -1 : 1));
+    if (node === undefined) return this.take(tried);
+    this.#balancer.started(node.index);
+    return node;
+  }
+
+  /** Reports that the node has accepted a connection. The connection counts as load until {@link finished}. */
+  joined(node: GatewayNode, connectMs: number): void {
+    this.finished(node, "succeeded", connectMs);
+    this.#balancer.started(node.index);
+  }
+
+  finished(node: GatewayNode, result: "succeeded" | "failed", latencyMs?: number): void {
+    this.#balancer.finished(node.index, result, latencyMs, this.#options.clock.monotonicMs());
+  }
+
+  /** Reports that the node accepts no connections, so that the next clients do not try it. */
+  unreachable(node: GatewayNode): void {
+    this.#setReady(node, false, "it accepts no connections");
+  }
+
+  // Discovery
+
+  async #discover(isFirst: boolean): Promise<void> {
+    const ready = this.all.filter(({ isReady }) => isReady).map(({ addresses }) => urlOf(addresses));
+    for (const endpoint of [...ready, ...this.#options.endpoints]) {
+      try {
+        const { token } = this.#options;
+        const status = await fetchStatus(endpoint, token === undefined ? {} : { QUIPU_TOKEN: token });
+        for (const addresses of nodesIn(status, endpoint)) await this.#add(addresses, isFirst);
+        // The first time, ask all configured endpoints: each node knows best under which address this process reaches it.
+        if (!isFirst) return;
+      } catch (error) {
+        if (isFirst && error instanceof QuipuError && error.code !== "CONNECTION_LOST") throw error;
+        const fields = { endpoint, error: error instanceof Error ? error.message : String(error) };
+        const text = "could not read the cell's status from a node; the gateway tries again";
+        if (isFirst) this.#options.log.warn(fields, text);
+        else this.#options.log.debug(fields, text);
+      }
+    }
+  }
+
+  async #add(addresses: NodeAddresses, isFirst: boolean): Promise<void> {
+    const { name } = addresses;
+    const known = this.#nodes.get(name);
+    if (known !== undefined) {
+      // It may have moved to another port or machine.
+      if (!known.isReady) known.addresses = addresses;
+      return;
+    }
+    const { mustRequireToken, weights, zones, clock, log } = this.#options;
+    const guard = mustRequireToken ? await requiredBy(addresses) : "a token";
+    if (guard === "unknown") return;
+    if (guard === "none") {
+      const text = `${name} at ${urlOf(addresses)} requires no token, but this gateway accepts connections from other machines`;
+      if (isFirst)
+        throw new QuipuError(
+          "PUBLIC_BIND_REFUSED",
+          `${text}: start the nodes with --admin-secret-file, or --bind 127.0.0.1`,
+        );
+      if (!this.#refused.has(name)) log.error({ node: name }, `${text}; the gateway does not use this node`);
+      this.#refused.add(name);
+      return;
+    }
+    const index = this.#balancer.add({ weight: weights.get(name) ?? 1, zone: zones.get(name) });
+    const nowMs = clock.monotonicMs();
+    // Nodes found at the gateway's start are probably warm. Later ones get their load gradually, once they are ready.
+    if (!isFirst) this.#balancer.setUp(index, false, nowMs);
+    this.#nodes.set(name, { name, index, addresses, isReady: isFirst, unreadySinceMs: nowMs });
+    log.info({ node: name, resp: addresses.resp, http: addresses.http }, "found a node");
+  }
+
+  // Health checks
+
+  async #probeAll(): Promise<void> {
+    await Promise.all(this.all.map((node) => this.#probe(node)));
+    this.onLook();
+  }
+
+  async #probe(node: GatewayNode): Promise<void> {
+    const { clock } = this.#options;
+    const startedMs = clock.monotonicMs();
+    this.#balancer.started(node.index);
+    const problem = await readiness(node.addresses);
+    const isReady = problem === undefined;
+    // Probes also update the latency statistics, even of nodes that get no requests.
+    this.finished(node, isReady ? "succeeded" : "failed", clock.monotonicMs() - startedMs);
+    this.#setReady(node, isReady, problem ?? "");
+  }
+
+  #setReady(node: GatewayNode, isReady: boolean, why: string): void {
+    if (node.isReady === isReady) return;
+    const nowMs = this.#options.clock.monotonicMs();
+    node.isReady = isReady;
+    if (!isReady) node.unreadySinceMs = nowMs;
+    this.#balancer.setUp(node.index, isReady, nowMs);
+    if (isReady) this.#options.log.info({ node: node.name }, "a node is ready");
+    else this.#options.log.warn({ node: node.name, why }, "a node is not ready and gets no requests");
+  }
+}
+
+/** Returns undefined if the node is ready, otherwise the reason. */
+async function readiness(addresses: NodeAddresses): Promise<string | undefined> {
+  try {
+    const response = await fetch(`${urlOf(addresses)}/readyz`, { signal: AbortSignal.timeout(probeTimeoutMs) });
+    await response.arrayBuffer();
+    return response.ok ? undefined : `it answers ${response.status}`;
+  } catch {
+    return "it does not answer";
+  }
+}
+
+/** Returns whether the node answers requests without a token. */
+async function requiredBy(addresses: NodeAddresses): Promise<"a token" | "none" | "unknown"> {
+  try {
+    await fetchStatus(urlOf(addresses), {});
+    return "none";
+  } catch (error) {
+    return error instanceof QuipuError && error.code === "UNAUTHENTICATED" ? "a token" : "unknown";
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * `quipu gateway`: one address for a whole cell, for clients that support only one. It stores nothing, so you can run
+ * several.
+ */
+import type { Server } from "node:net";
+import type { Clock, Random } from "@quipu/core";
+import { descriptorLimit } from "@quipu/platform/connections/client-slots";
+import { Closers } from "@quipu/platform/process/closers";
+import { listenFailure } from "@quipu/platform/process/listen-failure";
+import type { Log } from "@quipu/platform/process/log";
+import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-listener";
+import type { PolicyName } from "@quipu/routing";
+import { isLoopback } from "quipudb/config/loopback";
+import { GatewayNodes } from "./gateway-nodes.ts";
+import { HttpFront } from "./http-front.ts";
+import { connectionsMaxWithin } from "./limits.ts";
+import { RespFront } from "./resp-front.ts";
+
+export interface GatewayOptions {
+  /** HTTP addresses of some nodes. */
+  readonly endpoints: readonly string[];
+  readonly bind: string;
+  /** 0 chooses a free port. */
+  readonly respPort: number;
+  readonly httpPort: number;
+  readonly policy: PolicyName;
+  readonly weights?: ReadonlyMap<string, number>;
+  readonly zones?: ReadonlyMap<string, string>;
+  readonly zone?: string;
+  readonly token?: string | undefined;
+  /** Clients have to use TLS. */
+  readonly tls?: ClientTls | undefined;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Log;
+}
+
+export interface Gateway {
+  readonly respPort: number;
+  readonly httpPort: number;
+  /** Names of the nodes that currently get requests. */
+  readonly readyNodes: readonly string[];
+  /** Accepts nothing new, waits for replies in progress, then resolves. */
+  close(): Promise<void>;
+}
+
+/** Resolves when the gateway listens, even if no node is ready. Until one is, clients get an error. */
+export async function startGateway(options: GatewayOptions): Promise<Gateway> {
+  const { bind, clock, log, tls } = options;
+  const closers = new Closers();
+  const nodes = new GatewayNodes({
+    ...options,
+    weights: options.weights ?? new Map(),
+    zones: options.zones ?? new Map(),
+    zone: options.zone,
+    token: options.token,
+    mustRequireToken: !isLoopback(bind),
+  });
+  const connectionsMax = connectionsMaxWithin(descriptorLimit());
+  const resp = new RespFront({ nodes, clock, log, connectionsMax, tls });
+  const http = new HttpFront({ nodes, clock, log, connectionsMax, tls });
+  nodes.onLook = () => {
+    resp.leaveUnready();
+    http.leaveUnready();
+  };
+  if (tls !== undefined) closers.add("the watch over certificates", tls.files.watch(clock, log));
+  else if (!isLoopback(bind)) log.warn({ bind }, clientsWithoutTls);
+  try {
+    await nodes.start();
+    closers.add("the health checks", () => nodes.close());
+    const respPort = await listen(resp.server, "--resp-port", bind, options.respPort);
+    closers.add("RESP", () => resp.close());
+    const httpPort = await listen(http.server, "--http-port", bind, options.httpPort);
+    closers.add("HTTP", () => http.close());
+    return {
+      respPort,
+      httpPort,
+      get readyNodes() {
+        return nodes.all.filter(({ isReady }) => isReady).map(({ name }) => name);
+      },
+      close: () => closers.closeAll(),
+    };
+  } catch (error) {
+    await closers.closeAll();
+    throw error;
+  }
+}
+
+async function listen(server: Server, setting: string, bind: string, port: number): Promise<number> {
+  await new Promise<void>((resolve, reject) => {
+    const fail = (error: Error): void => reject(listenFailure(error, setting, bind, port));
+    server.once("error", fail);
+    server.listen({ host: bind, port }, () => {
+      server.off("error", fail);
+      resolve();
+    });
+  });
+  const address = server.address();
+  return typeof address === "object" && address !== null ? address.port : port;
+}

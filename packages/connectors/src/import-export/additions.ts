@@ -1,0 +1,187 @@
+/**
+ * Adds to counters, each time exactly once, also if this process dies in between and another one continues.
+ *
+ * Additions are numbered batches of a session (`Q.BATCH`), and are on disk before they are sent. After a crash, the same batches are sent
+ * again under the same numbers, and Quipu returns its first replies. It remembers these only until the import has stored the result.
+ * Idempotency keys would stay for a day, and frequent imports would fill the server with them.
+ */
+import { appendCommand, ReplyError, type ReplyValue, type RespWriter } from "@quipu/protocol";
+import { type SessionLink, sessionMs } from "../links/session-link.ts";
+import { nameFrom } from "./entry.ts";
+import type { Addition, AdditionJob, ImportDirectory } from "./import-directory.ts";
+
+/** Reply to one addition. Undefined: it was made. */
+export interface AdditionProblem {
+  readonly why: string;
+  /** False: nothing was added. */
+  readonly isMade: boolean;
+}
+
+/** A server keeps the replies to 1,024 open batches: enough for four jobs. */
+const batchesPerJob = 200;
+/** With the expiry these are up to three operations each; a batch has at most 1,024. */
+const additionsPerBatch = 340;
+/** Far below what one record of a log holds. */
+const batchBytesMax: number = 256 * 1024;
+const batchesInFlight = 8;
+
+/** More than any run needs. Each run begins with new numbers, so that none is used twice. */
+const numbersPerRun = 10_000_000;
+export class Additions {
+  readonly #directory: ImportDirectory;
+  readonly #server: SessionLink;
+  /** By part: on disk, and not yet finished. */
+  readonly #jobs: Map<number, AdditionJob>;
+  /** Those that an earlier run has begun. */
+  readonly #interrupted: ReadonlySet<AdditionJob>;
+  #session: Promise<string> | undefined;
+  #nextNumber = 0;
+
+  private constructor(directory: ImportDirectory, server: SessionLink, jobs: Map<number, AdditionJob>) {
+    this.#directory = directory;
+    this.#server = server;
+    this.#jobs = jobs;
+    this.#interrupted = new Set(jobs.values());
+  }
+
+  static async open(directory: ImportDirectory, server: SessionLink): Promise<Additions> {
+    return new Additions(directory, server, await directory.additionJobs());
+  }
+
+  /** What an interrupted run has begun to add. It must be made again before anything else of this part. */
+  unfinished(part: number): AdditionJob | undefined {
+    return this.#jobs.get(part);
+  }
+
+  /** Takes as many of the additions as fit into one job. */
+  async begin(part: number, additions: readonly Addition[]): Promise<AdditionJob> {
+    const session = await (this.#session ??= this.#openSession());
+    const taken: Addition[] = [];
+    let batches = 0;
+    for (const batch of batchesOf(additions)) {
+      if (batches === batchesPerJob) break;
+      taken.push(...batch);
+      batches += 1;
+    }
+    const job: AdditionJob = { session, firstNumber: this.#nextNumber, additions: taken };
+    this.#nextNumber += batches;
+    this.#jobs.set(part, job);
+    await this.#directory.saveAdditions(part, job);
+    return job;
+  }
+
+  /** The results, in the order of the additions. */
+  async make(job: AdditionJob): Promise<readonly (AdditionProblem | undefined)[]> {
+    const { session, firstNumber, additions } = job;
+    const batches = [...batchesOf(additions)];
+    const results: (readonly (AdditionProblem | undefined)[])[] = [];
+    let next = 0;
+    const worker = async (): Promise<void> => {
+      for (let index = next++; index < batches.length; index = next++) {
+        const batch = batches[index] as readonly Addition[];
+        results[index] = await this.#send(session, firstNumber + index, batch, this.#interrupted.has(job));
+      }
+    };
+    await Promise.all(Array.from({ length: Math.min(batchesInFlight, batches.length) }, worker));
+    return results.flat();
+  }
+
+  /** The result is stored. The server may forget the replies. */
+  async finish(part: number): Promise<void> {
+    await this.#directory.removeAdditions(part);
+    this.#jobs.delete(part);
+  }
+
+  /** One session serves many runs. */
+  async #openSession(): Promise<string> {
+    const { session, nextNumber } = this.#directory.progress;
+    const nowMs = Date.now();
+    if (session !== undefined && session.expiresAtMs - nowMs > sessionMs / 2) {
+      this.#nextNumber = nextNumber;
+      await this.#directory.save({ nextNumber: nextNumber + numbersPerRun });
+      return session.id;
+    }
+    const opened = await this.#server.openSession();
+    this.#nextNumber = 1;
+    await this.#directory.save({ session: opened, nextNumber: 1 + numbersPerRun });
+    return opened.id;
+  }
+
+  async #send(
+    session: string,
+    number: number,
+    batch: readonly Addition[],
+    wasSent: boolean,
+  ): Promise<readonly (AdditionProblem | undefined)[]> {
+    let attempts = wasSent ? 1 : 0;
+    const replies = await this.#server.send((out) => {
+      attempts += 1;
+      this.#write(out, session, number, batch);
+    });
+    return replies === undefined ? batch.map(() => forgotten) : resultsOf(batch, replies, attempts > 1);
+  }
+
+  #write(out: RespWriter, session: string, number: number, batch: readonly Addition[]): void {
+    const open = [...this.#jobs.values()].filter((job) => job.session === session).map((job) => job.firstNumber);
+    const words = batch.flatMap(commandsOf).flatMap((command) => [`*${command.length}`, ...command]);
+    appendCommand(out, ["Q.BATCH", session, String(number), String(Math.min(number, ...open)), ...words]);
+  }
+}
+
+const forgotten: AdditionProblem = {
+  why: "may be missing, because the import was interrupted for too long, or its directory is an old copy; compare the values",
+  isMade: true,
+};
+
+function* batchesOf(additions: readonly Addition[]): Generator<readonly Addition[], void, undefined> {
+  let batch: Addition[] = [];
+  let bytes = 0;
+  for (const addition of additions) {
+    if (batch.length === additionsPerBatch || (bytes > 0 && bytes + addition.key.length > batchBytesMax)) {
+      yield batch;
+      batch = [];
+      bytes = 0;
+    }
+    batch.push(addition);
+    bytes += addition.key.length;
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** The addition, and then the commands for its expiry. */
+function commandsOf({
+  key,
+  delta,
+  expiresAtMs,
+  keepsLaterExpiry,
+}: Addition): readonly (readonly (string | Uint8Array)[])[] {
+  const { key: name, field } = nameFrom(key);
+  const add = field === undefined ? ["INCRBY", name, delta] : ["HINCRBY", name, field, delta];
+  if (expiresAtMs === undefined) return [add];
+  if (expiresAtMs === null) return [add, ["PERSIST", name]];
+  const expire = ["PEXPIREAT", name, String(expiresAtMs)];
+  // GT alone would leave a counter without an expiry as it is.
+  return keepsLaterExpiry === true ? [add, [...expire, "NX"], [...expire, "GT"]] : [add, expire];
+}
+
+function resultsOf(
+  batch: readonly Addition[],
+  replies: readonly ReplyValue[],
+  isRepeated: boolean,
+): readonly (AdditionProblem | undefined)[] {
+  let at = 0;
+  return batch.map((addition) => {
+    const [sum, ...expiry] = replies.slice(at, (at += commandsOf(addition).length));
+    // The user may still have had the right at the earlier attempt.
+    if (sum instanceof ReplyError && sum.code === "NOPERM" && isRepeated)
+      return { why: `may be missing; compare the values: ${sum.text}`, isMade: true };
+    if (sum instanceof ReplyError) return { why: sum.text, isMade: false };
+    const { delta, total } = addition;
+    if ((typeof sum === "number" || typeof sum === "bigint") && sum < BigInt(total)) {
+      const why = `Quipu has ${sum} after adding ${delta}, and Redis ${total}, so Quipu has lost counts or subtracted; correct it there`;
+      return { why, isMade: true };
+    }
+    const error = expiry.find((reply) => reply instanceof ReplyError);
+    return error === undefined ? undefined : { why: `its expiry was not changed: ${error.text}`, isMade: true };
+  });
+}

@@ -1,0 +1,123 @@
+/** Imports a CSV or JSON lines file as a stream. Lines that cannot be used are named, and the others imported. */
+import { QuipuError } from "@quipu/core";
+import type { Client } from "quipudb-client";
+import { Window } from "quipudb/common/in-flight-window";
+import { type BatchLink, SessionLink } from "../links/session-link.ts";
+import { hasEnded } from "./change.ts";
+import { createBounded } from "./create-entry.ts";
+import { createField, isField, type ScriptLink } from "./create-field.ts";
+import { CsvReader } from "./csv.ts";
+import { type FileRecord, LineProblem } from "./file-record.ts";
+import { readJsonLine } from "./json-lines.ts";
+import { changesOpenMax } from "./limits.ts";
+import { readLines } from "./lines.ts";
+import type { BoundedEntry } from "./quipu-reader.ts";
+import { Report } from "./report.ts";
+
+/** Perhaps the file has seconds where milliseconds belong. */
+const expired = "entry whose expiresAtMs is in the past";
+
+export const fileFormats = ["csv", "jsonl"] as const;
+export type FileFormat = (typeof fileFormats)[number];
+
+/** Undefined: the name does not say it. */
+export function formatOf(file: string): FileFormat | undefined {
+  if (/\.csv$/i.test(file)) return "csv";
+  return /\.(?:jsonl|ndjson|json)$/i.test(file) ? "jsonl" : undefined;
+}
+
+export interface ReadOptions {
+  readonly file: string;
+  readonly format: FileFormat;
+  readonly onBytes?: (bytes: number) => void;
+}
+
+/** The records of the file, with the number of their line. Bad lines go to the report. */
+export async function* readRecords(
+  { file, format, onBytes }: ReadOptions,
+  report: Report,
+): AsyncGenerator<FileRecord, void, undefined> {
+  const csv = new CsvReader();
+  /** Where the present row begins. */
+  let first = 0;
+  const attempt = (read: () => FileRecord | undefined): FileRecord | undefined => {
+    try {
+      return read();
+    } catch (error) {
+      if (!(error instanceof LineProblem)) throw error;
+      report.addBadLine(first, error.message);
+      return undefined;
+    }
+  };
+  for await (const { number, text } of readLines(file, onBytes)) {
+    if (!csv.isOpen) first = number;
+    if (!csv.isOpen && (text === "" || text === "\r")) continue;
+    const record = attempt(() => {
+      if (text === undefined) throw new LineProblem("not UTF-8 text, or too long");
+      return format === "csv" ? csv.read(text) : readJsonLine(text);
+    });
+    if (record !== undefined) yield record;
+  }
+  attempt(() => {
+    csv.finish();
+    return undefined;
+  });
+}
+
+export interface FileImportOptions extends ReadOptions {
+  readonly target: Pick<Client, "run" | "setRule">;
+  /** Another connection to the same server, for hashes. */
+  readonly openLink: () => Promise<BatchLink>;
+  /** Between attempts, while the server cannot answer. */
+  readonly pause: (ms: number) => Promise<void>;
+  /** The file is right where Quipu has another value. */
+  readonly overwrites: boolean;
+  readonly onProgress?: (records: number) => void;
+}
+
+export async function importFile(options: FileImportOptions): Promise<Report> {
+  const server = new SessionLink(options.openLink, options.pause);
+  try {
+    return await importRecords(options, server);
+  } finally {
+    await server.close();
+  }
+}
+
+async function importRecords(options: FileImportOptions, server: ScriptLink): Promise<Report> {
+  const { target, overwrites, onProgress } = options;
+  const report = new Report();
+  const window = new Window(changesOpenMax);
+  const write = async (entry: BoundedEntry): Promise<void> => {
+    const weight = 1 + Math.floor(entry.value.length / 1024);
+    if (!window.hasRoom) await window.room();
+    window.enter(weight);
+    const creating = isField(entry)
+      ? createField(server, entry, overwrites)
+      : createBounded({ target, server }, entry, overwrites);
+    creating.then(
+      (result) => {
+        report.count(result);
+        window.leave(weight);
+      },
+      (error: unknown) => window.fail(error),
+    );
+  };
+  for await (const record of readRecords(options, report)) {
+    if ("rule" in record) {
+      await target.setRule(record.rule, record.properties).catch((error: unknown) => {
+        if (!(error instanceof QuipuError)) throw error;
+        const text = `cannot set the rule for ${record.rule}: ${error.message}`;
+        throw new QuipuError(error.code, text, { outcome: error.outcome, cause: error });
+      });
+      report.rules += 1;
+      continue;
+    }
+    report.read += 1;
+    onProgress?.(report.read);
+    if (hasEnded(record, Date.now())) report.skipped = { [expired]: (report.skipped[expired] ?? 0) + 1 };
+    else await write(record);
+  }
+  await window.empty();
+  return report;
+}

@@ -1,0 +1,258 @@
+/** Makes all changes of a run: for each key, what brings Quipu from what was taken over to what Redis has. */
+import { Window } from "quipudb/common/in-flight-window";
+import { expiryMsMax } from "quipudb/common/limits";
+import { SessionLink } from "../links/session-link.ts";
+import { Additions } from "./additions.ts";
+import { type Change, changeFor, hasEnded, isLost, type Plan } from "./change.ts";
+import { counterTest } from "./counter-names.ts";
+import type { Targets } from "./create-entry.ts";
+import { creationBytesMax, Creations, creationsPerBatch } from "./creations.ts";
+import { partCount, type Taken } from "./entry-file.ts";
+import { type Entry, integerOf, isEqual, shownText } from "./entry.ts";
+import type { Addition, AdditionJob, PartContent } from "./import-directory.ts";
+import type { ImportOptions } from "./import-options.ts";
+import { changesOpenMax } from "./limits.ts";
+import { makeChange, type OtherChange } from "./make-change.ts";
+import type { Report } from "./report.ts";
+import { problem, type Problem, type Result } from "./result.ts";
+
+/** Parts in progress at a time, so that the server has work while one is stored. */
+const workers = 4;
+
+const kibibyte = 1024;
+
+/** `isResumed`: an interrupted run may have made some of the changes. */
+export async function makeChanges(options: ImportOptions, report: Report, isResumed: boolean): Promise<Report> {
+  const { directory, openLink, pause, isStopped, onTaken } = options;
+  const server = new SessionLink(openLink, pause);
+  const run = new ChangeRun(options, report, await Additions.open(directory, server), server, isResumed);
+  let next = 0;
+  const worker = async (): Promise<void> => {
+    for (let part = next++; part < partCount; part = next++) {
+      report.isStopped ||= isStopped?.() === true;
+      if (report.isStopped) return;
+      await run.makePart(part);
+      onTaken?.(report.read);
+    }
+  };
+  const stop = (error: unknown): never => {
+    // The others finish their part.
+    next = partCount;
+    throw error;
+  };
+  const ends = await Promise.allSettled(Array.from({ length: workers }, () => worker().catch(stop)));
+  await server.close();
+  for (const end of ends) if (end.status === "rejected") throw end.reason;
+  report.skipped = directory.progress.skipped;
+  if (!report.isStopped) await directory.finishRun();
+  return report;
+}
+
+class ChangeRun {
+  readonly #options: ImportOptions;
+  readonly #report: Report;
+  readonly #additions: Additions;
+  readonly #creations: Creations;
+  readonly #targets: Targets;
+  readonly #isResumed: boolean;
+  /** Not on disk yet. */
+  readonly #conflicts: string[] = [];
+  #hasRival = false;
+  #findingsSaved: Promise<void> = Promise.resolve();
+
+  constructor(options: ImportOptions, report: Report, additions: Additions, server: SessionLink, isResumed: boolean) {
+    this.#isResumed = isResumed;
+    this.#options = options;
+    this.#report = report;
+    this.#additions = additions;
+    this.#creations = new Creations(server);
+    this.#targets = { target: options.target, server };
+  }
+
+  async makePart(part: number): Promise<void> {
+    const content = await this.#options.directory.part(part);
+    const unfinished = this.#additions.unfinished(part);
+    if (unfinished !== undefined) await this.#add(part, unfinished, content);
+    let additions = await this.#changeOthers(part, content);
+    while (additions.length > 0) {
+      const job = await this.#additions.begin(part, additions);
+      await this.#add(part, job, content);
+      additions = additions.slice(job.additions.length);
+    }
+  }
+
+  /** Makes all changes but additions, which it returns. */
+  async #changeOthers(part: number, content: PartContent): Promise<readonly Addition[]> {
+    const plan = await this.#plan();
+    const window = new Window(changesOpenMax / workers);
+    const additions: Addition[] = [];
+    const creations = new Map<string, OtherChange>();
+    let creationBytes = 0;
+    let hasOthers = this.#noteLost(content, plan);
+    for (const [name, entry] of content.read) {
+      this.#report.read += 1;
+      const change = changeFor(entry, content.taken.get(name), plan);
+      if (change === undefined) this.#report.count("unchanged");
+      // The server refuses the whole batch that has such a command.
+      else if ((entry.expiresAtMs ?? 0) > expiryMsMax) this.#note(content, name, endsTooLate(entry));
+      else if (change.step.type === "add" && BigInt.asIntN(64, change.step.delta) !== change.step.delta) {
+        hasOthers = true;
+        this.#note(content, name, changedTooMuch(entry));
+      } else if (change.step.type === "add") additions.push(additionOf(name, change, change.step.delta));
+      else {
+        hasOthers = true;
+        if (!window.hasRoom) await window.room();
+        const bytes = entry.key.length + entry.value.length;
+        if (change.step.type !== "create" || bytes > creationBytesMax || entry.field !== undefined) {
+          this.#change(content, name, change as OtherChange, window);
+          continue;
+        }
+        if (creations.size === creationsPerBatch || creationBytes + bytes > creationBytesMax) {
+          this.#create(content, new Map(creations), window);
+          creations.clear();
+          creationBytes = 0;
+        }
+        creations.set(name, change as OtherChange);
+        creationBytes += bytes;
+      }
+    }
+    if (creations.size > 0) this.#create(content, creations, window);
+    await window.empty();
+    if (hasOthers) await this.#save(part, content);
+    return additions;
+  }
+
+  /** If such a key comes back, it is not compared with its old value. True if there is one. */
+  #noteLost({ read, taken }: PartContent, plan: Plan): boolean {
+    const lost = [...taken].filter(([name, entry]) => !read.has(name) && isLost(entry, plan));
+    for (const [name, entry] of lost) {
+      taken.set(name, { ...entry, value: new Uint8Array(0), isLeftAlone: true });
+      const why = `was ${shownText(entry.value)} and is gone from Redis; it stays in Quipu, without what Redis has counted last`;
+      this.#count(problem(entry, why, "taken"));
+    }
+    return lost.length > 0;
+  }
+
+  #change(content: PartContent, name: string, change: OtherChange, window: Window): void {
+    const { overwrites } = this.#options;
+    const weight = 1 + Math.floor(change.entry.value.length / kibibyte);
+    window.enter(weight);
+    makeChange(this.#targets, change, overwrites).then(
+      (result) => {
+        this.#note(content, name, this.#judge(content, name, change, result));
+        window.leave(weight);
+      },
+      (error: unknown) => window.fail(error),
+    );
+  }
+
+  #create(content: PartContent, creations: ReadonlyMap<string, OtherChange>, window: Window): void {
+    window.enter(creations.size);
+    this.#creations.make([...creations.values()].map(({ entry }) => entry)).then(
+      (replies) => {
+        let at = 0;
+        for (const [name, change] of creations) {
+          const present = replies?.[at++];
+          if (present === null) this.#note(content, name, "created");
+          else if (present instanceof Uint8Array && isEqual(present, change.entry.value) && !this.#options.overwrites)
+            this.#note(content, name, this.#judge(content, name, change, "unchanged"));
+          // It was refused, or Quipu has another value.
+          else this.#change(content, name, change, window);
+        }
+        window.leave(creations.size);
+      },
+      (error: unknown) => window.fail(error),
+    );
+  }
+
+  async #add(part: number, job: AdditionJob, content: PartContent): Promise<void> {
+    const results = await this.#additions.make(job);
+    for (const [index, { key }] of job.additions.entries()) {
+      const failure = results[index];
+      const entry = content.read.get(key);
+      if (entry === undefined) continue;
+      const result = failure === undefined ? "added" : problem(entry, failure.why, failure.isMade ? "taken" : "again");
+      this.#note(content, key, result);
+    }
+    await this.#save(part, content);
+    await this.#additions.finish(part);
+  }
+
+  /** After the first copy, a value of Quipu's own means that both sides have changed the key. */
+  #judge({ taken }: PartContent, name: string, { entry }: Change, result: Result): Result {
+    const { isCopied, counters } = this.#options.directory.progress;
+    const isInteger = integerOf(entry.value) !== undefined;
+    const isFound = result === "unchanged" && isInteger && !this.#isResumed;
+    const isOther = result === "replaced" || (typeof result !== "string" && result.next === "left alone");
+    this.#hasRival ||= !isCopied && (isFound || (isInteger && isOther));
+    if (!isCopied || result === "replaced") return result;
+    const before = taken.get(name);
+    // The user may have given Quipu the value of Redis. But if Redis has only just reached that of Quipu, it is by chance.
+    if (before?.isLeftAlone === true && (!isFound || isEqual(before.value, entry.value))) return result;
+    const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, name it with --counters" : "";
+    if (isFound && !this.#options.overwrites) {
+      const why = `both sides have changed it to ${shownText(entry.value)}, and Quipu lacks whatever Redis has counted for this`;
+      return problem(entry, why + advice, "taken");
+    }
+    // What was taken over stays known, so that the difference can still be added.
+    if (typeof result === "string" || result.next !== "left alone") return result;
+    return { ...result, why: result.why + advice, next: "again" };
+  }
+
+  #count(result: Result): void {
+    this.#report.count(result);
+    if (typeof result !== "string" && result.next === "taken") this.#conflicts.push(`${result.key}: ${result.why}`);
+  }
+
+  #note({ read, taken }: PartContent, name: string, result: Result): void {
+    this.#count(result);
+    const entry = read.get(name);
+    const next = typeof result === "string" ? "taken" : result.next;
+    if (entry === undefined || next === "again") return;
+    const isLeftAlone = next === "left alone";
+    taken.set(name, entry.isLeftAlone === isLeftAlone ? entry : { ...entry, isLeftAlone });
+  }
+
+  async #save(part: number, { read, taken }: PartContent): Promise<void> {
+    const { directory } = this.#options;
+    // First, because no later run meets them again. Another part may be writing those of this one.
+    const conflicts = this.#conflicts.splice(0);
+    await (this.#findingsSaved = this.#findingsSaved.then(async () => {
+      await directory.addConflicts(conflicts);
+      if (this.#hasRival && !directory.progress.hasRival) await directory.save({ hasRival: true });
+    }));
+    const readAtMs = directory.progress.readAtMs ?? 0;
+    const entries: Taken[] = [];
+    for (const [name, entry] of taken) if (read.has(name) || !hasEnded(entry, readAtMs)) entries.push(entry);
+    await directory.replaceTaken(part, entries);
+  }
+
+  async #plan(): Promise<Plan> {
+    const { directory, source, nowMs } = this.#options;
+    const { isCopied, counters, mayHaveLost, readAtMs } = directory.progress;
+    return {
+      isCopied,
+      isCounter: counterTest(counters),
+      mayHaveLost,
+      readAtMs: readAtMs ?? 0,
+      nowMs: await nowMs(),
+      expiryToleranceMs: source.expiryToleranceMs,
+    };
+  }
+}
+
+function endsTooLate(entry: Entry): Problem {
+  const why = `it expires ${entry.expiresAtMs} ms after 1970, and Quipu stores no expiry above ${expiryMsMax}: change it in the source`;
+  return problem(entry, why, "again");
+}
+
+function changedTooMuch(entry: Entry): Problem {
+  const why =
+    "it has changed by more than a 64-bit integer holds, so that cannot be added: set it in Quipu to the value that Redis has";
+  return problem(entry, why, "left alone");
+}
+
+function additionOf(name: string, { entry, setsExpiry, keepsLaterExpiry }: Change, delta: bigint): Addition {
+  const expiry = setsExpiry ? { expiresAtMs: entry.expiresAtMs, keepsLaterExpiry } : {};
+  return { key: name, delta: delta.toString(), total: shownText(entry.value), ...expiry };
+}

@@ -1,0 +1,37 @@
+/** Finds the servers that have the keys of a Redis: the one at the address, or all primaries of its Redis Cluster. */
+import { QuipuError } from "@quipu/core";
+import { replyText } from "@quipu/protocol";
+import type { RespAddress } from "../links/resp-address.ts";
+import type { RespLink } from "../links/resp-link.ts";
+
+export interface Primary {
+  readonly address: RespAddress;
+  /** First and last slot of each range. */
+  readonly slots: readonly (readonly [number, number])[];
+}
+
+/**
+ * The primaries with slots, as the server behind `link` knows them, by their first slot. Rejects while that server moves a slot, because a key on
+ * its way can be missed on both servers.
+ */
+export async function clusterPrimaries(link: RespLink, address: RespAddress): Promise<readonly Primary[]> {
+  const lines = (replyText(await link.run("CLUSTER", "NODES")) ?? "").trim().split("\n");
+  const primaries = lines.flatMap((line): readonly Primary[] => {
+    // https://redis.io/docs/latest/commands/cluster-nodes/
+    const [, endpoint = "", flags = "", , , , , , ...ranges] = line.trim().split(" ");
+    if (ranges.some((range) => range.startsWith("["))) throw slotsMove(link.name);
+    if (!flags.includes("master") || ranges.length === 0) return [];
+    const [, ip = "", port = "", hostname = ""] = /^(.*):(\d+)@\d+(?:,([^,]*))?/.exec(endpoint) ?? [];
+    const slots = ranges.map((range) => {
+      const [first = 0, last = first] = range.split("-").map(Number);
+      return [first, last] as const;
+    });
+    return [{ address: { ...address, host: hostname || ip || address.host, port: Number(port) }, slots }];
+  });
+  return primaries.toSorted((one, other) => (one.slots[0]?.[0] ?? 0) - (other.slots[0]?.[0] ?? 0));
+}
+
+export function slotsMove(name: string): QuipuError {
+  const text = `the Redis Cluster of ${name} is moving slots, so keys could be missed: run the command again when that is over`;
+  return new QuipuError("CONFLICT", text);
+}

@@ -1,0 +1,315 @@
+/**
+ * Reads counters, strings and hashes from a running Redis, page by page, without stopping or changing it. `SCAN` returns every key that exists
+ * the whole time, some of them twice. A Redis Cluster is read as a whole, so it does not matter on which primary a key is.
+ */
+import { QuipuError } from "@quipu/core";
+import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter } from "@quipu/protocol";
+import { keySlot } from "@quipu/routing";
+import type { RespAddress } from "../links/resp-address.ts";
+import { refusal, RespLink } from "../links/resp-link.ts";
+import type { Entry, EntryName } from "./entry.ts";
+import { type HashSource, readEntries, readHashes } from "./hash-fields.ts";
+import { stringBytesMax, keyBytesMax } from "./limits.ts";
+import { clusterPrimaries, type Primary, slotsMove } from "./redis-primaries.ts";
+import { infoField, markOf, type ServerMark } from "./source-history.ts";
+
+/** Redis serves nobody else while it reads one page: about a millisecond. */
+const keysPerPage = 1000;
+
+/** Counters and most strings fit. Only longer ones are read on their own, so that a page needs little memory. */
+const shortBytesMax = 4096;
+
+export interface Page {
+  readonly entries: readonly Entry[];
+  readonly isLast: boolean;
+}
+
+/** What one SCAN has found. */
+interface Found {
+  readonly entries: readonly Entry[];
+  /** Keys of hashes, whose fields are not read yet. */
+  readonly hashes: readonly Uint8Array[];
+  /** Where the next page begins. "0": there is none. */
+  readonly next: string;
+}
+
+export interface SourceOptions {
+  /** As in `SCAN MATCH`. Default: all keys. */
+  readonly match?: string | undefined;
+}
+
+export class RedisSource {
+  readonly name: string;
+  /** Entries with an expiry may differ from earlier readings by this much. */
+  readonly expiryToleranceMs: number;
+  /** Number of keys that were not read, by reason: `list`, `set` and others. */
+  readonly skipped: Map<string, number>;
+  readonly #servers: readonly RedisServer[];
+  /** In the order of the servers. Undefined: it is no cluster. */
+  readonly #cluster: readonly Primary[] | undefined;
+
+  private constructor(
+    name: string,
+    servers: readonly RedisServer[],
+    cluster: readonly Primary[] | undefined,
+    skipped: Map<string, number>,
+  ) {
+    this.name = name;
+    this.#servers = servers;
+    this.#cluster = cluster;
+    this.skipped = skipped;
+    this.expiryToleranceMs = Math.max(...servers.map((server) => server.expiryToleranceMs));
+  }
+
+  static async open(address: RespAddress, options: SourceOptions = {}): Promise<RedisSource> {
+    const skipped = new Map<string, number>();
+    const opened: RedisServer[] = [];
+    const open = async (each: RespAddress): Promise<RedisServer> => {
+      const server = await RedisServer.open(each, options, skipped);
+      opened.push(server);
+      return server;
+    };
+    try {
+      const first = await open(address);
+      if (!first.isInCluster) return new RedisSource(first.name, opened, undefined, skipped);
+      const cluster = await first.primaries();
+      if (cluster.length === 0)
+        throw new QuipuError("INVALID_CONFIGURATION", `the Redis Cluster of ${first.name} has no slots`);
+      for (const primary of cluster) await open(primary.address);
+      first.close();
+      return new RedisSource(first.name, opened.slice(1), cluster, skipped);
+    } catch (error) {
+      for (const server of opened) server.close();
+      throw error;
+    }
+  }
+
+  /** Of the whole database, whatever `match` says. */
+  async keyCount(): Promise<number> {
+    const counts = await Promise.all(this.#servers.map((server) => server.keyCount()));
+    return counts.reduce((sum, count) => sum + count, 0);
+  }
+
+  /** The numbers of the databases that have keys. */
+  databases(): Promise<readonly number[]> {
+    return this.#first.databases();
+  }
+
+  /** By the clock of its first server. */
+  nowMs(): Promise<number> {
+    return this.#first.nowMs();
+  }
+
+  /** One for each server. Rejects if one is a replica, or if slots have moved since {@link RedisSource.open}. */
+  marks(): Promise<readonly ServerMark[]> {
+    const slotsOf = (primaries: readonly Primary[]): string => JSON.stringify(primaries.map(({ slots }) => slots));
+    return Promise.all(
+      this.#servers.map(async (server) => {
+        if (this.#cluster !== undefined && slotsOf(await server.primaries()) !== slotsOf(this.#cluster))
+          throw slotsMove(this.name);
+        return server.mark();
+      }),
+    );
+  }
+
+  async *pages(): AsyncGenerator<Page, void, undefined> {
+    this.skipped.clear();
+    for (const server of this.#servers) {
+      for await (const { entries, isLast } of server.pages())
+        yield { entries, isLast: isLast && server === this.#servers.at(-1) };
+    }
+  }
+
+  /** The present entries, undefined for those that do not exist or hold something else. */
+  async read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
+    const places = names.map(({ key }) => {
+      const slot = keySlot(key);
+      return this.#cluster?.findIndex(({ slots }) => slots.some(([first, last]) => slot >= first && slot <= last)) ?? 0;
+    });
+    const found = await Promise.all(
+      this.#servers.map(async (server, place) =>
+        (await server.read(names.filter((_, index) => places[index] === place))).values(),
+      ),
+    );
+    return places.map((place) => found[place]?.next().value);
+  }
+
+  close(): void {
+    for (const server of this.#servers) server.close();
+  }
+
+  get #first(): RedisServer {
+    return this.#servers[0] as RedisServer;
+  }
+}
+
+class RedisServer {
+  readonly name: string;
+  readonly isInCluster: boolean;
+  readonly expiryToleranceMs: number;
+  readonly #address: RespAddress;
+  readonly #skipped: Map<string, number>;
+  readonly #link: RespLink;
+  readonly #match: readonly string[];
+  readonly #hasExpiryTime: boolean;
+  readonly #hashes: HashSource;
+
+  private constructor(
+    link: RespLink,
+    address: RespAddress,
+    info: string,
+    { match }: SourceOptions,
+    skipped: Map<string, number>,
+  ) {
+    this.#link = link;
+    this.#address = address;
+    this.#skipped = skipped;
+    this.name = link.name;
+    this.isInCluster = infoField(info, "cluster_enabled") === "1";
+    this.#match = match === undefined ? [] : ["MATCH", match];
+    // PEXPIRETIME came with Redis 7. Before, only the remaining time is known, which is a little less each time.
+    this.#hasExpiryTime = Number.parseInt(infoField(info, "redis_version")) >= 7;
+    this.expiryToleranceMs = this.#hasExpiryTime ? 0 : 1000;
+    this.#hashes = {
+      link,
+      expiryCommand: this.#hasExpiryTime ? "PEXPIRETIME" : "PTTL",
+      nowMs: () => this.nowMs(),
+      expiryToleranceMs: this.expiryToleranceMs,
+      skip: (what) => this.#skip(what, 1),
+    };
+  }
+
+  static async open(address: RespAddress, options: SourceOptions, skipped: Map<string, number>): Promise<RedisServer> {
+    const link = await RespLink.open(address);
+    try {
+      return new RedisServer(link, address, replyText(await link.run("INFO")) ?? "", options, skipped);
+    } catch (error) {
+      link.close();
+      throw error;
+    }
+  }
+
+  primaries(): Promise<readonly Primary[]> {
+    return clusterPrimaries(this.#link, this.#address);
+  }
+
+  async databases(): Promise<readonly number[]> {
+    const info = replyText(await this.#link.run("INFO", "keyspace")) ?? "";
+    return [...info.matchAll(/^db(\d+):keys=[1-9]/gm)].map(([, database]) => Number(database));
+  }
+
+  async mark(): Promise<ServerMark> {
+    const info = replyText(await this.#link.run("INFO", "all")) ?? "";
+    if (infoField(info, "role") !== "slave") return markOf(this.name, info);
+    const primary = `${infoField(info, "master_host")}:${infoField(info, "master_port")}`;
+    const text = `${this.name} is a replica, whose values may be behind: name its primary, ${primary}`;
+    throw new QuipuError("INVALID_CONFIGURATION", text);
+  }
+
+  /** Of the whole database, whatever `match` says. */
+  async keyCount(): Promise<number> {
+    return Number(await this.#link.run("DBSIZE"));
+  }
+
+  /** By its clock. */
+  async nowMs(): Promise<number> {
+    return unixTimeMs(await this.#link.run("TIME"));
+  }
+
+  /** Reads one page ahead. */
+  async *pages(): AsyncGenerator<Page, void, undefined> {
+    let reading = this.#readPage("0");
+    for (;;) {
+      const page = await reading;
+      if (page.next !== "0") {
+        reading = this.#readPage(page.next);
+        // The await above reports the error, if the caller continues.
+        reading.catch(() => undefined);
+      }
+      for await (const entries of readHashes(this.#hashes, page.hashes)) yield { entries, isLast: false };
+      yield { entries: page.entries, isLast: page.next === "0" };
+      if (page.next === "0") return;
+    }
+  }
+
+  /** The present entries, undefined for those that do not exist or hold something else. */
+  read(names: readonly EntryName[]): Promise<readonly (Entry | undefined)[]> {
+    return readEntries(this.#hashes, names, (keys) => this.#readKeys(keys));
+  }
+
+  async #readKeys(keys: readonly Uint8Array[]): Promise<readonly (Entry | undefined)[]> {
+    const time = this.#hasExpiryTime ? 0 : await this.nowMs();
+    const replies = await this.#link.ask(keys.length * 2, (out) => {
+      for (const key of keys) {
+        appendCommand(out, ["GETRANGE", key, "0", String(shortBytesMax - 1)]);
+        appendCommand(out, [this.#hasExpiryTime ? "PEXPIRETIME" : "PTTL", key]);
+      }
+    });
+    const entries: (Entry | undefined)[] = [];
+    for (const [index, key] of keys.entries()) {
+      const value = replies[index * 2] ?? null;
+      const expiry = replies[index * 2 + 1];
+      // -2: the key does not exist, and GETRANGE returns an empty string.
+      const isThere = value instanceof Uint8Array && typeof expiry === "number" && expiry !== -2;
+      if (!isThere && value instanceof ReplyError && value.code !== "WRONGTYPE") {
+        throw refusal(this.name, "GETRANGE", value);
+      }
+      entries.push(isThere ? { key, value, expiresAtMs: expiry === -1 ? null : expiry + time } : undefined);
+    }
+    return this.#withLongValues(entries);
+  }
+
+  close(): void {
+    this.#link.close();
+  }
+
+  async #readPage(cursor: string): Promise<Found> {
+    const found = await this.#link.run("SCAN", cursor, ...this.#match, "COUNT", String(keysPerPage));
+    const [next = null, list] = Array.isArray(found) ? (found as readonly ReplyValue[]) : [];
+    if (!Array.isArray(list)) throw new QuipuError("INVALID_ARGUMENT", `${this.name} sent an invalid reply to SCAN`);
+    const keys = (list as readonly Uint8Array[]).filter((key) => key.length <= keyBytesMax);
+    if (keys.length < list.length) this.#skip("key that is too long", list.length - keys.length);
+    const entries = await this.#readKeys(keys);
+    const hashes = await this.#hashesOf(keys.filter((_, index) => entries[index] === undefined));
+    return { entries: entries.filter((entry) => entry !== undefined), hashes, next: replyText(next) ?? "0" };
+  }
+
+  /** Reads again what was cut, one after the other. */
+  async #withLongValues(entries: (Entry | undefined)[]): Promise<readonly (Entry | undefined)[]> {
+    for (const [index, entry] of entries.entries()) {
+      if (entry === undefined || entry.value.length < shortBytesMax) continue;
+      const [value] = await this.#link.ask(1, (out) =>
+        appendCommand(out, ["GETRANGE", entry.key, "0", String(stringBytesMax)]),
+      );
+      const isWhole = value instanceof Uint8Array && value.length <= stringBytesMax;
+      entries[index] = isWhole ? { ...entry, value } : undefined;
+    }
+    return entries;
+  }
+
+  /** Counts the others. */
+  async #hashesOf(keys: readonly Uint8Array[]): Promise<readonly Uint8Array[]> {
+    const hashes: Uint8Array[] = [];
+    const ask = (out: RespWriter): void => keys.forEach((key) => appendCommand(out, ["TYPE", key]));
+    for (const [index, reply] of (await this.#link.ask(keys.length, ask)).entries()) {
+      const type = replyText(reply);
+      // "none": it was deleted or has expired meanwhile.
+      if (type === "hash") hashes.push(keys[index] as Uint8Array);
+      else if (type === "string") this.#skip("string that is too long", 1);
+      else if (type !== undefined && type !== "none") this.#skip(type, 1);
+    }
+    return hashes;
+  }
+
+  #skip(what: string, count: number): void {
+    this.#skipped.set(what, (this.#skipped.get(what) ?? 0) + count);
+  }
+}
+
+/** The reply to TIME: seconds and microseconds. */
+function unixTimeMs(reply: ReplyValue): number {
+  const [seconds = 0, microseconds = 0] = Array.isArray(reply)
+    ? reply.map((part: ReplyValue) => Number(replyText(part)))
+    : [];
+  return seconds * 1000 + Math.floor(microseconds / 1000);
+}

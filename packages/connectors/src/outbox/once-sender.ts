@@ -1,0 +1,238 @@
+/**
+ * Sends the commands of rows to Quipu, each with the idempotency key of its row, and repeats them until they are answered.
+ *
+ * `AT` says when the row was first sent. So if Quipu has forgotten the key since, it refuses the command instead of running it twice. `Q.FENCE`
+ * refuses it if another process serves the table by now (decision 0055).
+ */
+import { type Clock, redisErrorText } from "@quipu/core";
+import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
+import type { Fence } from "quipudb-client";
+import { type CommandArguments, nameAt } from "quipudb/arguments/command-arguments";
+import { wordsOf } from "./command-words.ts";
+import { type Answer, type CommandLink, PatientLinks } from "./patient-links.ts";
+import { jsonOf, meaningOf } from "./reply-meaning.ts";
+import type { CommandRow, Settled } from "./row.ts";
+import { doubtsMax, Reign, Round, type Sending, type Verdict } from "./sending.ts";
+import { accessOf, wavesOf } from "./waves.ts";
+
+export interface OnceSenderOptions {
+  /** `attempt` counts up, so that each can begin with another node. */
+  readonly openLink: (attempt: number) => Promise<CommandLink>;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  /** Called for each reason why commands have to wait. */
+  readonly onTrouble: (why: string) => void;
+}
+
+export interface Sent extends Settled {
+  /** Rows that have to wait, some because an earlier one on the same key does. Send them again, with those behind them. */
+  readonly open: number;
+  /** True: a refusal counts only under a new token. Take the lock anew. */
+  readonly needsNewToken: boolean;
+}
+
+/** A node that is overloaded, or a cell that elects a leader, answers again soon. */
+const retryMs = 50;
+/** Then the rows behind those that wait get their turn. */
+const retriesMsMax = 1_000;
+/** The command is not to blame. */
+const temporary: ReadonlySet<string> = new Set([
+  "OVERLOADED",
+  "INDOUBT",
+  "NOQUORUM",
+  "READONLY",
+  "LOADING",
+  "CLUSTERDOWN",
+  "TRYAGAIN",
+  "NOAUTH",
+  "SERVERERROR",
+]);
+
+/** They are repeatable by themselves, and over several shards they cannot be fenced. */
+const unfenced: ReadonlySet<string> = new Set(["q.settle", "q.release"]);
+
+/** Commands that can have a fence of their own. */
+const withFences: ReadonlySet<string> = new Set(["q.fence", "q.transaction"]);
+
+/** What Quipu has stored for a command that it has done, and whose reply is too long to store. Other replies with INDOUBT say more. */
+const storedDoubt = redisErrorText("INDOUBT");
+/** The same words can come once from a node that has lost its connection to another. */
+const storedDoubtsMin = 3;
+
+export class OnceSender {
+  readonly #options: OnceSenderOptions;
+  readonly #links: PatientLinks;
+  #reign = new Reign(0n);
+
+  constructor(options: OnceSenderOptions) {
+    this.#options = options;
+    this.#links = new PatientLinks(options);
+  }
+
+  /** Undefined: the lock is lost, or `signal` aborted, before all rows had their turn. The next process settles them. */
+  async settle(rows: readonly CommandRow[], fence: Fence, signal: AbortSignal): Promise<Sent | undefined> {
+    if (this.#reign.token !== fence.token) this.#reign = new Reign(fence.token);
+    const reign = this.#reign;
+    const round = new Round();
+    const sendings: Sending[] = [];
+    for (const row of rows) {
+      const words = wordsOf(row.command);
+      if (typeof words === "string") round.refused.push({ row, error: words });
+      else sendings.push({ row, words, access: accessOf(words) });
+    }
+    const { answers } = reign;
+    // An answer whose row is not here any more is dropped. Should the row come back, Quipu repeats it.
+    reign.answers = new Map();
+    for (const wave of wavesOf(sendings)) {
+      if (!(await this.#settleWave(wave, answers, { round, fence, signal }))) return undefined;
+    }
+    const { done, answered, refused, open } = round;
+    return { done, answered, refused, open, needsNewToken: round.needsNewToken || reign.doubts.size > doubtsMax };
+  }
+
+  close(): void {
+    this.#links.close();
+  }
+
+  /** False: the lock is lost, or `signal` aborted. */
+  async #settleWave(
+    wave: readonly Sending[],
+    answers: ReadonlyMap<string, ReplyValue>,
+    { round, fence, signal }: { readonly round: Round; readonly fence: Fence; readonly signal: AbortSignal },
+  ): Promise<boolean> {
+    const { clock } = this.#options;
+    const { underWay } = this.#reign;
+    for (const sending of wave) if (underWay.has(sending.row.once)) round.hold(sending);
+    let open: readonly Sending[] = wave.filter(({ row }) => !underWay.has(row.once));
+    const known = open.filter(({ row }) => answers.has(row.once));
+    const replies = known.map(({ row }) => answers.get(row.once) ?? null);
+    const again = this.#judgeAll(known, replies, round, fence);
+    if (again === undefined) return false;
+    open = [...again, ...open.filter(({ row }) => !answers.has(row.once))];
+    const waiting = open.filter((sending) => round.mustWait(sending));
+    open = open.filter((sending) => !round.mustWait(sending));
+    for (const sending of waiting) round.hold(sending);
+    const untilMs = clock.monotonicMs() + retriesMsMax;
+    while (open.length > 0) {
+      if (signal.aborted) return false;
+      const answered = await this.#ask(open, fence);
+      const later = answered === undefined ? open : this.#judgeAll(open, answered, round, fence);
+      if (later === undefined) return false;
+      if (answered === undefined || clock.monotonicMs() >= untilMs) {
+        for (const sending of later) round.hold(sending);
+        // Perhaps only this node has a problem.
+        if (answered !== undefined && later.length > 0) this.#links.useNext();
+        return true;
+      }
+      open = later;
+      if (open.length > 0) await new Promise<void>((resolve) => void clock.setTimer(retryMs, resolve));
+    }
+    return true;
+  }
+
+  /** Returns those to be sent again. Undefined: the lock is lost. */
+  #judgeAll(
+    sendings: readonly Sending[],
+    replies: readonly ReplyValue[],
+    round: Round,
+    fence: Fence,
+  ): readonly Sending[] | undefined {
+    const again: Sending[] = [];
+    for (const [index, sending] of sendings.entries()) {
+      const { row } = sending;
+      const verdict = this.#judge(sending, replies[index] ?? null, fence);
+      if (verdict === "lost") return undefined;
+      if (verdict === "later") {
+        again.push(sending);
+        continue;
+      }
+      if (verdict === "unsure") {
+        round.needsNewToken = true;
+        round.hold(sending);
+        continue;
+      }
+      this.#reign.settled(row);
+      if (verdict === "done") round.done.push(row);
+      else if ("error" in verdict) round.refused.push({ row, ...verdict });
+      else round.answered.push({ row, ...verdict });
+    }
+    return again;
+  }
+
+  #judge({ row, words }: Sending, reply: ReplyValue, fence: Fence): Verdict {
+    const { doubts, storedDoubts } = this.#reign;
+    const refusal = (verdict: Verdict): Verdict => (doubts.has(row.once) && isFenced(words) ? "unsure" : verdict);
+    if (!(reply instanceof ReplyError)) {
+      const meaning = meaningOf(words, reply);
+      // Quipu forgets a no as soon as any other refusal.
+      if (typeof meaning !== "string") return refusal({ error: meaning.no, reply: jsonOf(reply) });
+      return meaning === "yes" && !row.hasReference ? "done" : { reply: jsonOf(reply) };
+    }
+    if (reply.text === storedDoubt) {
+      const count = (storedDoubts.get(row.once) ?? 0) + 1;
+      storedDoubts.set(row.once, count);
+      if (count >= storedDoubtsMin) return { error: tooLongText };
+    }
+    if (reply.code === "INDOUBT") doubts.add(row.once);
+    if (temporary.has(reply.code)) return "later";
+    if (isLost(reply, fence, words)) return "lost";
+    return refusal({ error: errorOf(reply) });
+  }
+
+  /** Undefined: they are under way, and their answers come later. */
+  async #ask(sendings: readonly Sending[], fence: Fence): Promise<readonly ReplyValue[] | undefined> {
+    const asked = await this.#links.ask(sendings.length, (out) => {
+      for (const { row, words } of sendings) appendCommand(out, [...headOf(row, words, fence), ...words]);
+    });
+    if (asked.type !== "slow") return this.#repliesOf(asked, sendings.length);
+    this.#options.onTrouble("Quipu does not answer some commands yet; the others go on");
+    const reign = this.#reign;
+    for (const { row } of sendings) reign.underWay.add(row.once);
+    void asked.answer.then((answer) => {
+      const replies = this.#repliesOf(answer, sendings.length);
+      for (const [index, { row }] of sendings.entries()) {
+        const reply = replies[index] ?? null;
+        reign.underWay.delete(row.once);
+        reign.answers.set(row.once, reply);
+        // The answer may be dropped, but not this.
+        if (reply instanceof ReplyError && reply.code === "INDOUBT") reign.doubts.add(row.once);
+      }
+    });
+    return undefined;
+  }
+
+  /** Without a connection, each command has an error that says whether it may have been done. */
+  #repliesOf(answer: Answer, count: number): readonly ReplyValue[] {
+    if (answer.type !== "answered") {
+      this.#options.onTrouble(`Quipu: ${answer.why}`);
+      const error = new ReplyError(`${answer.type === "lost" ? "INDOUBT" : "OVERLOADED"} ${answer.why}`);
+      return Array.from({ length: count }, () => error);
+    }
+    const trouble = answer.replies.find((reply) => reply instanceof ReplyError && temporary.has(reply.code));
+    if (trouble instanceof ReplyError) this.#options.onTrouble(`Quipu: ${trouble.text}`);
+    return answer.replies;
+  }
+}
+
+function isFenced(words: CommandArguments): boolean {
+  return !unfenced.has(nameAt(words, 0) ?? "");
+}
+
+function headOf({ once, sentAtMs }: CommandRow, words: CommandArguments, { name, token }: Fence): readonly string[] {
+  const head = ["Q.ONCE", once, "AT", String(sentAtMs)];
+  return isFenced(words) ? [...head, "Q.FENCE", name, token.toString()] : head;
+}
+
+/** True if this process no longer serves the table. A command may have a fence of its own, on another lock. */
+function isLost({ code, text }: ReplyError, { name }: Fence, words: CommandArguments): boolean {
+  const mayBeFenced = withFences.has(nameAt(words, 0) ?? "");
+  return code === "FENCED" && (!mayBeFenced || text.includes(name));
+}
+
+const tooLongText =
+  "INDOUBT The command was done, but its reply is too long to be stored. Look at the counter, then delete this row; if you set its error to null, the command is done again";
+
+function errorOf({ code, text }: ReplyError): string {
+  return code === "IDEMPOTENCYEXPIRED"
+    ? `${text}. It was sent before, and Quipu no longer knows whether it was done: look at the counter, then delete this row or set its error to null`
+    : text;
+}

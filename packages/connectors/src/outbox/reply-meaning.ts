@@ -1,0 +1,89 @@
+/**
+ * Tells whether a reply that is no error means that the command did what it was asked. Many commands say no with an ordinary reply:
+ * `SET … NX` with null, `Q.CAS` with `[0, value]`, `Q.SETTLE` with `GONE`.
+ */
+import { ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { type CommandArguments, keywordAt, nameAt } from "quipudb/arguments/command-arguments";
+import { fenceName, fenceWords } from "quipudb/resp/commands/inner-command";
+import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
+import { operationsOfTransaction } from "quipudb/resp/commands/transaction-words";
+
+/** `unknown`: only the application can tell, as for a script, or a command that may do a part of what it was asked. */
+export type Meaning = "yes" | "unknown" | { readonly no: string };
+
+/** `reply`: what the server has answered to `words`, which are therefore a valid command. */
+export function meaningOf(words: CommandArguments, reply: ReplyValue): Meaning {
+  let start = 0;
+  while (nameAt(words, start) === fenceName) start += fenceWords;
+  const name = nameAt(words, start) ?? "";
+  if (name !== strictTransactionName) return meaningOfOne(name, words.slice(start), reply);
+  const meanings = operationsOfTransaction(words, start + 1).map((operation, index) =>
+    meaningOfOne(operation.name, operation.words, itemsOf(reply)[index] ?? null),
+  );
+  for (const meaning of meanings) {
+    if (typeof meaning === "string") continue;
+    if (meanings.length === 1) return meaning;
+    return { no: `${meaning.no}. The other operations were run, and would be run again with this row` };
+  }
+  return meanings.includes("unknown") ? "unknown" : "yes";
+}
+
+/** They reply 0 if their condition does not hold. */
+const zeroIsNo: ReadonlySet<string> = new Set([
+  ...["setnx", "msetnx", "hsetnx", "renamenx"],
+  ...["expire", "pexpire", "expireat", "pexpireat"],
+]);
+
+function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue): Meaning {
+  const noIf = (isNo: boolean, otherwise: Meaning = "yes"): Meaning =>
+    isNo ? { no: `DECLINED ${name.toUpperCase()} changed nothing, because its condition does not hold` } : otherwise;
+  const has = (option: string, from: number): boolean =>
+    words.some((_, index) => index >= from && keywordAt(words, index) === option);
+  const items = itemsOf(reply);
+  if (zeroIsNo.has(name)) return noIf(reply === 0);
+  switch (name) {
+    case "set":
+      // With GET, the reply is the value from before.
+      if (has("NX", 3)) return noIf(has("GET", 3) ? reply !== null : reply === null);
+      return noIf(has("XX", 3) && reply === null);
+    case "getex":
+      return noIf(words.length > 2 && reply === null);
+    case "delex":
+      return noIf(words.length > 2 && reply === 0);
+    case "q.cas":
+      return noIf(items[0] === 0);
+    case "cl.throttle":
+      return noIf(items[0] === 1);
+    case "increx":
+      // The second item is what was added.
+      return noIf(isZero(items[1] ?? null), has("SATURATE", 2) ? "unknown" : "yes");
+    case "q.hold":
+      return has("UPTO", 3) ? "unknown" : "yes";
+    case "q.settle":
+      return replyText(items[0] ?? null) === "GONE" ? { no: goneText } : "yes";
+    case "eval":
+    case "evalsha":
+      return "unknown";
+    default:
+      return "yes";
+  }
+}
+
+const goneText =
+  "GONE A counter of the hold has expired or was flushed, so nothing was booked there. Counters with a value in the reply were booked";
+
+function isZero(reply: ReplyValue): boolean {
+  return reply === 0 || Number(replyText(reply) ?? Number.NaN) === 0;
+}
+
+function itemsOf(reply: ReplyValue): readonly ReplyValue[] {
+  return Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
+}
+
+/** The reply as JSON, with exact integers. Bytes that are no text become U+FFFD, and NUL, which PostgreSQL refuses, a question mark. */
+export function jsonOf(reply: ReplyValue): string {
+  if (Array.isArray(reply)) return `[${itemsOf(reply).map(jsonOf).join()}]`;
+  if (typeof reply === "number" || typeof reply === "bigint") return String(reply);
+  const text = reply instanceof ReplyError ? reply.text : replyText(reply);
+  return JSON.stringify(text?.replaceAll("\0", "?") ?? null);
+}

@@ -1,0 +1,85 @@
+/**
+ * Which commands may be sent together, so that those on the same key happen in the order of their rows.
+ *
+ * Commands of one wave are in progress at the same time, and some may have to be repeated. So a wave has only commands whose order does not
+ * matter: those on different keys, and additions in the same direction. What comes in must be there before it goes out: with a lower bound, the
+ * other order would be refused.
+ */
+import type { Int64 } from "@quipu/core";
+import type { Operation } from "@quipu/state";
+import { type CommandArguments, isWord, nameAt } from "quipudb/arguments/command-arguments";
+import { Refusal } from "quipudb/arguments/refusal";
+import { hasArity, keyIndexes } from "quipudb/resp/base/command";
+import { findCommand } from "quipudb/resp/commands/command-table";
+import { planOperation } from "quipudb/resp/commands/operation-words";
+import { strictTransactionName } from "quipudb/resp/commands/strict-transaction";
+import { readTransaction } from "quipudb/resp/commands/transaction-words";
+
+type Use = "up" | "down" | "other";
+
+/** How a command uses a key. The key is Latin-1 text, which is exact for all bytes. */
+export interface KeyUse {
+  readonly key: string;
+  readonly use: Use;
+}
+
+export type Access = readonly KeyUse[];
+
+const additions: ReadonlySet<string> = new Set(["incr", "incrby", "decr", "decrby", "hincrby"]);
+
+/** An invalid command has no keys: the server refuses it. */
+export function accessOf(words: CommandArguments): Access {
+  const { entry } = findCommand(words);
+  if (entry === undefined || !hasArity(entry, words.length)) return [];
+  try {
+    const deltas = deltasOf(words);
+    return keyIndexes(entry, words).map((index, place) => {
+      const delta = deltas?.[place];
+      const key = Buffer.from(words[index] ?? []).toString("latin1");
+      return { key, use: delta === undefined ? "other" : delta < 0 ? "down" : "up" };
+    });
+  } catch (error) {
+    if (error instanceof Refusal) return [];
+    throw error;
+  }
+}
+
+/** What a command adds to each of its keys. Undefined: it does something else, too. */
+function deltasOf(words: CommandArguments): readonly Int64[] | undefined {
+  const operations = operationsOf(words);
+  const deltas = operations.flatMap((operation) => (operation.type === "add" ? [operation.delta] : []));
+  return deltas.length === operations.length ? deltas : undefined;
+}
+
+function operationsOf(words: CommandArguments): readonly Operation[] {
+  if (additions.has(nameAt(words, 0) ?? "")) return [planOperation(words, 0).operation];
+  if (!isWord(words[0] as Uint8Array, strictTransactionName)) return [];
+  const { conditions, operations } = readTransaction(words, 1, 0).command;
+  return conditions.length === 0 ? operations : [];
+}
+
+const uses: readonly Use[] = ["up", "down", "other"];
+
+/** Puts each item into the first wave in which its order is right. */
+export function wavesOf<Item extends { readonly access: Access }>(
+  items: readonly Item[],
+): readonly (readonly Item[])[] {
+  /** The last wave with each use of the key. -1: none. */
+  const lasts = new Map<string, Record<Use, number>>();
+  const waves: Item[][] = [];
+  for (const item of items) {
+    let wave = 0;
+    for (const { key, use } of item.access) {
+      const last = lasts.get(key);
+      if (last === undefined) continue;
+      for (const other of uses) if (other !== use || use === "other") wave = Math.max(wave, last[other] + 1);
+    }
+    for (const { key, use } of item.access) {
+      const last = lasts.get(key) ?? { up: -1, down: -1, other: -1 };
+      lasts.set(key, last);
+      last[use] = Math.max(last[use], wave);
+    }
+    (waves[wave] ??= []).push(item);
+  }
+  return waves;
+}

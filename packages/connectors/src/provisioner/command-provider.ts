@@ -1,0 +1,149 @@
+/**
+ * A command of the user as a provider of nodes: `COMMAND add`, `COMMAND remove NAME`. The command may start the node in the background: the
+ * node runs on when the command has ended, and when this process has.
+ */
+import { type ChildProcessByStdio, spawn } from "node:child_process";
+import type { Socket } from "node:net";
+import type { Readable } from "node:stream";
+import type { Clock } from "@quipu/core";
+import { namePattern } from "quipudb/config/cell-settings";
+import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
+
+/** Clouds take minutes for a machine; a command need not wait for it. */
+export const commandMsMax = 600_000;
+/** Of what it prints. */
+const outputBytesMax = 4_096;
+/** What a command has printed is there when it ends, but not yet read. What it has started may hold its output open for ever. */
+const lastOutputMs = 100;
+
+export interface CommandLimits {
+  /** A command that runs for longer is asked to end. */
+  readonly msMax: number;
+  /** After that it has so long to clean up. */
+  readonly graceMs: number;
+}
+
+const defaults: CommandLimits = { msMax: commandMsMax, graceMs: 10_000 };
+
+type Child = ChildProcessByStdio<null, Readable, Readable>;
+
+export class CommandProvider implements NodeProvider {
+  readonly name: string;
+  readonly #clock: Pick<Clock, "setTimer">;
+  readonly #limits: CommandLimits;
+  #running: { readonly what: string; readonly child: Child } | undefined;
+
+  constructor(command: string, clock: Pick<Clock, "setTimer">, limits: Partial<CommandLimits> = {}) {
+    this.name = command;
+    this.#clock = clock;
+    this.#limits = { ...defaults, ...limits };
+  }
+
+  async add(): Promise<string | undefined> {
+    const name = (await this.#run("add")).trim();
+    if (name === "") return undefined;
+    if (namePattern.test(name)) return name;
+    const shown = JSON.stringify(name.slice(0, 80));
+    const text = `${this.name} add printed ${shown}: it may print the name of the new node, or nothing`;
+    // It has succeeded, so there may be a machine, and the next call would start another one.
+    throw new ProviderFailure(text, commandMsMax);
+  }
+
+  async remove(name: string): Promise<void> {
+    await this.#run("remove", name);
+  }
+
+  /** The command that runs, in words for the operator. */
+  get running(): string | undefined {
+    return this.#running?.what;
+  }
+
+  /** Asks a command that runs to end, with everything that it has started. Returns their process group. */
+  interrupt(): number | undefined {
+    if (this.#running !== undefined) signalGroup(this.#running.child, "SIGTERM");
+    return this.#running?.child.pid;
+  }
+
+  /** Resolves to what it prints. Rejects with a {@link ProviderFailure}. */
+  async #run(...words: readonly string[]): Promise<string> {
+    const what = [this.name, ...words].join(" ");
+    // The command may have arguments of its own; ours are no text for the shell. A group of its own, to end what it has started too.
+    const child = spawn("/bin/sh", ["-c", `${this.name} "$@"`, "sh", ...words], {
+      stdio: ["ignore", "pipe", "pipe"],
+      detached: true,
+    });
+    let output = "";
+    let errors = "";
+    child.stdout.setEncoding("utf8").on("data", (text: string) => (output = (output + text).slice(0, outputBytesMax)));
+    child.stderr.setEncoding("utf8").on("data", (text: string) => (errors = (errors + text).slice(-outputBytesMax)));
+    this.#running = { what, child };
+    const limit = this.#limit(child);
+    const end = await this.#ended(child);
+    limit.cancel();
+    leaveOutput(child);
+    if (end instanceof Error) throw new ProviderFailure(`${what} cannot be run: ${end.message}`);
+    if (limit.isOver) {
+      throw new ProviderFailure(
+        `${what} did not end within ${Math.round(this.#limits.msMax / 1000)} s, and was stopped`,
+        commandMsMax,
+      );
+    }
+    if (end === 0) return output;
+    const said = errors.trim().split("\n").at(-1) ?? "";
+    const how = typeof end === "number" ? `exit code ${end}` : end;
+    // One that was ended from outside may have ordered a machine before that. A shell adds 128 to the signal that has ended its command.
+    const pauseMs = typeof end === "number" && end < 128 ? 0 : commandMsMax;
+    throw new ProviderFailure(`${what} failed (${how})${said === "" ? "" : `: ${said.slice(0, 300)}`}`, pauseMs);
+  }
+
+  /** Resolves to the exit code, the signal that ended it, or why it did not start. */
+  #ended(child: Child): Promise<number | string | Error> {
+    return new Promise((resolve) => {
+      child.on("error", (error) => {
+        this.#running = undefined;
+        resolve(error);
+      });
+      child.on("exit", (code, signal) => {
+        // From now on the group has only what is meant to run on.
+        this.#running = undefined;
+        const end = code ?? signal ?? "unknown signal";
+        const cancel = this.#clock.setTimer(lastOutputMs, () => setImmediate(resolve, end));
+        child.on("close", () => {
+          cancel();
+          resolve(end);
+        });
+      });
+    });
+  }
+
+  /** Ends the command if it takes too long. */
+  #limit(child: Child): { readonly isOver: boolean; readonly cancel: () => void } {
+    const { msMax, graceMs } = this.#limits;
+    const limit = { isOver: false, cancel: () => cancelTimer() };
+    const cancelTimer = this.#clock.setTimer(msMax, () => {
+      limit.isOver = this.#running?.child === child;
+      if (!limit.isOver) return;
+      signalGroup(child, "SIGTERM");
+      // The shell around the command ends at once, also if the command ignores the signal. So this timer is never cancelled.
+      this.#clock.setTimer(graceMs, () => signalGroup(child, "SIGKILL"));
+    });
+    return limit;
+  }
+}
+
+/** What the command has started may still write there, and would fail or hang if nobody read it. This process does not wait for it. */
+function leaveOutput({ stdout, stderr }: Child): void {
+  for (const stream of [stdout, stderr] as readonly Readable[] as readonly Socket[]) {
+    stream.removeAllListeners("data").resume();
+    stream.unref();
+  }
+}
+
+function signalGroup({ pid }: Child, signal: NodeJS.Signals): void {
+  if (pid === undefined) return;
+  try {
+    process.kill(-pid, signal);
+  } catch {
+    // It has ended.
+  }
+}

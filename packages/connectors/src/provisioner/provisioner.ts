@@ -1,0 +1,291 @@
+/**
+ * Gives a cell as many nodes as it wants: asks a provider for nodes, empties those that are too many, and gives them back. One change at a
+ * time. It can be stopped and started again at any moment: the cell remembers the rest, also the machines that the provider has yet to take
+ * back.
+ *
+ * A provider that fails, or does not do what it says, is tried again after growing pauses; the cell stays as it is meanwhile.
+ */
+import { randomUUID } from "node:crypto";
+import { type Clock, QuipuError } from "@quipu/core";
+import type { CellAnswer, CellRequest } from "quipudb/api/cell-requests";
+import type { LeftMachine } from "quipudb/api/planning-requests";
+import { type CellNodeStatus, type CellStatus, type PlanningStatus, unknownNodeText } from "quipudb/status/node-status";
+import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
+
+export interface ProvisionerOptions {
+  readonly provider: NodeProvider;
+  /** From any node. Rejects where none answers. */
+  readonly status: () => Promise<CellStatus>;
+  readonly ask: (request: CellRequest) => Promise<CellAnswer>;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  /** One line for the operator. */
+  readonly tell: (text: string) => void;
+  readonly settings?: Partial<ProvisionerSettings>;
+}
+
+export interface ProvisionerSettings {
+  readonly lookMs: number;
+  /** A new node has to be in the cell after this time, and one that is to leave has to be out of it. */
+  readonly patienceMs: number;
+  /** A node that is away for so long does not come back. */
+  readonly lostMs: number;
+  readonly pauseMsMin: number;
+  readonly pauseMsMax: number;
+}
+
+const defaults: ProvisionerSettings = {
+  lookMs: 2_000,
+  patienceMs: 600_000,
+  lostMs: 600_000,
+  pauseMsMin: 10_000,
+  pauseMsMax: 7_200_000,
+};
+
+/** A provider that takes too long has some time to end. */
+const endingMs = 60_000;
+
+/** After a failure of the provider to take back a machine. */
+interface Pause {
+  /** It is not asked again before this time. */
+  readonly atMs: number;
+  readonly pauseMs: number;
+}
+
+export class Provisioner {
+  readonly #options: ProvisionerOptions;
+  readonly #settings: ProvisionerSettings;
+  /** Tells the cell which run of it has asked for a machine. */
+  readonly #id: string = randomUUID();
+  /** By name: since when it cannot be reached. */
+  readonly #away: Map<string, number> = new Map();
+  /** By name of a machine that is to be given back. */
+  readonly #pauses: Map<string, Pause> = new Map();
+  #pauseMs = 0;
+  #isStopped = false;
+  #wake: () => void = () => undefined;
+  #told = "";
+
+  constructor(options: ProvisionerOptions) {
+    this.#options = options;
+    this.#settings = { ...defaults, ...options.settings };
+  }
+
+  /** Resolves after {@link stop}. */
+  async run(): Promise<void> {
+    while (!this.#isStopped) {
+      try {
+        await this.#look();
+        this.#pauseMs = 0;
+        await this.#wait(this.#settings.lookMs);
+      } catch (error) {
+        if (!(error instanceof ProviderFailure || error instanceof QuipuError)) throw error;
+        if (this.#isStopped) return;
+        this.#pauseMs = this.#pauseAfter(error, this.#pauseMs);
+        await this.#wait(this.#pauseMs);
+      }
+    }
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#wake();
+  }
+
+  /** Each is longer than the one before. */
+  #pauseAfter(error: Error, beforeMs: number): number {
+    const { pauseMsMin, pauseMsMax } = this.#settings;
+    const least = error instanceof ProviderFailure ? error.pauseMs : 0;
+    const pauseMs = Math.min(pauseMsMax, Math.max(pauseMsMin, least, 2 * beforeMs));
+    this.#tell(`${error.message}. Next try in ${Math.round(pauseMs / 1000)} s`);
+    return pauseMs;
+  }
+
+  async #look(): Promise<void> {
+    const { nodes, planning } = await this.#options.status();
+    const { autoscale, draining } = planning;
+    await this.#returnMachines(nodes, planning);
+    if (autoscale === null)
+      throw new QuipuError("INVALID_ARGUMENT", "the cell was not asked how many nodes it wants: add --min and --max");
+    const { wanted, reason } = autoscale;
+    if (wanted === null) return;
+    const lost = nodes.filter((node) => this.#isLost(node));
+    const staying = nodes.filter((node) => !lost.includes(node) && !draining.includes(node.name));
+    if (staying.length < wanted) {
+      if (!(await this.#order(nodes))) return;
+      this.#tell(`the cell has ${staying.length} nodes and wants ${wanted}: ${reason}`);
+      return await this.#add(nodes, planning.machines);
+    }
+    const leaving = nodes.find(({ name }) => draining.includes(name)) ?? lost[0];
+    if (leaving !== undefined) return await this.#giveBack(leaving);
+    if (staying.length === wanted) return;
+    this.#tell(`the cell has ${staying.length} nodes and wants ${wanted}: ${reason}`);
+    // The newest, always: clients know the first ones, and some providers can end only their last machine.
+    const [newest] = staying.toSorted((left, right) => (right.node ?? 0) - (left.node ?? 0));
+    if (newest !== undefined) await this.#giveBack(newest);
+  }
+
+  #isLost({ name, isReachable }: CellNodeStatus): boolean {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (isReachable) this.#away.delete(name);
+    else if (!this.#away.has(name)) this.#away.set(name, nowMs);
+    const sinceMs = this.#away.get(name);
+    return sinceMs !== undefined && nowMs - sinceMs >= this.#settings.lostMs;
+  }
+
+  /**
+   * The cell remembers that a machine is on its way: for the next run, if this one is stopped, and for others that run at the same time.
+   * Resolves to false if one of them has asked for a machine.
+   */
+  async #order(present: readonly CellNodeStatus[]): Promise<boolean> {
+    try {
+      await this.#options.ask(this.#orderOf(present, false, endingMs));
+      return true;
+    } catch (error) {
+      if (!(error instanceof QuipuError && error.code === "PRECONDITION_FAILED")) throw error;
+      this.#tell(error.message);
+      return false;
+    }
+  }
+
+  #orderOf(present: readonly CellNodeStatus[], isOver: boolean, extraMs: number = 0): CellRequest {
+    const newest = Math.max(0, ...present.map(({ node }) => node ?? 0));
+    return {
+      type: "order",
+      id: this.#id,
+      newest,
+      waitSeconds: Math.ceil((this.#settings.patienceMs + extraMs) / 1_000),
+      isOver,
+    };
+  }
+
+  async #add(present: readonly CellNodeStatus[], owed: readonly LeftMachine[]): Promise<void> {
+    const { provider } = this.#options;
+    const { patienceMs } = this.#settings;
+    // The time for the machine begins when the provider has ended. If the cell does not hear it, or has the new node by now, that does no harm.
+    const say = (isOver: boolean): Promise<unknown> =>
+      this.#options.ask(this.#orderOf(present, isOver)).catch(() => undefined);
+    const name = await provider.add().catch(async (error: unknown) => {
+      const hasStartedNone = error instanceof ProviderFailure && error.pauseMs === 0;
+      await say(hasStartedNone);
+      throw error;
+    });
+    await say(false);
+    const isKnown = (node: CellNodeStatus): boolean => present.some((each) => each.name === node.name);
+    // Each call may have started a machine that costs money. So the next one waits, whatever was wrong with this one.
+    if (name !== undefined && present.some((node) => node.name === name)) {
+      const text = `${provider.name} add printed ${name}, which was in the cell before: it has to print the name of the new node, or nothing`;
+      throw new ProviderFailure(text, patienceMs);
+    }
+    // The provider uses the name again, so the former machine is gone.
+    const former = owed.find((machine) => machine.name === name);
+    if (former !== undefined) await this.#forget(former);
+    const what = name ?? "a new node";
+    this.#tell(`${provider.name} starts ${what}`);
+    const joined = await this.#until((nodes) => nodes.find((node) => node.isReady && !isKnown(node)));
+    if (joined === undefined) {
+      throw this.#broken(`${provider.name} add succeeded, but ${what} has not joined the cell`);
+    }
+    const other = `, but ${provider.name} add printed ${name}. It will be asked to remove this node as ${joined.name}: check that it prints the name in the cell`;
+    this.#tell(`${joined.name} has joined${name === undefined || name === joined.name ? "" : other}`);
+  }
+
+  /** The machine runs until the cell needs nothing of it any more. */
+  async #giveBack({ name, node }: CellNodeStatus): Promise<void> {
+    this.#tell(`${name} is emptied`);
+    await this.#repeat({ type: "drain", name, isCancelled: false });
+    const machine = node === null ? undefined : { name, node };
+    // Before the request that takes the node out: from then on, only this says that there is a machine.
+    if (machine !== undefined) await this.#repeat({ type: "machine", machine, isOwed: true });
+    try {
+      await this.#repeat({ type: "remove", name });
+    } catch (error) {
+      // An earlier request has removed it.
+      if (!(error instanceof QuipuError && error.message.includes(unknownNodeText(name)))) throw error;
+    }
+    this.#away.delete(name);
+    if (machine !== undefined) await this.#returnMachine(machine);
+  }
+
+  async #returnMachines(nodes: readonly CellNodeStatus[], { machines, draining }: PlanningStatus): Promise<void> {
+    for (const machine of machines) {
+      const present = nodes.find(({ name }) => name === machine.name);
+      if (present === undefined) {
+        const { atMs = 0 } = this.#pauses.get(machine.name) ?? {};
+        if (this.#options.clock.monotonicMs() >= atMs) await this.#returnMachine(machine);
+      } else if (present.node !== machine.node || !draining.includes(machine.name)) {
+        // A new node has the name, or an operator keeps the old one.
+        await this.#forget(machine);
+      }
+    }
+  }
+
+  async #forget(machine: LeftMachine): Promise<void> {
+    await this.#repeat({ type: "machine", machine, isOwed: false });
+    this.#pauses.delete(machine.name);
+  }
+
+  /** A failure holds up nothing else: the cell may need more nodes meanwhile. */
+  async #returnMachine(machine: LeftMachine): Promise<void> {
+    const { provider, clock } = this.#options;
+    const { name } = machine;
+    try {
+      await provider.remove(name);
+    } catch (error) {
+      if (!(error instanceof ProviderFailure)) throw error;
+      const pauseMs = this.#pauseAfter(error, this.#pauses.get(name)?.pauseMs ?? 0);
+      this.#pauses.set(name, { atMs: clock.monotonicMs() + pauseMs, pauseMs });
+      return;
+    }
+    await this.#forget(machine);
+    this.#tell(`${name} has left the cell, and was given back`);
+  }
+
+  /** What takes longer than a request may is asked for again. */
+  async #repeat(request: CellRequest): Promise<void> {
+    const untilMs = this.#options.clock.monotonicMs() + this.#settings.patienceMs;
+    for (;;) {
+      try {
+        await this.#options.ask(request);
+        return;
+      } catch (error) {
+        // It led the cell, or still has something.
+        const isUnderWay = error instanceof QuipuError && (error.code === "OVERLOADED" || error.outcome === "unknown");
+        if (!isUnderWay || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) throw error;
+        await this.#wait(this.#settings.lookMs);
+      }
+    }
+  }
+
+  #broken(text: string): ProviderFailure {
+    const { patienceMs } = this.#settings;
+    return new ProviderFailure(`${text} after ${Math.round(patienceMs / 1000)} s`, patienceMs);
+  }
+
+  /** Undefined: it was not so in time. */
+  async #until<T>(find: (nodes: readonly CellNodeStatus[]) => T | undefined): Promise<T | undefined> {
+    const untilMs = this.#options.clock.monotonicMs() + this.#settings.patienceMs;
+    for (;;) {
+      const status = await this.#options.status().catch(() => undefined);
+      const found = status === undefined ? undefined : find(status.nodes);
+      if (found !== undefined || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) return found;
+      await this.#wait(this.#settings.lookMs);
+    }
+  }
+
+  #wait(ms: number): Promise<void> {
+    if (this.#isStopped) return Promise.resolve();
+    return new Promise((resolve) => {
+      const cancel = this.#options.clock.setTimer(ms, resolve);
+      this.#wake = () => {
+        cancel();
+        resolve();
+      };
+    });
+  }
+
+  /** What was just said is not said again. */
+  #tell(text: string): void {
+    if (text !== this.#told) this.#options.tell(text);
+    this.#told = text;
+  }
+}

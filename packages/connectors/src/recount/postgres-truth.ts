@@ -1,0 +1,167 @@
+/** The result of a query in PostgreSQL: in the first column the names of counters, without their common prefix; in the second what they should be. */
+import pg from "pg";
+import { QuipuError } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
+import { isWord } from "quipudb/arguments/command-arguments";
+import { integerOf } from "../import-export/entry.ts";
+import { wordsOf } from "../outbox/command-words.ts";
+import { accessOf } from "../outbox/waves.ts";
+import { type Pending, type TrueCount, type Truth, unusable } from "./truth.ts";
+
+/** The server keeps the result, and sends so many rows at a time. */
+const rowsPerFetch = 5000;
+
+const connectTimeoutMs = 10_000;
+
+const source = "the result of the query";
+
+export function truthOfPostgres(address: string, query: string, prefix: string): Truth {
+  const recount: Recount = { address, query: query.replace(/;\s*$/, ""), prefix, tables: undefined };
+  return { rows: (onPending) => rowsOf(recount, onPending) };
+}
+
+interface Recount {
+  readonly address: string;
+  readonly query: string;
+  readonly prefix: string;
+  /** The oids of the tables that the query reads, as an SQL array. Known after the first reading. */
+  tables: string | undefined;
+}
+
+async function* rowsOf(
+  recount: Recount,
+  onPending: ((pending: Pending) => void) | undefined,
+): AsyncGenerator<TrueCount, void, undefined> {
+  const { address, query, prefix, tables } = recount;
+  const client = new pg.Client({
+    connectionString: address,
+    application_name: "quipu recount",
+    connectionTimeoutMillis: connectTimeoutMs,
+    // The query may take any time, so only TCP can tell that the server is gone.
+    keepAlive: true,
+    keepAliveInitialDelayMillis: connectTimeoutMs,
+    // All values as text: `sum` returns a numeric, and JavaScript numbers are not exact.
+    types: { getTypeParser: () => (text: unknown) => text },
+  });
+  // A lost connection also rejects the query in progress.
+  client.on("error", () => undefined);
+  try {
+    await client.connect();
+    // Before the snapshot: a transaction that commits during the query is not in it.
+    const writers = tables === undefined ? undefined : await openWriters(client, tables);
+    // A mistaken query must not change anything.
+    await client.query("BEGIN TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY");
+    // A policy that would hide rows is an error then.
+    await client.query("SET LOCAL row_security = off");
+    await client.query(`DECLARE quipu_recount NO SCROLL CURSOR FOR ${query}`);
+    for (;;) {
+      const fetch = { text: `FETCH ${rowsPerFetch} FROM quipu_recount`, rowMode: "array" as const };
+      const { rows } = await client.query<(string | null)[]>(fetch);
+      for (const row of rows) yield countOf(row, prefix);
+      if (rows.length < rowsPerFetch) break;
+    }
+    if (onPending === undefined) return;
+    // Only now, because a function in the query locks its tables when it runs.
+    recount.tables = await tablesRead(client);
+    await requireCurrent(client, recount.tables);
+    for (const pending of writers ?? (await openWriters(client, recount.tables))) onPending(pending);
+    for (const pending of await unfinishedCommands(client)) onPending(pending);
+  } catch (cause) {
+    if (cause instanceof QuipuError) throw cause;
+    const why = cause instanceof Error ? cause.message : String(cause);
+    // The text depends on the language of the server.
+    const isHidden = cause instanceof pg.DatabaseError && cause.routine === "check_enable_rls";
+    const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the owner of the table" : "";
+    throw new QuipuError("INVALID_CONFIGURATION", `PostgreSQL: ${why}${hint}`, { cause });
+  } finally {
+    await client.end();
+  }
+}
+
+/** PostgreSQL keeps a lock on each table that the query has read, until the transaction ends. */
+async function tablesRead(client: pg.Client): Promise<string> {
+  const { rows } = await client.query<{ readonly relation: string }>(
+    "SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation'",
+  );
+  return `'{${rows.map(({ relation }) => relation).join()}}'::oid[]`;
+}
+
+/** A copy can be behind by any time, and cannot tell for sure by how much. A foreign table may lead to a copy, and hides who writes to it. */
+async function requireCurrent(client: pg.Client, tables: string): Promise<void> {
+  const { rows } = await client.query<{ readonly why: string }>(`
+SELECT 'this server is a standby' AS why WHERE pg_is_in_recovery()
+UNION ALL SELECT srrelid::regclass || ' is a logical replica' FROM pg_subscription_rel WHERE srrelid = ANY (${tables})
+UNION ALL SELECT oid::regclass || ' is a materialized view' FROM pg_class WHERE relkind = 'm' AND oid = ANY (${tables})
+UNION ALL SELECT oid::regclass || ' is a foreign table' FROM pg_class WHERE relkind = 'f' AND oid = ANY (${tables})`);
+  const [copy] = rows;
+  if (copy === undefined) return;
+  const text = `${copy.why}, so it may lack the newest rows, and nothing was mended. For --mend, query the original tables on the primary`;
+  throw new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+/** Transactions, also prepared ones, that write to the tables of the query. Their application may have counted already. */
+async function openWriters(client: pg.Client, tables: string): Promise<readonly Pending[]> {
+  const { rows } = await client.query<{ readonly id: string; readonly pid: string | null; readonly name: string }>(`
+SELECT virtualtransaction AS id, pid, relation::regclass AS name FROM pg_locks
+WHERE mode = 'RowExclusiveLock' AND relation = ANY (${tables}) AND relation IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p'))
+  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+  AND virtualtransaction IN (SELECT virtualtransaction FROM pg_locks WHERE locktype = 'transactionid')`);
+  return rows.map(({ id, pid, name }) => {
+    const who = pid === null ? "a prepared transaction" : `a transaction of process ${pid}`;
+    return { id, keys: undefined, why: `${who} has written to ${name} and is still open; mend when it has ended` };
+  });
+}
+
+interface UnfinishedRow {
+  readonly id: string;
+  /** The command. Null: the row waits. */
+  readonly refused: string | null;
+}
+
+/** Rows of `quipu commands` that wait, or that were refused and may be tried again; in all schemas. */
+async function unfinishedCommands(client: pg.Client): Promise<readonly Pending[]> {
+  const tables = await client.query<{ readonly name: string }>(
+    "SELECT oid::regclass AS name FROM pg_class WHERE relname = 'quipu_commands' AND relkind IN ('r', 'p')",
+  );
+  const pending: Pending[] = [];
+  for (const { name } of tables.rows) {
+    const { rows } = await client.query<UnfinishedRow>(`
+SELECT id, CASE WHEN error IS NOT NULL THEN command END AS refused FROM ${name} WHERE done_at IS NULL ORDER BY id`);
+    for (const { id, refused } of rows) {
+      const state =
+        refused === null ? "waits; mend when quipu commands has run it" : "was refused; delete it or try it again";
+      pending.push({
+        id: `${name} ${id}`,
+        keys: refused === null ? undefined : keysOf(refused),
+        why: `row ${id} of ${name} ${state}`,
+      });
+    }
+  }
+  return pending;
+}
+
+/** Undefined: the command does not name all its counters. */
+function keysOf(command: string): readonly string[] | undefined {
+  const words = wordsOf(command);
+  if (typeof words === "string") return [];
+  if (words.some((word) => isWord(word, "q.settle"))) return undefined;
+  return accessOf(words).map(({ key }) => Buffer.from(key, "latin1").toString());
+}
+
+function countOf(row: readonly (string | null)[], prefix: string): TrueCount {
+  const [name = null, value = null] = row;
+  if (row.length !== 2) throw unusable(source, `it has ${row.length} columns instead of two, name and value`);
+  if (name === null) throw unusable(source, "a name is null");
+  if (prefix !== "" && name.startsWith(prefix)) {
+    // With --mend, the counter that was meant would be set to 0.
+    throw unusable(
+      source,
+      `it has ${name}, and --prefix puts another ${prefix} before it. Let the query return the rest of the name`,
+    );
+  }
+  const key = prefix + name;
+  // A numeric may be written 12.00.
+  const integer = integerOf(encodeUtf8(value?.replace(/\.0+$/, "") ?? ""));
+  if (integer === undefined) throw unusable(source, `the value of ${key} is ${value ?? "null"}, not a 64-bit integer`);
+  return { key, value: integer };
+}

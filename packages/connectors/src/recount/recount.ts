@@ -1,0 +1,256 @@
+/**
+ * Compares counters with the truth, and mends those that are wrong.
+ *
+ * While clients count, the truth and the counter change at slightly different times. So what differs is compared twice, some seconds apart:
+ * it is wrong only if neither side has changed in between. The difference is added only if the counter still has the value that was compared,
+ * and if no work on it was pending at both times.
+ */
+import { QuipuError } from "@quipu/core";
+import { encodeUtf8 } from "@quipu/protocol";
+import type { Client } from "quipudb-client";
+import { Window } from "quipudb/common/in-flight-window";
+import { integerOf, shownText } from "../import-export/entry.ts";
+import type { QuipuReader } from "../import-export/quipu-reader.ts";
+import { refused } from "../import-export/result.ts";
+import type { Pending, TrueCount, Truth } from "./truth.ts";
+
+export interface Drift {
+  readonly key: string;
+  /** What the counter should be. */
+  readonly truth: bigint;
+  /** What it is. Null: there is none, which counts as 0, or it is a hash. */
+  readonly quipu: bigint | null;
+  /** There is a hash with this name, and no counter. */
+  isHash?: true;
+  /** Why it could not be mended. Undefined: it was, or this was not asked for. */
+  problem?: string;
+}
+
+export interface RecountResult {
+  compared: number;
+  /** Differed at first, but changed meanwhile: the next recount shows whether they are wrong. */
+  changing: number;
+  mended: number;
+  readonly drifts: Drift[];
+}
+
+export interface RecountOptions {
+  readonly truth: Truth;
+  readonly reader: Pick<QuipuReader, "read" | "pages" | "areHashes">;
+  /** Counters with this prefix that the truth does not name should be 0. Undefined: they are not compared. */
+  readonly prefix: string | undefined;
+  /** Undefined: only compare. */
+  readonly target: Pick<Client, "transaction"> | undefined;
+  /** Waits between the two comparisons. */
+  readonly settle: () => Promise<void>;
+  /** Of this recount; part of the idempotency keys. */
+  readonly id: string;
+  readonly onProgress?: (compared: number) => void;
+}
+
+/** More differences than this are no drift: the query or the server is the wrong one. */
+const driftsMax = 1_000_000;
+/** Names of counters that are kept to find those which the truth does not have: about a gigabyte. */
+const namesMax = 10_000_000;
+
+const keysPerPage = 1000;
+const mendsOpenMax = 1024;
+
+export async function recount(options: RecountOptions): Promise<RecountResult> {
+  const result: RecountResult = { compared: 0, changing: 0, mended: 0, drifts: [] };
+  const [earlier, lasting] = [new Set<string>(), [] as Pending[]];
+  const rows = (onPending: (pending: Pending) => void): AsyncIterable<TrueCount> =>
+    options.truth.rows(options.target === undefined ? undefined : onPending);
+  const differing = await findDiffering(
+    options,
+    rows(({ id }) => earlier.add(id)),
+    result,
+  );
+  if (differing.size === 0) return result;
+  await options.settle();
+  const again = rows((pending) => earlier.has(pending.id) && lasting.push(pending));
+  await keepUnchanged(options, again, differing, result);
+  notePending(differing, lasting);
+  await noteHashes(options.reader, result.drifts);
+  if (options.target !== undefined) await mend(options.target, options.id, result);
+  return result;
+}
+
+async function findDiffering(
+  options: RecountOptions,
+  rows: AsyncIterable<TrueCount>,
+  result: RecountResult,
+): Promise<Map<string, Drift>> {
+  const { reader, prefix, onProgress } = options;
+  const differing = new Map<string, Drift>();
+  const named = new Set<string>();
+  const compare = async (page: readonly TrueCount[]): Promise<void> => {
+    const values = await valuesOf(
+      reader,
+      page.map(({ key }) => key),
+    );
+    for (const [index, { key, value }] of page.entries()) {
+      if (values[index] === undefined) refusePadded(key, prefix);
+      note(differing, { key, truth: value, quipu: values[index] ?? null });
+    }
+    result.compared += page.length;
+    onProgress?.(result.compared);
+  };
+  for await (const page of pagesOf(rows)) {
+    if (prefix !== undefined) for (const { key } of page) if (key.startsWith(prefix)) named.add(key);
+    if (named.size > namesMax) throw unusable(`the truth names more than ${namesMax} counters; use a longer --prefix`);
+    await compare(page);
+  }
+  if (prefix === undefined) return differing;
+  if (result.compared === 0 && options.target !== undefined) {
+    throw unusable(
+      `it is empty, so --mend would set every counter under ${prefix} to 0. If that is right, give it one row with the value 0`,
+    );
+  }
+  for await (const page of reader.pages(prefix)) {
+    const missing = page.filter(({ key, value }) => integerOf(value) !== undefined && !named.has(textOf(key)));
+    await compare(missing.map(({ key }) => ({ key: textOf(key), value: 0n })));
+  }
+  return differing;
+}
+
+/** A column of type `char(n)` fills names up with spaces. The padded counter would be created, and the real one set to 0. */
+function refusePadded(key: string, prefix: string = ""): void {
+  const name = key.startsWith(prefix) ? key.slice(prefix.length) : key;
+  if (name === name.trim()) return;
+  throw unusable(
+    `the name "${name}" is padded with spaces, and Quipu has no such counter. Remove them, in SQL with trim()`,
+  );
+}
+
+function notePending(differing: ReadonlyMap<string, Drift>, lasting: readonly Pending[]): void {
+  const onAll = lasting.find(({ keys }) => keys === undefined);
+  const byKey = new Map(lasting.flatMap((pending) => (pending.keys ?? []).map((key) => [key, pending] as const)));
+  for (const drift of differing.values()) {
+    const pending = byKey.get(drift.key) ?? onAll;
+    if (pending !== undefined) drift.problem = pending.why;
+  }
+}
+
+function note(differing: Map<string, Drift>, drift: Drift): void {
+  if ((drift.quipu ?? 0n) === drift.truth) return;
+  if (differing.has(drift.key)) throw namedTwice(drift.key);
+  differing.set(drift.key, drift);
+  if (differing.size > driftsMax)
+    throw unusable(`more than ${driftsMax} counters differ: is it the right server, and the right query or file?`);
+}
+
+function namedTwice(key: string): QuipuError {
+  return unusable(`it has ${shownText(encodeUtf8(key))} more than once`);
+}
+
+function unusable(why: string): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", `the truth cannot be compared: ${why}`);
+}
+
+/** The second comparison. */
+async function keepUnchanged(
+  { reader }: RecountOptions,
+  rows: AsyncIterable<TrueCount>,
+  differing: ReadonlyMap<string, Drift>,
+  result: RecountResult,
+): Promise<void> {
+  const now = new Map<string, bigint>();
+  for await (const { key, value } of rows) {
+    if (now.has(key)) throw namedTwice(key);
+    if (differing.has(key)) now.set(key, value);
+  }
+  for await (const page of pagesOf(differing.values())) {
+    const values = await valuesOf(
+      reader,
+      page.map(({ key }) => key),
+    );
+    for (const [index, drift] of page.entries()) {
+      const isUnchanged = (now.get(drift.key) ?? 0n) === drift.truth && (values[index] ?? null) === drift.quipu;
+      if (isUnchanged) result.drifts.push(drift);
+      else result.changing += 1;
+    }
+  }
+}
+
+/** They have no value that could be compared or mended. */
+async function noteHashes(reader: Pick<QuipuReader, "areHashes">, drifts: readonly Drift[]): Promise<void> {
+  for await (const page of pagesOf(drifts.filter(({ quipu }) => quipu === null))) {
+    const areHashes = await reader.areHashes(page.map(({ key }) => encodeUtf8(key)));
+    for (const [index, drift] of page.entries()) {
+      if (areHashes[index] !== true) continue;
+      drift.isHash = true;
+      drift.problem = "it is a hash in Quipu, not a counter";
+    }
+  }
+}
+
+async function mend(target: Pick<Client, "transaction">, id: string, result: RecountResult): Promise<void> {
+  const window = new Window(mendsOpenMax);
+  for (const [index, drift] of result.drifts.entries()) {
+    if (drift.problem !== undefined) continue;
+    if (!window.hasRoom) await window.room();
+    window.enter();
+    mendOne(target, drift, `${id}:${index}`).then(
+      (problem) => {
+        if (problem === undefined) result.mended += 1;
+        else drift.problem = problem;
+        window.leave();
+      },
+      (error: unknown) => window.fail(error),
+    );
+  }
+  await window.empty();
+}
+
+/** Undefined: it is mended. */
+async function mendOne(
+  target: Pick<Client, "transaction">,
+  { key, truth, quipu }: Drift,
+  idempotencyKey: string,
+): Promise<string | undefined> {
+  try {
+    await target.transaction(
+      (t) => {
+        t.require(key, quipu === null ? { exists: false } : { equals: quipu });
+        return [t.add(key, truth - (quipu ?? 0n))];
+      },
+      { idempotencyKey },
+    );
+    return undefined;
+  } catch (error) {
+    if (error instanceof QuipuError && error.code === "PRECONDITION_FAILED") return "it has changed meanwhile";
+    return refused({ key: encodeUtf8(key), value: encodeUtf8(String(truth)), expiresAtMs: null }, error).why;
+  }
+}
+
+/** @throws QuipuError INVALID_CONFIGURATION: one of them is a string */
+async function valuesOf(
+  reader: Pick<QuipuReader, "read">,
+  keys: readonly string[],
+): Promise<readonly (bigint | undefined)[]> {
+  const entries = await reader.read(keys.map((key) => ({ key: encodeUtf8(key) })));
+  return entries.map((entry) => {
+    const value = entry === undefined ? undefined : integerOf(entry.value);
+    if (entry !== undefined && value === undefined)
+      throw unusable(`${shownText(entry.key)} is a string in Quipu, not a counter`);
+    return value;
+  });
+}
+
+async function* pagesOf<Item>(
+  items: AsyncIterable<Item> | Iterable<Item>,
+): AsyncGenerator<readonly Item[], void, undefined> {
+  let page: Item[] = [];
+  for await (const item of items) {
+    page.push(item);
+    if (page.length < keysPerPage) continue;
+    yield page;
+    page = [];
+  }
+  if (page.length > 0) yield page;
+}
+
+function textOf(key: Uint8Array): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.length).toString("utf8");
+}

@@ -1,0 +1,101 @@
+/** Several requests on one HTTP connection, sent in one piece, and invalid bytes. */
+import { QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { silentLog } from "@quipu/platform/process/log";
+import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { HeldPort } from "quipudb/http/held-port";
+import { startHttpDoor } from "quipudb/http/http-door";
+import { Metrics } from "quipudb/metrics/metrics";
+import { Users } from "quipudb/users/users";
+import { describe, expect, test } from "vitest";
+import { HttpFront } from "../src/gateway/http-front.ts";
+import { onlyNode } from "./only-node.ts";
+
+async function openDoor(): Promise<number> {
+  const replica = await memoryReplica();
+  const none = (): never => {
+    throw new QuipuError("INVALID_ARGUMENT", "not here");
+  };
+  const rest = { users: new Users([]), metrics: new Metrics(), log: silentLog };
+  const door = await startHttpDoor(
+    { replica, status: none, operate: none, transactions: () => undefined, backup: () => undefined, ...rest },
+    await HeldPort.open("127.0.0.1", 0),
+  );
+  afterTest(async () => {
+    await door.close();
+    replica.close();
+  });
+  return door.port;
+}
+
+/** The HTTP side of a gateway with one node. */
+async function openGateway(): Promise<number> {
+  const front = new HttpFront({ nodes: onlyNode({ http: await openDoor() }), clock: new NodeClock(), log: silentLog });
+  await new Promise<void>((resolve) => front.server.listen(0, "127.0.0.1", resolve));
+  afterTest(() => front.close());
+  const address = front.server.address();
+  return typeof address === "object" && address !== null ? address.port : 0;
+}
+
+function request(method: string, path: string, body?: string): string {
+  const json = `Content-Type: application/json\r\nContent-Length: ${body?.length}\r\n`;
+  return `${method} ${path} HTTP/1.1\r\nHost: quipu\r\n${body === undefined ? "" : json}\r\n${body ?? ""}`;
+}
+
+/** Sends the text in one piece. Returns the statuses of the answers, with the value of `member` in their bodies. */
+async function answers(port: number, text: string, member: string): Promise<readonly string[]> {
+  const client = await RawClient.open(port);
+  afterTest(() => client.destroy());
+  client.send(text);
+  const said = (await client.closed()).split("HTTP/1.1 ").slice(1);
+  return said.map((answer) => `${answer.slice(0, 3)} ${new RegExp(`"${member}":("?[^",}]*)`).exec(answer)?.[1] ?? ""}`);
+}
+
+const last = "GET /healthz HTTP/1.1\r\nHost: quipu\r\nConnection: close\r\n\r\n";
+
+describe.each([
+  ["a node", openDoor],
+  ["the gateway", openGateway],
+])("%s", (_, open) => {
+  test("executes pipelined requests in order", async () => {
+    const path = "/v1/counters/a";
+    const pipeline = [
+      request("POST", `${path}:add`, '{"delta":"5"}'),
+      request("GET", path),
+      request("DELETE", path),
+      request("GET", path),
+      request("POST", `${path}:add`, '{"delta":"2"}'),
+      request("GET", path),
+    ];
+    const expected = ['200 "5', '200 "5', "200 ", "404 ", '200 "2', '200 "2', "200 "];
+    expect(await answers(await open(), pipeline.join("") + last, "value")).toEqual(expected);
+  });
+
+  test("ignores requests after the end of a connection", async () => {
+    const port = await open();
+    const change = request("POST", "/v1/counters/a:add", '{"delta":"5"}');
+    expect(await answers(port, last + change, "value")).toEqual(["200 "]);
+    expect(await answers(port, request("GET", "/v1/counters/a") + last, "value")).toEqual(["404 ", "200 "]);
+  });
+
+  test("a later invalid request does not change the reply to an earlier change", async () => {
+    const port = await open();
+    const change = request("POST", "/v1/counters/a:add", '{"delta":"5"}');
+    expect(await answers(port, `${change}NONSENSE\r\n\r\n`, "value")).toEqual(['200 "5', "400 "]);
+    const half =
+      "POST /v1/counters/a:add HTTP/1.1\r\nHost: quipu\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\nNONSENSE\r\n";
+    expect(await answers(port, change + half, "value")).toEqual(['200 "10', "400 "]);
+    expect(await answers(port, "NONSENSE\r\n\r\n", "code")).toEqual(['400 "INVALID_ARGUMENT']);
+  });
+});
+
+test("keys that are not valid Unicode are refused instead of being mixed up", async () => {
+  const port = await openDoor();
+  for (const key of ["\xff", "\\ud800"]) {
+    const body = `{"operations":[{"type":"add","key":"${key}","delta":"1"}]}`;
+    const [answer] = await answers(port, request("POST", "/v1/transactions", body) + last, "code");
+    expect(answer).toBe('400 "INVALID_ARGUMENT');
+  }
+});

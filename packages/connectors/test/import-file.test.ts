@@ -1,0 +1,187 @@
+/** `quipu export` and `quipu import FILE`: what one writes, the other reads back exactly; bad lines are named. */
+import path from "node:path";
+import { createHash } from "node:crypto";
+import { readFileSync, writeFileSync } from "node:fs";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { type Client, connect } from "quipudb-client";
+import { describe, expect, test } from "vitest";
+import { exportAll } from "../src/import-export/export.ts";
+import { type FileFormat, importFile } from "../src/import-export/import-file.ts";
+import { lineBytesMax, readLines } from "../src/import-export/lines.ts";
+import { QuipuReader } from "../src/import-export/quipu-reader.ts";
+import type { Report } from "../src/import-export/report.ts";
+import { openFirst, type RespLink } from "../src/links/resp-link.ts";
+
+const root = temporaryDirectory();
+
+function fileWith(text: string | Uint8Array, name: string): string {
+  const file = path.join(root, `${createHash("sha1").update(text).digest("hex")}-${name}`);
+  writeFileSync(file, text);
+  return file;
+}
+
+interface TestQuipu {
+  readonly client: Client;
+  readonly reader: QuipuReader;
+  readonly openLink: () => Promise<RespLink>;
+}
+
+async function openQuipu(shards = "one shard"): Promise<TestQuipu> {
+  const { port } = shards === "one shard" ? await openTestDoor() : await openShardedDoor();
+  const client = await connect(`quipu://127.0.0.1:${port}`);
+  afterTest(() => client.close());
+  const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}`);
+  afterTest(() => reader.close());
+  return { client, reader, openLink: () => openFirst(`quipu://127.0.0.1:${port}`) };
+}
+
+async function textOf(reader: QuipuReader, format: FileFormat): Promise<string> {
+  let text = "";
+  await exportAll({ reader, format, prefix: "", write: async (part) => void (text += Buffer.from(part).toString()) });
+  return text;
+}
+
+const load = (
+  { client: target, openLink }: TestQuipu,
+  file: string,
+  format: FileFormat,
+  overwrites = false,
+): Promise<Report> => importFile({ target, openLink, pause: async () => undefined, file, format, overwrites });
+
+const sorted = (text: string): readonly string[] => text.split("\n").toSorted();
+
+async function fill(client: Client): Promise<void> {
+  await client.setRule("stock:", { min: 0n });
+  await client.setRule("invoice:", { onlyUp: true, retention: "7d" });
+  await client.setRule("day:", { max: 1000n, every: "day", zone: "Europe/Berlin" });
+  await client.counter("stock:1").add(5n);
+  await client.counter("stock:vip").setBounds({ min: -10n, max: 100n });
+  await client.counter("stock:vip").add(-7n);
+  await client.counter("stock:free").setBounds({ min: null });
+  await client.counter("stock:free").add(-1n);
+  await client.counter("invoice:2026").add(917n);
+  await client.counter("day:anna").add(3n);
+  await client.counter("largest").set(9_223_372_036_854_775_807n);
+  await client.counter("ends").set(-4n, { expiresAtMs: 4_000_000_000_000 });
+  await client.run(["HSET", "cart", "count", "9223372036854775807", "name, and more", "Anna", "zeros", "007"]);
+  await client.run(["PEXPIREAT", "cart", "4000000000000"]);
+  for (const key of ['with "quotes"', "with, comma", "two\r\nlines", "\u2028 line separator", "Grüße", ""]) {
+    await client.run(["SET", key, `value of ${key}`]);
+  }
+}
+
+describe.each(["jsonl", "csv"] as const)("%s", (format) => {
+  test.each(["one shard", "five shards"])(
+    "%s: a file that was exported is read back exactly, twice",
+    async (shards) => {
+      const from = await openQuipu(shards);
+      await fill(from.client);
+      if (format === "jsonl") {
+        await from.client.run(["SET", new Uint8Array([255, 10]), new Uint8Array([0, 254])]);
+        await from.client.run(["HSET", "bytes", new Uint8Array([255, 10]), new Uint8Array([0, 254]), "", "1"]);
+      }
+      const text = await textOf(from.reader, format);
+      const file = fileWith(text, `all.${format}`);
+      const to = await openQuipu(shards);
+      // Rules are only in JSON lines.
+      if (format === "csv")
+        for (const { prefix, properties } of await from.client.rules()) await to.client.setRule(prefix, properties);
+      const count = format === "jsonl" ? 19 : 16;
+      expect(await load(to, file, format)).toMatchObject({ created: count, problems: [], badLines: [] });
+      expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));
+      expect(await load(to, file, format)).toMatchObject({ unchanged: count, problems: [], badLines: [] });
+      expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));
+    },
+  );
+
+  test("other values stay and are named, or are replaced when told to", async () => {
+    const quipu = await openQuipu();
+    const { client } = quipu;
+    await client.counter("a").set(7);
+    const file = fileWith(
+      format === "csv" ? "value,key\n1,a\n2,b\n" : '{"key":"a","value":"1"}\n{"key":"b","value":2}',
+      "x",
+    );
+    const report = await load(quipu, file, format);
+    expect(report).toMatchObject({ created: 1, problems: [{ key: "a", why: "1 in the source, 7 in Quipu" }] });
+    expect(await load(quipu, file, format, true)).toMatchObject({ replaced: 1, unchanged: 1, problems: [] });
+    expect(await client.getMany(["a", "b"])).toEqual([1n, 2n]);
+  });
+});
+
+test("bad JSON lines are named with their number, and the others imported", async () => {
+  const quipu = await openQuipu();
+  const lines = [
+    '{"key":"a","value":"1"}',
+    "{",
+    "",
+    '{"key":"b","value":9007199254740993}',
+    '{"value":"1"}',
+    '{"key":"c","value":"1","min":"x"}',
+    '{"key":"d","value":"1","expiresAtMs":"tomorrow"}',
+    "5",
+    '{"key":"e","value":"1"}',
+    '{"key":"f","field":"a","value":"1","min":"0"}',
+  ];
+  const report = await load(quipu, fileWith(lines.join("\r\n"), "bad"), "jsonl");
+  expect(report).toMatchObject({ created: 2, badLineCount: 7 });
+  expect(report.badLines.map(({ line, why }) => `${line}: ${why}`)).toEqual([
+    expect.stringMatching(/^2: not JSON: /),
+    expect.stringMatching(/^4: value: .*exact only as strings/),
+    "5: there is no key",
+    "6: min is neither a 64-bit integer nor NONE: x",
+    "7: expiresAtMs is not a Unix time in milliseconds: tomorrow",
+    expect.stringMatching(/^8: /),
+    "10: a field of a hash has no bounds of its own",
+  ]);
+});
+
+test("bad CSV lines, too; and without names of columns, nothing is imported", async () => {
+  const quipu = await openQuipu();
+  const { client } = quipu;
+  const text =
+    '\uFEFFkey,value,note\r\na,1,\r\nb,2\r\n"c"x,3,\r\n"d ""quoted""",4,"two\nlines"\r\ne,5,"never closed\r\nf,6,';
+  const report = await load(quipu, fileWith(text, "bad"), "csv");
+  expect(report).toMatchObject({ created: 2, badLineCount: 3 });
+  expect(report.badLines).toEqual([
+    { line: 3, why: "it has 2 instead of 3 cells" },
+    { line: 4, why: "there is text after a closing quote" },
+    { line: 7, why: "a quote is not closed, so no later line was read" },
+  ]);
+  expect(await client.getMany(["a", 'd "quoted"'])).toEqual([1n, 4n]);
+  await expect(load(quipu, fileWith("a,1\n", "x"), "csv")).rejects.toThrow(/must name the columns/);
+});
+
+test("lines of any length arrive whole; those that are too long or no text do not", async () => {
+  const long = "x".repeat(200_000);
+  const file = fileWith(
+    Buffer.concat([
+      Buffer.from(`${long}\n\n`),
+      Buffer.from([255, 10]),
+      Buffer.alloc(lineBytesMax + 1, "y"),
+      Buffer.from("\nend"),
+    ]),
+    "lines",
+  );
+  const lines = [];
+  for await (const line of readLines(file)) lines.push(line);
+  expect(lines).toEqual([
+    { number: 1, text: long },
+    { number: 2, text: "" },
+    { number: 3, text: undefined },
+    { number: 4, text: undefined },
+    { number: 5, text: "end" },
+  ]);
+  expect(readFileSync(file).length).toBeGreaterThan(lineBytesMax);
+});
+
+test("an entry that has expired is not counted as created", async () => {
+  const report = await load(
+    await openQuipu(),
+    fileWith("key,value,expiresAtMs\na,1,1798761600\nb,2,\n", "seconds"),
+    "csv",
+  );
+  expect(report).toMatchObject({ created: 1, skipped: { "entry whose expiresAtMs is in the past": 1 } });
+});

@@ -1,0 +1,163 @@
+/** `quipu recount`: finds the counters that are wrong, and mends them without losing what is counted meanwhile. */
+import path from "node:path";
+import { writeFileSync } from "node:fs";
+import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { type Client, connect } from "quipudb-client";
+import { describe, expect, test } from "vitest";
+import { QuipuReader } from "../src/import-export/quipu-reader.ts";
+import { recount, type RecountOptions, type RecountResult } from "../src/recount/recount.ts";
+import { type Truth, truthOfFile } from "../src/recount/truth.ts";
+
+const root = temporaryDirectory();
+
+interface Shop {
+  readonly client: Client;
+  /** What the counters should be. */
+  readonly rows: Map<string, bigint>;
+  compare(options?: Partial<RecountOptions>): Promise<RecountResult>;
+}
+
+async function openShop(): Promise<Shop> {
+  const { port } = await openTestDoor();
+  const client = await connect(`quipu://127.0.0.1:${port}`);
+  afterTest(() => client.close());
+  const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}`);
+  afterTest(() => reader.close());
+  const rows = new Map<string, bigint>();
+  const truth: Truth = {
+    async *rows() {
+      for (const [key, value] of rows) yield { key, value };
+    },
+  };
+  const defaults = {
+    truth,
+    reader,
+    prefix: undefined,
+    target: undefined,
+    settle: async () => undefined,
+    id: "recount",
+  };
+  return { client, rows, compare: (options) => recount({ ...defaults, ...options }) };
+}
+
+describe("recount", () => {
+  test("names what is wrong, and changes nothing unless told to", async () => {
+    const { client, rows, compare } = await openShop();
+    for (const [key, value] of [
+      ["right", 5n],
+      ["less", 3n],
+      ["largest", 2n ** 63n - 1n],
+      ["zero", 0n],
+      ["missing", 4n],
+    ] as const) {
+      rows.set(key, value);
+    }
+    await client.counter("right").set(5n);
+    await client.counter("less").set(1n);
+    await client.counter("largest").set(2n ** 63n - 2n);
+    await client.counter("of others").set(9n);
+    const drifts = [
+      { key: "less", truth: 3n, quipu: 1n },
+      { key: "largest", truth: 2n ** 63n - 1n, quipu: 2n ** 63n - 2n },
+      { key: "missing", truth: 4n, quipu: null },
+    ];
+    expect(await compare()).toEqual({ compared: 5, changing: 0, mended: 0, drifts });
+    expect(await compare({ target: client })).toEqual({ compared: 5, changing: 0, mended: 3, drifts });
+    expect(await compare()).toEqual({ compared: 5, changing: 0, mended: 0, drifts: [] });
+    expect(await client.getMany(["less", "largest", "missing", "of others"])).toEqual([3n, 2n ** 63n - 1n, 4n, 9n]);
+  });
+
+  test("does not set everything to 0 because a query has found nothing", async () => {
+    const { client, compare } = await openShop();
+    await client.counter("stock:1").set(5n);
+    await expect(compare({ prefix: "stock:", target: client })).rejects.toThrow("it is empty");
+    expect((await compare({ prefix: "stock:" })).drifts).toEqual([{ key: "stock:1", truth: 0n, quipu: 5n }]);
+  });
+
+  test("says that a key is a hash, and leaves it alone", async () => {
+    const { client, rows, compare } = await openShop();
+    rows.set("hash", 4n);
+    await client.run(["HSET", "hash", "field", "1"]);
+    const drift = {
+      key: "hash",
+      truth: 4n,
+      quipu: null,
+      isHash: true,
+      problem: "it is a hash in Quipu, not a counter",
+    };
+    expect(await compare({ target: client })).toMatchObject({ mended: 0, drifts: [drift] });
+    expect(await client.run(["HGET", "hash", "field"])).toEqual(Uint8Array.of(49));
+  });
+
+  test("with a prefix, counters that the truth does not have should be 0", async () => {
+    const { client, rows, compare } = await openShop();
+    rows.set("sold:1", 2n);
+    await client.counter("sold:1").set(2n);
+    await client.counter("sold:2").set(7n);
+    await client.counter("other").set(7n);
+    await client.run(["SET", "sold:name", "Anna"]);
+    const result = await compare({ prefix: "sold:", target: client });
+    expect(result).toMatchObject({ compared: 2, mended: 1, drifts: [{ key: "sold:2", truth: 0n, quipu: 7n }] });
+    expect(await client.getMany(["sold:1", "sold:2", "other"])).toEqual([2n, 0n, 7n]);
+  });
+
+  test("what changes on either side between the comparisons is not wrong", async () => {
+    const { client, rows, compare } = await openShop();
+    for (const key of ["late", "early", "wrong"]) rows.set(key, 5n);
+    await client.counter("late").set(4n);
+    await client.counter("early").set(6n);
+    await client.counter("wrong").set(6n);
+    const settle = async (): Promise<void> => {
+      // One order is in the database and now counted; the other was counted first.
+      await client.counter("late").add(1n);
+      rows.set("early", 6n);
+    };
+    const result = await compare({ settle, target: client });
+    expect(result).toMatchObject({ changing: 2, mended: 1, drifts: [{ key: "wrong" }] });
+    expect(await client.getMany(["late", "early", "wrong"])).toEqual([5n, 6n, 5n]);
+  });
+
+  test("a count that arrives just before the correction is not lost", async () => {
+    const { client, rows, compare } = await openShop();
+    rows.set("a", 5n);
+    await client.counter("a").set(3n);
+    const target: Pick<Client, "transaction"> = {
+      transaction: async (build, options) => {
+        await client.counter("a").add(1n);
+        return client.transaction(build, options);
+      },
+    };
+    expect(await compare({ target })).toMatchObject({ mended: 0, drifts: [{ problem: "it has changed meanwhile" }] });
+    expect(await client.counter("a").get()).toBe(4n);
+  });
+
+  test("rules hold, also for corrections", async () => {
+    const { client, rows, compare } = await openShop();
+    await client.setRule("invoice:", { onlyUp: true });
+    await client.counter("invoice:1").add(7n);
+    rows.set("invoice:1", 5n);
+    const { mended, drifts } = await compare({ target: client });
+    expect(mended).toBe(0);
+    expect(drifts).toMatchObject([{ problem: expect.stringContaining("ONLYUP") }]);
+  });
+
+  test("a truth that is not one is refused, and nothing is mended", async () => {
+    const { client, rows, compare } = await openShop();
+    const fileTruth = (text: string): Truth => {
+      const file = path.join(root, "truth.csv");
+      writeFileSync(file, text);
+      return truthOfFile({ file, format: "csv" });
+    };
+    const refusal = (text: string): Promise<unknown> => compare({ truth: fileTruth(text), target: client, prefix: "" });
+    await expect(refusal("key,value\na,1\nb\n")).rejects.toThrow(/line 3/);
+    await expect(refusal("key,value\na,1.5\n")).rejects.toThrow("the value of a is not a 64-bit integer");
+    await expect(refusal("key,value\na,1\na,2\n")).rejects.toThrow("it has a more than once");
+    await client.counter("b").set(1n);
+    await expect(refusal("key,value\nb,1\nb,2\n")).rejects.toThrow("it has b more than once");
+    await client.run(["SET", "name", "Anna"]);
+    rows.set("name", 1n);
+    await expect(compare({ target: client })).rejects.toThrow("name is a string in Quipu");
+    expect(await client.counter("a").info()).toBeNull();
+  });
+});

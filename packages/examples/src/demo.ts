@@ -1,0 +1,242 @@
+/**
+ * The demo: a cell of three processes counts an access log through the SDK while its leader is killed and another node hangs.
+ * Then every counter is compared with an independent count. `npm run demo` runs it; a test runs a short version.
+ */
+import type { ChildProcess } from "node:child_process";
+import { countHits } from "@quipu/cli/access-log/count-hits";
+import { FileProgress, readHits } from "@quipu/cli/access-log/file";
+import { formatAccessLogLine, generateHits } from "@quipu/cli/access-log/generator";
+import { type Hit, hitFields, parseAccessLogLine } from "@quipu/cli/access-log/parser";
+import { type Difference, Tally } from "@quipu/cli/access-log/tally";
+import { SeededRandom } from "@quipu/core";
+import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";
+import { TemporaryDirectory } from "@quipu/processes";
+import { delay, within } from "@quipu/testkit/delay";
+import { Services } from "@quipu/testkit/services";
+import { type Client, connect } from "quipudb-client";
+import { LocalCell } from "quipudb/local-cell/local-cell";
+import { type ActEvent, Acts } from "./acts.ts";
+import { dramaActs } from "./drama.ts";
+import { tourActs } from "./tour.ts";
+import { WriteProbe } from "./write-probe.ts";
+
+export interface DemoOptions {
+  /** A file in Combined Log Format. Without it, the demo generates `hits` hits. */
+  readonly input?: string;
+  readonly hits: number;
+  readonly seed: number;
+  readonly output: ProgressOutput;
+  /** Show switches between engines instead of killed nodes. */
+  readonly isTour?: boolean;
+}
+
+export interface DemoResult {
+  readonly hits: number;
+  readonly linesRefused: number;
+  readonly seconds: number;
+  readonly nodes: number;
+  readonly events: readonly ActEvent[];
+  /** Skipped parts, with the reason. */
+  readonly leftOut: readonly string[];
+  readonly counters: number;
+  /** Number of counters on the server that should not exist. */
+  readonly surplusKeys: number;
+  readonly differences: readonly Difference[];
+  readonly topPaths: readonly { readonly path: string; readonly expected: bigint; readonly found: bigint }[];
+}
+
+const prefix = "hits:";
+/** Size of the generated log: a medium-sized site. */
+const pathCount = 5000;
+const clientCount = 2000;
+/** Additions in progress: a small part of all, so that a kill happens in the middle of the count. */
+const addsOpenMax = 4096;
+const topLength = 10;
+/** On a busy machine, a node takes some seconds to start. Additions wait for it instead of failing. */
+const requestTimeoutMs = 60_000;
+const nodes = 3;
+/** In the tour, nodes that join are ready only after the log has moved to an engine that they are part of. */
+const startTimeoutMs = 120_000;
+/** Timeout for a graceful stop, which writes a last checkpoint. */
+const stopMsMax = 60_000;
+/** Pause between two hits during an event, so that the count does not end before it. */
+const slowHitMs = 2;
+
+/** The hits; can be read several times. Generated hits are converted to text and parsed, like those of a file. */
+interface Source {
+  feed(): Iterable<Hit> | AsyncIterable<Hit>;
+  /** Counts the hits independently, in a plain map. */
+  tally(): Promise<{ readonly tally: Tally; readonly hits: number; readonly linesRefused: number }>;
+}
+
+/** Everything that must be cleaned up at the end of the demo. */
+export class DemoResources {
+  readonly #directory = new TemporaryDirectory("demo");
+  cell: LocalCell | undefined;
+  client: Client | undefined;
+  services: Services | undefined;
+  /** Of which some may be paused. */
+  readonly children: ChildProcess[] = [];
+
+  get directory(): string {
+    return this.#directory.path;
+  }
+
+  /** Cleans up synchronously, so that signal handlers can call it. */
+  dispose(): void {
+    this.cell?.killNow();
+    for (const child of this.children) child.kill("SIGKILL");
+    this.#directory.remove();
+  }
+}
+
+export async function runDemo(options: DemoOptions, resources: DemoResources): Promise<DemoResult> {
+  const source = options.input === undefined ? generatedSource(options) : fileSource(options.input);
+  const expected = await source.tally();
+  const isTour = options.isTour === true;
+  const services = isTour ? await Services.start() : undefined;
+  resources.services = services;
+  const founders = isTour ? 1 : nodes;
+  const cell = await LocalCell.prepare({
+    directory: resources.directory,
+    nodes,
+    founders,
+    startTimeoutMs,
+    extraArguments: ["--log-level", "error", ...(services?.settings ?? [])],
+    argumentsOf: (name) => (isTour && name === "n1" ? ["--engine", "local"] : []),
+  });
+  resources.cell = cell;
+  await cell.startFounders(founders);
+  // The first one: it is killed too, if it leads, and its page then leads to the others.
+  options.output.write(`watch it in a browser: ${cell.nodes[0]?.server.httpUrl}/\n`);
+  const client = await connect(cell.url, { requestTimeoutMs });
+  resources.client = client;
+  const bar = new Progress({
+    label: "counting",
+    total: expected.hits,
+    output: options.output,
+    nowMs: () => performance.now(),
+  });
+  const probe = new WriteProbe(client);
+  const acts = services === undefined ? dramaActs() : tourActs(services);
+  const drama = new Acts(cell, acts, expected.hits, bar, probe.gaps);
+  const startMs = performance.now();
+  const hits = await Promise.race([
+    countHits({
+      client,
+      hits: paced(source.feed(), expected.hits, drama),
+      fields: hitFields,
+      prefix,
+      addsOpenMax: Math.min(addsOpenMax, Math.max(1, Math.floor(expected.hits / 10))),
+      onProgress: (count) => {
+        bar.update(count);
+        drama.reached(count);
+      },
+    }),
+    drama.failure,
+  ]);
+  await drama.finished();
+  await probe.stop();
+  const seconds = (performance.now() - startMs) / 1000;
+  bar.finish(hits);
+  const differences = await compare(client, expected.tally);
+  const found = await readTop(client, expected.tally);
+  const keys = await countKeys(cell, expected.tally.counts.size);
+  await client.close();
+  await within(stopMsMax, "the nodes were told to stop", cell.stop());
+  await services?.stop();
+  return {
+    hits,
+    linesRefused: expected.linesRefused,
+    seconds,
+    nodes,
+    events: drama.events,
+    leftOut: services?.missing ?? [],
+    counters: expected.tally.counts.size,
+    surplusKeys: keys - expected.tally.counts.size,
+    differences,
+    topPaths: found,
+  };
+}
+
+const catchUpMsMax = 10_000;
+const catchUpPollMs = 100;
+
+/** The node that answers may have been paused, and may still be behind: waits until it has `expected` keys. */
+async function countKeys(cell: Pick<LocalCell, "status">, expected: number): Promise<number> {
+  const deadline = performance.now() + catchUpMsMax;
+  for (;;) {
+    const keys = (await cell.status())?.shards[0]?.keys ?? 0;
+    if (keys >= expected || performance.now() > deadline) return keys;
+    await new Promise((resolve) => setTimeout(resolve, catchUpPollMs));
+  }
+}
+
+/** Passes on hits slowly during events, and the last tenth only when all events are over. */
+async function* paced(feed: Iterable<Hit> | AsyncIterable<Hit>, hits: number, drama: Acts): AsyncGenerator<Hit> {
+  let fed = 0;
+  for await (const hit of feed) {
+    fed += 1;
+    if (drama.isBehind) await delay(slowHitMs);
+    for (; fed > hits * 0.9 && drama.isUnfinished; await delay(slowHitMs)) drama.reached(fed);
+    yield hit;
+  }
+}
+
+function generatedSource(options: DemoOptions): Source {
+  const generate = (): Generator<Hit> =>
+    generateHits({
+      random: new SeededRandom(options.seed),
+      hits: options.hits,
+      paths: pathCount,
+      clients: clientCount,
+    });
+  return {
+    *feed() {
+      for (const hit of generate()) yield parseAccessLogLine(formatAccessLogLine(hit)) as Hit;
+    },
+    tally() {
+      const tally = new Tally(prefix);
+      for (const hit of generate()) tally.add(hit);
+      return Promise.resolve({ tally, hits: options.hits, linesRefused: 0 });
+    },
+  };
+}
+
+function fileSource(file: string): Source {
+  return {
+    feed: () => readHits(file, new FileProgress()),
+    async tally() {
+      const tally = new Tally(prefix);
+      const progress = new FileProgress();
+      for await (const hit of readHits(file, progress)) tally.add(hit);
+      return { tally, hits: progress.linesRead - progress.linesRefused, linesRefused: progress.linesRefused };
+    },
+  };
+}
+
+/** Counters read at the same time; below the SDK's limit of open operations. */
+const readsOpenMax = 10_000;
+
+async function compare(client: Client, tally: Tally): Promise<readonly Difference[]> {
+  const differences: Difference[] = [];
+  const all = [...tally.counts];
+  for (let start = 0; start < all.length; start += readsOpenMax) {
+    const page = all.slice(start, start + readsOpenMax);
+    const values = await Promise.all(page.map(([key]) => client.counter(key).get()));
+    for (const [index, [key, expected]] of page.entries()) {
+      const found = values[index] ?? null;
+      if (found !== expected) differences.push({ key, expected, found });
+    }
+  }
+  return differences;
+}
+
+function readTop(client: Client, tally: Tally): Promise<DemoResult["topPaths"]> {
+  return Promise.all(
+    tally.top("path", topLength).map(async ([name, expected]) => {
+      const found = await client.counter(`${prefix}path:${name}`).get();
+      return { path: name, expected, found };
+    }),
+  );
+}

@@ -1,0 +1,164 @@
+/**
+ * A cell that grows and shrinks: one process, then three, then five, and three again, while the load rises and falls and a node is
+ * killed. The nodes join with nothing but an address and the secret; the cell moves its shards by itself. At the end every counter has
+ * what an independent ledger says.
+ */
+import { QuipuError } from "@quipu/core";
+import type { ProgressOutput } from "@quipu/platform/terminal/progress";
+import { delay } from "@quipu/testkit/delay";
+import { connect } from "quipudb-client";
+import type { CellRequest } from "quipudb/api/cell-requests";
+import { askCell } from "quipudb/api/endpoint";
+import { LocalCell } from "quipudb/local-cell/local-cell";
+import type { CellStatus } from "quipudb/status/node-status";
+import type { DemoResources } from "./demo.ts";
+import { type GrowthDifference, GrowthLoad } from "./growth-load.ts";
+import { GrowthPicture } from "./growth-picture.ts";
+import { WriteProbe } from "./write-probe.ts";
+
+export interface GrowOptions {
+  readonly seed: number;
+  readonly shards: number;
+  readonly output: ProgressOutput;
+}
+
+export interface GrowEvent {
+  readonly what: string;
+  readonly seconds: number;
+  /** Longest time without a successful write to one counter. */
+  readonly withoutWriteMs: number;
+}
+
+export interface GrowResult {
+  readonly additions: number;
+  readonly counters: number;
+  readonly seconds: number;
+  readonly events: readonly GrowEvent[];
+  /** Errors that callers got. */
+  readonly failures: readonly string[];
+  readonly differences: readonly GrowthDifference[];
+}
+
+const callersMax = 96;
+/** On a busy machine, a node takes some seconds to start. Additions wait for it instead of failing. */
+const requestTimeoutMs = 60_000;
+const startTimeoutMs = 60_000;
+const eventMsMax = 90_000;
+const pollMs = 100;
+/** How long the cell runs with each load. */
+const calmMs = 1_500;
+
+export async function runGrow(options: GrowOptions, resources: DemoResources): Promise<GrowResult> {
+  const cell = await LocalCell.prepare({
+    directory: resources.directory,
+    nodes: 1,
+    startTimeoutMs,
+    extraArguments: ["--log-level", "error"],
+    argumentsOf: (name) => (name === "n1" ? ["--shards", String(options.shards)] : []),
+  });
+  resources.cell = cell;
+  await cell.startAll();
+  const client = await connect(cell.url, { requestTimeoutMs });
+  resources.client = client;
+  const startMs = performance.now();
+  const load = new GrowthLoad(client, options.seed, callersMax);
+  const growth = new Growth(cell, load, new GrowthPicture(cell, load, options.output), new WriteProbe(client));
+  await growth.run();
+  const seconds = (performance.now() - startMs) / 1000;
+  const differences = await load.differences();
+  await client.close();
+  await cell.stop();
+  const { added: additions, counters, failures } = load;
+  return { additions, counters, seconds, events: growth.events, failures, differences };
+}
+
+class Growth {
+  readonly events: GrowEvent[] = [];
+  readonly #cell: LocalCell;
+  readonly #load: GrowthLoad;
+  readonly #picture: GrowthPicture;
+  readonly #probe: WriteProbe;
+
+  constructor(cell: LocalCell, load: GrowthLoad, picture: GrowthPicture, probe: WriteProbe) {
+    this.#cell = cell;
+    this.#load = load;
+    this.#picture = picture;
+    this.#probe = probe;
+  }
+
+  async run(): Promise<void> {
+    try {
+      await this.#during("n1 is alone", 8, () => Promise.resolve());
+      await this.#during("n2 and n3 join", 32, () => this.#joinTwo());
+      await this.#during("n4 and n5 join", callersMax, () => this.#joinTwo());
+      await this.#during("kill -9 of n2", callersMax, async () => {
+        await this.#cell.node("n2").server.stop("SIGKILL");
+        await delay(calmMs);
+      });
+      await this.#during("n2 is started again", callersMax, async () => {
+        await this.#cell.node("n2").server.restart();
+        await this.#until("n2 to be ready", ({ nodes }) => nodes.every(({ isReady }) => isReady));
+      });
+      await this.#during("n5 leaves", 32, () => this.#leave("n5"));
+      await this.#during("n4 leaves", 8, () => this.#leave("n4"));
+    } finally {
+      await this.#load.stop();
+      await this.#probe.stop();
+      this.#picture.end();
+    }
+  }
+
+  async #during(what: string, callers: number, happen: () => Promise<void>): Promise<void> {
+    this.#picture.note(`${what}; ${callers} callers`);
+    this.#load.wanted = callers;
+    this.#probe.gaps.take();
+    const startMs = performance.now();
+    await happen();
+    const seconds = (performance.now() - startMs) / 1000;
+    await delay(calmMs);
+    const withoutWriteMs = Math.round(this.#probe.gaps.take());
+    this.#picture.note(`  ${seconds.toFixed(1)} s, at most ${withoutWriteMs} ms without a successful write`);
+    this.events.push({ what, seconds, withoutWriteMs });
+  }
+
+  /** Resolves when two more nodes serve, and each leads a shard. */
+  async #joinTwo(): Promise<void> {
+    const nodes = [await this.#cell.prepareJoiner(), await this.#cell.prepareJoiner()];
+    await Promise.all(nodes.map(({ server }) => server.restart()));
+    const names = nodes.map(({ name }) => name);
+    await this.#until(`${names.join(" and ")} to lead shards`, ({ shards }) =>
+      names.every((name) => shards.some(({ leader }) => leader === name)),
+    );
+  }
+
+  async #leave(name: string): Promise<void> {
+    await this.#ask({ type: "drain", name, isCancelled: false });
+    await this.#ask({ type: "remove", name });
+    await this.#cell.discard(this.#cell.node(name));
+  }
+
+  /** Repeats what takes longer than one request waits. */
+  async #ask(request: CellRequest): Promise<void> {
+    const endMs = performance.now() + eventMsMax;
+    for (;;) {
+      try {
+        await askCell(this.#cell.node("n1").server.httpUrl, request, {});
+        return;
+      } catch (error) {
+        const isTemporary = error instanceof QuipuError && ["OVERLOADED", "NOQUORUM", "INDOUBT"].includes(error.code);
+        if (!isTemporary || performance.now() > endMs) throw error;
+        await delay(pollMs);
+      }
+    }
+  }
+
+  async #until(what: string, isSo: (cell: CellStatus) => boolean): Promise<void> {
+    const endMs = performance.now() + eventMsMax;
+    for (;;) {
+      const status = await this.#cell.status();
+      if (status?.cell !== null && status?.cell !== undefined && isSo(status.cell)) return;
+      if (performance.now() > endMs) throw new Error(`waited ${eventMsMax} ms for ${what}`);
+      await delay(pollMs);
+    }
+  }
+}

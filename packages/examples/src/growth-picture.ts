@@ -1,0 +1,63 @@
+/** Draws a cell that grows: one line for each node with the shards that it has and leads, and the load above. */
+import type { ProgressOutput } from "@quipu/platform/terminal/progress";
+import { Screen } from "@quipu/platform/terminal/screen";
+import { formatCount } from "@quipu/platform/terminal/table";
+import type { LocalCell } from "quipudb/local-cell/local-cell";
+import type { CellStatus } from "quipudb/status/node-status";
+import type { GrowthLoad } from "./growth-load.ts";
+
+const drawIntervalMs = 500;
+/** Callers for each character of the bar. */
+const callersPerMark = 4;
+
+export class GrowthPicture {
+  readonly #cell: LocalCell;
+  readonly #load: GrowthLoad;
+  readonly #screen: Screen;
+  readonly #timer: NodeJS.Timeout;
+  #lastAdded = 0;
+  #lastMs = performance.now();
+  #isDrawing = false;
+
+  constructor(cell: LocalCell, load: GrowthLoad, output: ProgressOutput) {
+    this.#cell = cell;
+    this.#load = load;
+    this.#screen = new Screen(output);
+    this.#timer = setInterval(() => void this.#draw(), drawIntervalMs);
+  }
+
+  note(text: string): void {
+    this.#screen.note(text);
+  }
+
+  end(): void {
+    clearInterval(this.#timer);
+    this.#screen.end();
+  }
+
+  async #draw(): Promise<void> {
+    if (this.#isDrawing || !this.#screen.isLive) return;
+    this.#isDrawing = true;
+    const status = await this.#cell.status();
+    const { added, wanted, failures } = this.#load;
+    const nowMs = performance.now();
+    const perSecond = Math.round(((added - this.#lastAdded) * 1000) / (nowMs - this.#lastMs));
+    this.#lastAdded = added;
+    this.#lastMs = nowMs;
+    const load = `${"▇".repeat(Math.ceil(wanted / callersPerMark))} ${wanted} callers, ${formatCount(perSecond)} additions/s`;
+    const nodes = this.#cell.nodes.filter(({ server }) => server.isRunning).map(({ name }) => name);
+    const cell = status?.cell ?? undefined;
+    const lines = cell === undefined ? [] : nodes.map((name) => nodeLine(name, cell));
+    this.#screen.show(
+      [load, ...lines, `${formatCount(added)} answered, ${failures.length} without an answer`].join("\n"),
+    );
+    this.#isDrawing = false;
+  }
+}
+
+/** `n2  ■□·■`: leads a shard, has a replica, has none. */
+function nodeLine(name: string, { shards, nodes }: CellStatus): string {
+  const marks = shards.map(({ leader, replicas }) => (leader === name ? "■" : replicas.includes(name) ? "□" : "·"));
+  const isReady = nodes.find((node) => node.name === name)?.isReady === true;
+  return `${name.padEnd(4)}${marks.join("")}${isReady ? "" : "  starting"}`;
+}

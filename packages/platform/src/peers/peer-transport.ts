@@ -1,0 +1,378 @@
+/**
+ * The transport between the nodes of a cell. It implements the port `Network`, which addresses members, and sends control
+ * messages to nodes by name. docs/decisions/0010-peer-transport.md explains the design.
+ */
+import type { AddressInfo, Server, Socket } from "node:net";
+import { type Clock, invariant, type Network, QuipuError, type Random } from "@quipu/core";
+import { startTicks } from "@quipu/log";
+import {
+  decodeControl,
+  encodeControl,
+  helloNonceBytes,
+  isNodeName,
+  type LinkHello,
+  linkKind,
+  linkVersionMax,
+  linkVersionMin,
+} from "@quipu/protocol";
+import { featureLevelMax, firstFeatureLevel } from "@quipu/state";
+import { descriptorLimit } from "../connections/client-slots.ts";
+import { UnauthenticatedConnections } from "../connections/unauthenticated.ts";
+import { listenFailure } from "../process/listen-failure.ts";
+import type { Log } from "../process/log.ts";
+import { Flusher } from "./flusher.ts";
+import { mismatchOf } from "./handshake.ts";
+import { IncomingLinks } from "./incoming-links.ts";
+import {
+  unauthenticatedMaxWithin,
+  controlHeadroomBytes,
+  defaultPeerSettings,
+  goodbyeMs,
+  type PeerSettings,
+  secretBytesMin,
+} from "./limits.ts";
+import type { LinkContext } from "./link-context.ts";
+import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
+import { newTraffic, type PeerAddress, type PeerStatus, type Traffic } from "./peer-status.ts";
+import { RefusalLog } from "./refusal-log.ts";
+import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
+
+export type { PeerAddress, PeerStatus } from "./peer-status.ts";
+export type { PeerTlsSettings } from "./tls.ts";
+
+/** This node's current identity, which it sends at the start of every link. */
+export interface PeerSelf {
+  /** `[A-Za-z0-9][A-Za-z0-9._-]{0,62}` */
+  readonly name: string;
+  /** 0: not in a cell yet. */
+  readonly cell: number;
+  /** 0: has no node number yet. */
+  readonly node: number;
+}
+
+export interface PeerTransportOptions {
+  readonly self: PeerSelf;
+  /** Content of the cell's secret file, trimmed; at least 16 bytes. */
+  readonly secret: Uint8Array;
+  /** Port 0 chooses a free port. */
+  readonly listen: PeerAddress;
+  /** The other nodes, by name. */
+  readonly peers: ReadonlyMap<string, PeerAddress>;
+  readonly tls?: PeerTlsSettings;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: Log;
+  /** For tests: other protocol versions. */
+  readonly protocol?: { readonly min: number; readonly max: number };
+  readonly settings?: Partial<PeerSettings>;
+  /** Called with a JSON value of at most 16 KiB from a connected node. Must not throw. */
+  readonly onControl: (from: string, message: unknown) => void;
+  /** Called when this node's link to another node goes up or down. */
+  readonly onReachable?: (name: string, isReachable: boolean) => void;
+  /**
+   * Returns why a node with this identity is refused, or undefined. Without this function, only nodes in `peers` are
+   * accepted.
+   */
+  readonly admit?: (hello: PeerSelf) => string | undefined;
+  /** The names in `peers` are only addresses: any node may answer there. For a node that joins a cell. */
+  readonly acceptsAnyName?: boolean;
+}
+
+export class PeerTransport {
+  readonly network: Network;
+  readonly #options: PeerTransportOptions;
+  readonly #settings: PeerSettings;
+  readonly #server: Server;
+  readonly #sockets = new Set<Socket>();
+  /** Also those in a TLS handshake, and those that were refused and are closing. */
+  readonly #unauthenticated = new UnauthenticatedConnections();
+  readonly #process: number;
+  readonly #context: OutgoingOwner;
+  readonly #incoming: IncomingLinks;
+  readonly #outgoing = new Map<string, OutgoingLink>();
+  readonly #byMember = new Map<number, OutgoingLink>();
+  #members: readonly number[] = [];
+  readonly #traffic = new Map<string, Traffic>();
+  #self: PeerSelf;
+  #member = 0;
+  #onFrame: ((from: number, frame: Uint8Array) => boolean | void) | undefined;
+  #isRenewalScheduled = false;
+  #isClosed = false;
+  #stopTicks: () => void = () => {};
+
+  private constructor(options: PeerTransportOptions) {
+    const { secret, self, random } = options;
+    this.#options = options;
+    this.#self = self;
+    if (secret.length < secretBytesMin) {
+      const text = `the cell secret has ${secret.length} bytes, but needs at least ${secretBytesMin}`;
+      throw new QuipuError("INVALID_CONFIGURATION", text);
+    }
+    if (!isNodeName(self.name)) throw new QuipuError("INVALID_CONFIGURATION", `invalid node name: ${self.name}`);
+    this.#settings = {
+      ...defaultPeerSettings,
+      unauthenticatedMax: unauthenticatedMaxWithin(descriptorLimit()),
+      ...options.settings,
+    };
+    this.#process = random.uint32() + random.below(0x1_0000) * 0x1_0000_0000;
+    this.#context = this.#newContext();
+    this.#incoming = new IncomingLinks(this.#context, (name, socket) => {
+      this.#unauthenticated.loggedIn(socket);
+      this.#outgoing.get(name)?.nudge();
+    });
+    this.#server = createPeerServer(options.tls, this.#settings.handshakeMs, {
+      onSocket: (socket) => this.#incoming.take(socket),
+      onTlsFailure: (error, socket) => {
+        const address = socket.remoteAddress ?? "unknown address";
+        // Node.js only reports a handshake that takes too long, and leaves its connection open.
+        socket.destroy();
+        // Ended by the other side: it has restarted, or connects again.
+        if ((error as NodeJS.ErrnoException).code === "ECONNRESET") return;
+        const reason = `TLS: ${describeFailure(error)}`;
+        this.#context.refusals.warn("refused a node", { address, name: undefined, reason });
+      },
+    });
+    this.#server.on("connection", (socket) => this.#accept(socket));
+    this.network = {
+      listen: (member, onFrame) => this.#listenAs(member, onFrame),
+      send: (to, frame) => {
+        const connection = this.#byMember.get(to)?.connection;
+        connection?.offer(linkKind.datagram, frame, this.#settings.queuedBytesMax);
+      },
+      peers: () => this.#members,
+    };
+  }
+
+  /** Resolves when the peer port is open; other nodes may connect later. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
+  static async start(options: PeerTransportOptions): Promise<PeerTransport> {
+    const transport = new PeerTransport(options);
+    await transport.#open();
+    return transport;
+  }
+
+  get port(): number {
+    return (this.#server.address() as AddressInfo | null)?.port ?? 0;
+  }
+
+  /** Changes this node's identity. All links reconnect, so that the other nodes learn it. */
+  setSelf(self: PeerSelf): void {
+    const { name, cell, node } = this.#self;
+    if (self.name === name && self.cell === cell && self.node === node) return;
+    this.#self = self;
+    this.#renewSoon();
+  }
+
+  setPeers(peers: ReadonlyMap<string, PeerAddress>): void {
+    if (this.#isClosed) return;
+    for (const [name, link] of this.#outgoing) {
+      const address = peers.get(name);
+      if (address?.host === link.address.host && address.port === link.address.port) continue;
+      this.#outgoing.delete(name);
+      link.stop();
+    }
+    for (const [name, address] of peers) {
+      if (name === this.#self.name || this.#outgoing.has(name)) continue;
+      this.#outgoing.set(name, new OutgoingLink(name, address, this.#context));
+    }
+    this.#disconnectRemovedNodes();
+  }
+
+  /** Disconnects nodes that were removed from the cell. */
+  #disconnectRemovedNodes(): void {
+    const own = this.#newHello();
+    for (const link of [...this.#incoming.links()]) {
+      const reason = link.hello === undefined ? undefined : this.#refusalOf(own, link.hello);
+      if (reason !== undefined) link.refuse(reason);
+    }
+  }
+
+  /** Sends a control message; it may be lost. Without an own link to the node, uses the one that the node opened. */
+  sendControl(name: string, message: unknown): void {
+    const payload = encodeControl(message);
+    invariant(payload !== undefined, `a control message to ${name} is too large`);
+    const connection = this.#outgoing.get(name)?.connection ?? this.#incoming.get(name)?.connection;
+    connection?.offer(linkKind.control, payload, this.#settings.queuedBytesMax + controlHeadroomBytes);
+  }
+
+  /** The address from which a node has connected to this one; undefined: it has not. */
+  hostOf(name: string): string | undefined {
+    return this.#incoming.get(name)?.address.replace(/^::ffff:/, "");
+  }
+
+  peers(): readonly PeerStatus[] {
+    return [...this.#outgoing.values()].map((link) => this.#statusOf(link));
+  }
+
+  /** Sends all waiting frames, and closes all connections. */
+  async close(): Promise<void> {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#stopTicks();
+    for (const link of this.#outgoing.values()) link.stop();
+    this.#incoming.close();
+    await new Promise<void>((resolve) => {
+      // Connections in a TLS handshake belong to no link yet, so close them here.
+      const cancel = this.#options.clock.setTimer(goodbyeMs, () => {
+        for (const socket of this.#sockets) socket.destroy();
+      });
+      this.#server.close(() => {
+        cancel();
+        resolve();
+      });
+    });
+  }
+
+  #accept(socket: Socket): void {
+    if (this.#unauthenticated.size >= this.#settings.unauthenticatedMax) {
+      this.#unauthenticated.evictOldest();
+      const refusal = { address: socket.remoteAddress ?? "unknown address", name: undefined };
+      const reason = "too many unauthenticated connections";
+      this.#context.refusals.warn("closed the oldest connection to make room", { ...refusal, reason });
+    }
+    this.#sockets.add(socket);
+    this.#unauthenticated.add(socket, () => this.#sockets.delete(socket));
+  }
+
+  async #open(): Promise<void> {
+    const { host, port } = this.#options.listen;
+    try {
+      await new Promise<void>((resolve, reject) => {
+        this.#server.once("error", reject);
+        this.#server.listen({ host, port }, resolve);
+      });
+    } catch (error) {
+      throw listenFailure(error, "--peer-port", host, port);
+    }
+    const { clock, log } = this.#options;
+    this.#server.on("error", (error) => log.warn({ reason: error.message }, "the peer port failed"));
+    const { beatMs } = this.#settings;
+    // Run heartbeats after all waiting input was read, and skip them if this process was paused: a late timer does not mean
+    // that other nodes were silent.
+    this.#stopTicks = startTicks(clock, { tickMs: beatMs, pauseMs: beatMs }, () => this.#beat()).stop;
+    this.setPeers(this.#options.peers);
+  }
+
+  #beat(): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    this.#incoming.beat(nowMs);
+    for (const link of this.#outgoing.values()) link.beat(nowMs);
+  }
+
+  #listenAs(member: number, onFrame: (from: number, frame: Uint8Array) => boolean | void): void {
+    this.#onFrame = onFrame;
+    if (member === this.#member) return;
+    this.#member = member;
+    this.#renewSoon();
+  }
+
+  /** Deferred, so that all changes of one callback go into the same hello. */
+  #renewSoon(): void {
+    if (this.#isRenewalScheduled) return;
+    this.#isRenewalScheduled = true;
+    process.nextTick(() => {
+      this.#isRenewalScheduled = false;
+      if (this.#isClosed) return;
+      this.#incoming.renew();
+      for (const link of this.#outgoing.values()) link.renew();
+    });
+  }
+
+  #newContext(): OutgoingOwner {
+    const { clock, random, secret, tls, log, onReachable, acceptsAnyName = false } = this.#options;
+    const context: LinkContext = {
+      clock,
+      secret,
+      tls,
+      settings: this.#settings,
+      acceptsAnyName,
+      flusher: new Flusher(clock),
+      refusals: new RefusalLog(log, clock),
+      newHello: () => this.#newHello(),
+      refusalOf: (own, other) => this.#refusalOf(own, other),
+      trafficOf: (name) => this.#trafficOf(name),
+      onControl: (name, payload) => this.#onControl(name, payload),
+      onDatagram: (member, frame) => member === 0 || this.#onFrame?.(member, frame) !== false,
+    };
+    const outgoingChanged = (link: OutgoingLink, isReachable: boolean): void => {
+      this.#findMembers();
+      onReachable?.(link.name, isReachable);
+    };
+    return { ...context, random, outgoingChanged };
+  }
+
+  #newHello(): LinkHello {
+    const { random, protocol } = this.#options;
+    return {
+      ...this.#self,
+      versionMin: protocol?.min ?? linkVersionMin,
+      versionMax: protocol?.max ?? linkVersionMax,
+      member: this.#member,
+      process: this.#process,
+      // Every version can read the records of the first level.
+      featureLevelMin: firstFeatureLevel,
+      featureLevelMax,
+      nonce: Uint8Array.from({ length: helloNonceBytes }, () => random.below(256)),
+    };
+  }
+
+  #refusalOf(own: LinkHello, other: LinkHello): string | undefined {
+    const { admit } = this.#options;
+    const { name, cell, node } = other;
+    const mismatch = mismatchOf(own, other) ?? this.#numberTaken(other);
+    if (mismatch !== undefined) return mismatch;
+    if (admit !== undefined) return admit({ name, cell, node });
+    return this.#outgoing.has(name) ? undefined : `${own.name} does not know a node ${name}`;
+  }
+
+  /** Checks that no connected node with another name has the same number. */
+  #numberTaken({ name, node, cell }: LinkHello): string | undefined {
+    if (node === 0) return undefined;
+    const live = [...this.#outgoing.values()].flatMap((link) => (link.connection === undefined ? [] : [link.hello]));
+    for (const link of this.#incoming.links()) live.push(link.hello);
+    const other = live.find((hello) => hello?.node === node && hello.cell === cell && hello.name !== name);
+    return other === undefined ? undefined : `${name} has node number ${node}, which is the number of ${other.name}`;
+  }
+
+  #onControl(name: string, payload: Uint8Array): string | undefined {
+    const decoded = decodeControl(payload);
+    if (decoded.fault !== undefined) return decoded.fault;
+    this.#options.onControl(name, decoded.message);
+    return undefined;
+  }
+
+  #trafficOf(name: string): Traffic {
+    let traffic = this.#traffic.get(name);
+    if (traffic === undefined) this.#traffic.set(name, (traffic = newTraffic()));
+    return traffic;
+  }
+
+  #findMembers(): void {
+    this.#byMember.clear();
+    for (const link of this.#outgoing.values()) {
+      const member = link.connection === undefined ? 0 : (link.hello?.member ?? 0);
+      if (member !== 0) this.#byMember.set(member, link);
+    }
+    this.#members = [...this.#byMember.keys()].sort((left, right) => left - right);
+  }
+
+  #statusOf(link: OutgoingLink): PeerStatus {
+    const { name, address, problem, connection } = link;
+    const accepted = this.#incoming.get(name);
+    const hello = link.connection === undefined ? (accepted?.hello ?? link.hello) : link.hello;
+    const heardMs = Math.max(connection?.heardMs ?? -Infinity, accepted?.connection.heardMs ?? -Infinity);
+    return {
+      name,
+      address,
+      reachable: connection !== undefined,
+      node: hello?.node,
+      member: hello?.member,
+      cell: hello?.cell,
+      process: hello?.process,
+      queuedBytes: connection?.queuedBytes ?? 0,
+      roundTripMs: connection?.roundTripMs,
+      lastHeardMsAgo: heardMs === -Infinity ? undefined : this.#options.clock.monotonicMs() - heardMs,
+      problem,
+      ...this.#trafficOf(name),
+    };
+  }
+}

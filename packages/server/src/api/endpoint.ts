@@ -1,0 +1,238 @@
+/**
+ * How client commands find the server: through its HTTP address, which returns the RESP port, or through a quipu:// address.
+ */
+import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
+import { connect, type Client } from "quipudb-client";
+import type { NodeStatus } from "../status/node-status.ts";
+import type { CellAnswer, CellRequest } from "./cell-requests.ts";
+import type { ResolveAnswer, TransactionList } from "./transaction-requests.ts";
+
+export const defaultEndpoint = "http://127.0.0.1:7380";
+
+/** A running server answers in milliseconds. */
+const requestTimeoutMs = 10_000;
+/** Longer than a node waits for the answer of the leader. */
+const changeTimeoutMs = 30_000;
+/** A node may read much before it sends anything. */
+const silenceMsDefault = 300_000;
+
+export interface ClientEnvironment {
+  readonly QUIPU_TOKEN?: string | undefined;
+}
+
+/** GET /v1/cluster. */
+export async function fetchStatus(endpoint: string, environment: ClientEnvironment): Promise<NodeStatus> {
+  return (await fetchDocument(endpoint, "/v1/cluster", environment)) as NodeStatus;
+}
+
+/** POST /v1/cluster/requests. Any node accepts it. */
+export async function askCell(
+  endpoint: string,
+  request: CellRequest,
+  environment: ClientEnvironment,
+): Promise<CellAnswer> {
+  return (await fetchDocument(endpoint, "/v1/cluster/requests", environment, request)) as CellAnswer;
+}
+
+/** GET /v1/transactions. */
+export async function fetchTransactions(endpoint: string, environment: ClientEnvironment): Promise<TransactionList> {
+  return (await fetchDocument(endpoint, "/v1/transactions", environment)) as TransactionList;
+}
+
+export async function resolveTransaction(
+  endpoint: string,
+  id: string,
+  environment: ClientEnvironment,
+): Promise<ResolveAnswer> {
+  const path = `/v1/transactions/${encodeURIComponent(id)}/resolve`;
+  return (await fetchDocument(endpoint, path, environment, {})) as ResolveAnswer;
+}
+
+/** GET, or POST with a body. */
+function fetchDocument(
+  endpoint: string,
+  path: string,
+  environment: ClientEnvironment,
+  body?: unknown,
+): Promise<unknown> {
+  return requestDocument(endpoint, body === undefined ? "GET" : "POST", path, environment, body);
+}
+
+/** Resolves to the JSON document of the answer, undefined if there is none. Rejects with the server's own error. */
+export async function requestDocument(
+  endpoint: string,
+  method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE",
+  path: string,
+  environment: ClientEnvironment,
+  body?: unknown,
+  timeoutMs: number = method === "GET" ? requestTimeoutMs : changeTimeoutMs,
+): Promise<unknown> {
+  const signal = AbortSignal.timeout(timeoutMs);
+  const response = await request(endpoint, path, environment, { method, signal }, body);
+  try {
+    const text = await response.text();
+    return text === "" ? undefined : (JSON.parse(text) as unknown);
+  } catch (cause) {
+    const text = `the answer of ${endpoint} is incomplete, or no JSON`;
+    if (method === "GET") throw new QuipuError("CONNECTION_LOST", `${text}; try again`, { outcome: "definite", cause });
+    throw new QuipuError("INDOUBT", `${text}; the change may have been made: check with quipu status`, { cause });
+  }
+}
+
+/**
+ * GET for an answer of any length. The promise resolves when it begins. `silenceMsMax`: the connection is given up if the caller waits for so long, and
+ * nothing comes. The caller itself may take any time between two pieces.
+ */
+export async function openStream(
+  endpoint: string,
+  path: string,
+  environment: ClientEnvironment,
+  silenceMsMax: number = silenceMsDefault,
+): Promise<AsyncIterable<Uint8Array>> {
+  const controller = new AbortController();
+  const watched: Watched = async (coming) => {
+    const giveUp = (): void => controller.abort(new DOMException("nothing came", "TimeoutError"));
+    const watch = setTimeout(giveUp, silenceMsMax);
+    try {
+      return await coming;
+    } finally {
+      clearTimeout(watch);
+    }
+  };
+  const { body } = await watched(request(endpoint, path, environment, { method: "GET", signal: controller.signal }));
+  // The types of the browser do not know that it can be iterated.
+  return piecesOf(body as unknown as AsyncIterable<Uint8Array>, watched);
+}
+
+type Watched = <Result>(coming: Promise<Result>) => Promise<Result>;
+
+async function* piecesOf(body: AsyncIterable<Uint8Array>, watched: Watched): AsyncGenerator<Uint8Array, void> {
+  const pieces = body[Symbol.asyncIterator]();
+  let isOver = false;
+  try {
+    for (;;) {
+      isOver = true; // Also if it fails.
+      const next = await watched(pieces.next());
+      if (next.done === true) return;
+      isOver = false;
+      yield next.value;
+    }
+  } catch (cause) {
+    throw new QuipuError("CONNECTION_LOST", `the connection ended: ${String(cause)}`, { outcome: "definite", cause });
+  } finally {
+    if (!isOver) await pieces.return?.();
+  }
+}
+
+/** Rejects with the server's own error. */
+async function request(
+  endpoint: string,
+  path: string,
+  environment: ClientEnvironment,
+  options: { readonly method: string; readonly signal?: AbortSignal },
+  body?: unknown,
+): Promise<Response> {
+  const url = addressOf(endpoint, path);
+  const token = environment.QUIPU_TOKEN;
+  let response: Response;
+  try {
+    response = await fetch(url, {
+      headers: {
+        ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
+        ...(body === undefined ? {} : { "content-type": "application/json" }),
+      },
+      ...options,
+      ...(body === undefined ? {} : { body: JSON.stringify(body) }),
+    });
+  } catch (cause) {
+    throw noAnswer(url, options.method !== "GET", cause);
+  }
+  if (!response.ok) throw refusal(response.status, (await response.json().catch(() => undefined)) as unknown);
+  return response;
+}
+
+function addressOf(endpoint: string, path: string): URL {
+  let url: URL;
+  try {
+    url = new URL(path, endpoint);
+  } catch (cause) {
+    const text = `--endpoint ${endpoint} is not a valid address; example: ${defaultEndpoint}`;
+    throw new QuipuError("INVALID_CONFIGURATION", text, { cause });
+  }
+  if (url.protocol === "http:" || url.protocol === "https:") return url;
+  throw new QuipuError("INVALID_CONFIGURATION", `--endpoint: expected http://host:port, not ${endpoint}`);
+}
+
+function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuError {
+  const untrusted = certificateProblem(origin, cause);
+  if (untrusted !== undefined) return new QuipuError("INVALID_CONFIGURATION", untrusted, { cause });
+  if (isChange && !isUnreachable(cause)) {
+    const text = `${origin} did not answer; the change may have been made: check with quipu status`;
+    return new QuipuError("INDOUBT", text, { cause });
+  }
+  const text = isUnresolved(cause)
+    ? `the host name in ${origin} has no address; correct --endpoint, or try again when the name is in DNS`
+    : isUnreachable(cause)
+      ? `no server listens at ${origin}; start one (quipu start --data DIR), or set --endpoint`
+      : isTimeout(cause)
+        ? `${origin} accepts connections, but does not answer: the server hangs, or is not an HTTP server; check its log`
+        : `the server at ${origin} does not speak HTTP; --endpoint needs the HTTP port, by default 7380`;
+  return new QuipuError("CONNECTION_LOST", text, { outcome: "definite", cause });
+}
+
+/** Undefined: the connection failed for another reason. */
+function certificateProblem(origin: string, error: unknown): string | undefined {
+  const { code = "", message } = (error instanceof Error ? (error.cause ?? {}) : {}) as Partial<NodeJS.ErrnoException>;
+  if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
+  if (!/CERT|UNABLE_TO_/.test(code)) return undefined;
+  return `the certificate of ${origin} is not trusted: set QUIPU_CA_FILE to the ca.crt of its authority (${message})`;
+}
+
+/** True if no connection was made, so nothing was sent. */
+function isUnreachable(error: unknown): boolean {
+  const code = causeOf(error);
+  return code === "ECONNREFUSED" || code === "EHOSTUNREACH" || code === "ENETUNREACH" || isUnresolved(error);
+}
+
+function isUnresolved(error: unknown): boolean {
+  const code = causeOf(error);
+  return code === "ENOTFOUND" || code === "EAI_AGAIN";
+}
+
+function causeOf(error: unknown): unknown {
+  const cause = error instanceof Error ? (error.cause as { readonly code?: unknown } | undefined) : undefined;
+  return cause?.code;
+}
+
+function isTimeout(error: unknown): boolean {
+  return error instanceof Error && error.name === "TimeoutError";
+}
+
+function refusal(status: number, document: unknown): QuipuError {
+  const problem = (document ?? {}) as { readonly code?: string; readonly detail?: string };
+  const code = problem.code !== undefined && problem.code in errorCatalogue ? problem.code : "INVALID_ARGUMENT";
+  const hint = status === 401 ? " (set QUIPU_TOKEN)" : "";
+  return new QuipuError(code as ErrorCode, `${problem.detail ?? `the server answered ${status}`}${hint}`);
+}
+
+/** Returns an SDK client for an HTTP or a quipu:// address. */
+export async function connectTo(endpoint: string, environment: ClientEnvironment): Promise<Client> {
+  return connect(await respAddressOf(endpoint, environment));
+}
+
+/** The address for the Redis protocol, with the token. */
+export async function respAddressOf(endpoint: string, environment: ClientEnvironment): Promise<string> {
+  if (!/^https?:/.test(endpoint)) return withToken(endpoint, environment);
+  const status = await fetchStatus(endpoint, environment);
+  // Use the host from the endpoint: the server itself may only know 0.0.0.0.
+  const { hostname: host, protocol } = new URL(endpoint);
+  const scheme = protocol === "https:" ? "quipus" : "quipu";
+  return withToken(`${scheme}://${host}:${status.endpoints.resp.port}`, environment);
+}
+
+/** The address may name several hosts, so it need not be a URL. */
+function withToken(address: string, { QUIPU_TOKEN: token }: ClientEnvironment): string {
+  const [start, scheme, login = ""] = /^([a-z]+:\/\/)(?:([^/@]*)@)?/.exec(address) ?? [];
+  if (token === undefined || start === undefined || login.includes(":")) return address;
+  return `${scheme}${login}:${encodeURIComponent(token)}@${address.slice(start.length)}`;
+}

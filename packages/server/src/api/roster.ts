@@ -1,0 +1,67 @@
+/**
+ * The roster: which nodes belong to the cell, with their numbers and peer addresses. One entry of the replicated state, in
+ * the system database, changed by compare-and-set on its version: linearizable, in snapshots and checkpoints like any other.
+ *
+ * Who votes is not said here but by the log's configuration. The roster says who may come at all, under which
+ * number, and where it is. A number is never given out twice.
+ */
+import { nodeNumberMax } from "@quipu/consensus";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { ReplicaDoor } from "@quipu/shard";
+import type { CounterMachine, KeyName } from "@quipu/state";
+import { z } from "zod";
+import { SystemEntry } from "../common/system-entry.ts";
+
+export interface RosterNode {
+  readonly name: string;
+  readonly node: number;
+  readonly address: PeerAddress;
+  /** `key=value`, ascending. */
+  readonly labels?: readonly string[] | undefined;
+  /** It has joined and not served yet. */
+  readonly isNew?: boolean | undefined;
+}
+
+export interface Roster {
+  readonly nodes: readonly RosterNode[];
+  /** The next node that is added gets this number. */
+  readonly nextNode: number;
+}
+
+const rosterSchema: z.ZodType<Roster> = z.object({
+  nodes: z.array(
+    z.object({
+      name: z.string(),
+      node: z.number().int().min(1).max(nodeNumberMax),
+      address: z.object({ host: z.string(), port: z.number().int() }),
+      labels: z.array(z.string()).optional(),
+      isNew: z.boolean().optional(),
+    }),
+  ),
+  nextNode: z.number().int().min(1),
+});
+
+const entry = new SystemEntry("roster", rosterSchema);
+
+/** Where the state has it. */
+export const rosterName: KeyName = entry.name;
+
+/** As of the state of this replica, which may be behind. Undefined: there is none yet. */
+export function rosterOf(machine: CounterMachine): Roster | undefined {
+  return entry.knownTo(machine);
+}
+
+export function nodeNamed(roster: Roster | undefined, name: string): RosterNode | undefined {
+  return roster?.nodes.find((node) => node.name === name);
+}
+
+/** Writes the first roster, where there is none. */
+export function foundRoster(door: ReplicaDoor, nodes: readonly RosterNode[]): Promise<void> {
+  const nextNode = 1 + nodes.reduce((highest, { node }) => Math.max(highest, node), 0);
+  return entry.create(door, { nodes, nextNode });
+}
+
+/** `change` may be called several times; what it throws leaves everything as it was. */
+export function changeRoster(door: ReplicaDoor, change: (roster: Roster) => Roster): Promise<Roster> {
+  return entry.change(door, change);
+}

@@ -1,0 +1,85 @@
+/**
+ * Error replies: the texts of Redis for errors that Redis has, otherwise the word and text from the catalogue of
+ * errors.
+ */
+import { errorCatalogue, type ErrorCode, type QuipuError, redisErrorText } from "@quipu/core";
+import type { OutcomeValue } from "@quipu/state";
+import { detailText } from "../common/error-detail.ts";
+
+/** Thrown if the arguments of a command are invalid. `text` is the reply, with its first word. */
+export class Refusal extends Error {
+  override readonly name = "Refusal";
+  readonly text: string;
+  constructor(text: string) {
+    super(text);
+    this.text = text;
+  }
+}
+
+export const notAnIntegerText: string = redisErrorText("NOT_AN_INTEGER");
+export const notAFloatText: string = redisErrorText("NOT_A_FLOAT");
+export const syntaxErrorText = "ERR syntax error";
+
+/** The reply to a client that is disconnected because of its memory. */
+export const evictedText =
+  "-OVERLOADED clients use too much memory, and this connection used most; send smaller requests\r\n";
+
+export function syntaxError(): Refusal {
+  return new Refusal(syntaxErrorText);
+}
+
+const encoder = new TextEncoder();
+const encodedByCode = new Map<ErrorCode, Uint8Array>();
+
+/** The error text for an outcome of the state machine. */
+export function errorText(code: ErrorCode): string {
+  return redisErrorText(code);
+}
+
+/** The error text for an outcome with details. */
+export function refusalText({ code, detail }: Extract<OutcomeValue, { readonly type: "error" }>): string {
+  return detail === undefined ? errorText(code) : `${errorCatalogue[code].resp} ${detailText(code, detail)}`;
+}
+
+/** The complete error reply. Created once for each code, because refusals can be as frequent as additions. */
+export function encodedError(code: ErrorCode): Uint8Array {
+  let encoded = encodedByCode.get(code);
+  if (encoded === undefined) {
+    encoded = encoder.encode(`-${errorText(code)}\r\n`);
+    encodedByCode.set(code, encoded);
+  }
+  return encoded;
+}
+
+/** The error text for a command that the state machine did not answer. */
+export function failureText(error: QuipuError): string {
+  return redisErrorText(error.code, error.message);
+}
+
+export function wrongArity(name: string): string {
+  return `ERR wrong number of arguments for '${name}' command`;
+}
+
+/** Redis shows this many bytes of an unknown command. */
+const quotedBytesMax = 128;
+
+export function unknownCommandText(commandArguments: readonly Uint8Array[]): string {
+  const [name, ...rest] = commandArguments.map(printable);
+  let quoted = "";
+  for (const argument of rest) {
+    if (quoted.length >= quotedBytesMax) break;
+    quoted += `'${argument.slice(0, quotedBytesMax - quoted.length)}' `;
+  }
+  return `ERR unknown command '${(name ?? "").slice(0, quotedBytesMax)}', with args beginning with: ${quoted}`;
+}
+
+export function unknownSubcommandText(container: string, subcommand: Uint8Array): string {
+  const shown = printable(subcommand).slice(0, quotedBytesMax);
+  return `ERR unknown subcommand '${shown}'. Try ${container.toUpperCase()} HELP.`;
+}
+
+const decoder = new TextDecoder();
+
+function printable(bytes: Uint8Array): string {
+  return decoder.decode(bytes.subarray(0, 2 * quotedBytesMax));
+}

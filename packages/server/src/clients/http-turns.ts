@@ -1,0 +1,87 @@
+/**
+ * Runs pipelined requests one after another. Node.js starts them as they arrive and sends the replies in order, but a
+ * change could be applied before an earlier one. So each request waits for the reply to the one before it (RFC 9112
+ * §9.3.2 allows only reads to run in parallel).
+ */
+import { type IncomingMessage, type ServerResponse, STATUS_CODES } from "node:http";
+import type { Socket } from "node:net";
+import { QuipuError } from "@quipu/core";
+import { type Problem, problemMediaType, problemOf } from "./http-problem.ts";
+
+interface Turn {
+  readonly request: IncomingMessage;
+  readonly response: ServerResponse;
+  readonly before: ServerResponse | undefined;
+}
+
+/** The newest request of each connection. */
+const newest = new WeakMap<Socket, Turn>();
+const refused = new WeakSet<Socket>();
+
+/**
+ * Calls `begin` when all earlier requests of the connection have their replies. If the connection ends before that,
+ * never calls it, because the client would not get the result.
+ */
+export function inTurn(request: IncomingMessage, response: ServerResponse, begin: () => void): void {
+  const { socket } = request;
+  const before = newest.get(socket)?.response;
+  newest.set(socket, { request, response, before });
+  response.once("close", () => {
+    // Keeps nothing for an idle connection.
+    if (request.complete && newest.get(socket)?.response === response) newest.delete(socket);
+  });
+  const go = (): void => {
+    if (!socket.writableEnded && !socket.destroyed) begin();
+  };
+  if (before === undefined || before.closed) go();
+  else before.once("close", go);
+}
+
+/** Error codes of Node.js that have their own HTTP status. */
+const statuses: Readonly<Record<string, number>> = {
+  ERR_HTTP_REQUEST_TIMEOUT: 408,
+  HPE_CHUNK_EXTENSIONS_OVERFLOW: 413,
+  HPE_HEADER_OVERFLOW: 431,
+};
+
+interface MalformedRequest extends NodeJS.ErrnoException {
+  /** What Node.js could not parse. */
+  readonly rawPacket?: unknown;
+}
+
+/**
+ * For `clientError`: the client sent something that is not a request. The error comes after the pending replies.
+ * Otherwise a change that was made would seem to be refused.
+ */
+export function refuseMalformed(error: MalformedRequest, socket: Socket): void {
+  if (error.code === "ECONNRESET" || socket.destroyed || refused.has(socket)) return;
+  refused.add(socket);
+  const turn = newest.get(socket);
+  const isWithin = turn?.request.complete === false;
+  const owed = isWithin ? turn.before : turn?.response;
+  const refuse = (): void => {
+    if (socket.writable && !(isWithin && turn.response.headersSent)) socket.write(refusalOf(error));
+    socket.destroySoon();
+  };
+  if (owed === undefined || owed.closed) refuse();
+  else owed.once("close", refuse);
+}
+
+/** The beginning of every command of a Redis client: an array. */
+const redisCommand = /^\*\d+\r\n\$/;
+
+function refusalOf({ code = "", message, rawPacket }: MalformedRequest): string {
+  if (rawPacket instanceof Buffer && redisCommand.test(rawPacket.toString("latin1", 0, 16))) {
+    return "-ERR this port speaks HTTP; the Redis protocol is on port 7379, or --resp-port\r\n";
+  }
+  return wholeResponse(problemOf(new QuipuError("INVALID_ARGUMENT", message), statuses[code] ?? 400));
+}
+
+/** A complete reply for a socket without a request. The connection closes after it. */
+export function wholeResponse(problem: Problem): string {
+  const body = JSON.stringify(problem);
+  return (
+    `HTTP/1.1 ${problem.status} ${STATUS_CODES[problem.status]}\r\nConnection: close\r\nContent-Type: ${problemMediaType}\r\n` +
+    `Content-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`
+  );
+}

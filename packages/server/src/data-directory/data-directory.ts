@@ -1,0 +1,305 @@
+/**
+ * The data directory, and its lock.
+ *
+ *     guard/     an empty LevelDB whose LOCK file is the real lock. The operating system releases it when the process dies,
+ *                so there are no stale locks. Node.js has no other way to get such a lock.
+ *     store/     LevelDB with the last checkpoint. Its own lock is not enough: it is free for a moment when the store is
+ *                reopened after a full disk.
+ *     wal/       the write-ahead log
+ *     metadata/  chains of the log, identity of the node
+ *     marks/     how far the logs in PostgreSQL are that this node knows
+ *     restoring  there while `quipu restore` fills the directory
+ *     lock       describes the process that uses the directory, for error messages; not a lock itself
+ */
+import path from "node:path";
+import {
+  closeSync,
+  existsSync,
+  fsyncSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
+import { readFile } from "node:fs/promises";
+import { hostname } from "node:os";
+import { loadFront, mayRefetch } from "@quipu/cluster";
+import { type Disk, QuipuError } from "@quipu/core";
+import { fileMetadataStore } from "@quipu/log";
+import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
+import { isOfManifest, LevelStore, repairStore, setStoreAside } from "@quipu/platform/ports/level-store";
+import { fileProblem } from "@quipu/platform/process/file-problem";
+import type { Log } from "@quipu/platform/process/log";
+import { narrowPermissions } from "@quipu/platform/process/private-files";
+import { hasStateHash } from "@quipu/shard";
+
+export const metadataDirectory = "metadata";
+const guardDirectory = "guard";
+const storeDirectory = "store";
+const holderFile = "lock";
+const restoringFile = "restoring";
+
+interface Holder {
+  readonly pid: number;
+  readonly host: string;
+  readonly startedAt: string;
+}
+
+export interface DataDirectory {
+  readonly path: string;
+  readonly store: LevelStore;
+  /**
+   * Returns a description of a part that another process removed, moved, replaced or locked, or undefined. Covers everything
+   * except the log and the metadata, which the {@link WatchedDisk} checks.
+   */
+  findLost(): Promise<string | undefined>;
+  /** Closes the store and releases the lock. */
+  release(): Promise<void>;
+}
+
+/** What to do if LevelDB cannot open the state store because its files are damaged. */
+export interface DamagedStore {
+  /** Returns true if the state can be restored from elsewhere. Called while the directory is locked. */
+  readonly isReplaceable: (directory: string) => Promise<boolean>;
+  readonly onSetAside: (setAside: string, error: QuipuError) => void;
+  /** Called after a successful repair. `kept` is the directory with the old files. */
+  readonly onRepaired: (kept: string, error: QuipuError) => void;
+}
+
+/** A locked directory whose state store is not open yet, because opening takes seconds after large checkpoints. */
+export interface TakenDirectory {
+  readonly path: string;
+  /**
+   * Opens the state store; call it once. Rejects with STORE_CORRUPT if the store is damaged, unless `damagedStore` says that
+   * it can be replaced. Then the old store is set aside and a new one is created.
+   */
+  open(damagedStore?: DamagedStore): Promise<DataDirectory>;
+  /** Closes everything that is open and releases the lock. */
+  release(): Promise<void>;
+}
+
+/**
+ * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process that uses
+ * it. `restoresAgain`: the caller removes what an interrupted restore has left.
+ */
+export async function takeDataDirectory(directory: string, restoresAgain: boolean = false): Promise<TakenDirectory> {
+  const absolute = path.resolve(directory);
+  try {
+    makeDirectories(absolute);
+  } catch (error) {
+    throw unusable(absolute, error);
+  }
+  if (!restoresAgain && existsSync(path.join(absolute, restoringFile))) {
+    const text = `${absolute} has a part of a backup only: quipu restore was interrupted. Delete the directory, and restore again`;
+    throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
+  }
+  const guard = await openGuard(absolute);
+  let holder: string;
+  try {
+    narrowPermissions(absolute);
+    holder = writeHolder(absolute);
+  } catch (error) {
+    await guard.close();
+    throw unusable(absolute, error);
+  }
+  let opening: Promise<LevelStore> | undefined;
+  const release = async (): Promise<void> => {
+    const store = await opening?.catch(() => undefined);
+    // Remove the description before releasing the lock, because the next process writes its own.
+    rmSync(path.join(absolute, holderFile), { force: true });
+    await store?.close();
+    await guard.close();
+  };
+  const open = async (damagedStore?: DamagedStore): Promise<DataDirectory> => {
+    opening = openStore(absolute, damagedStore);
+    const store = await opening;
+    const findLost = async (): Promise<string | undefined> =>
+      (await guard.findLost()) ?? (await otherHolder(absolute, holder)) ?? (await store.findLost());
+    return { path: absolute, store, findLost, release };
+  };
+  return { path: absolute, open, release };
+}
+
+/** Until {@link restoreEnded}, no server starts on the directory. Both are durable when they return. */
+export function restoreBegun({ path: directory }: DataDirectory): void {
+  writeFileSync(path.join(directory, restoringFile), "", { mode: 0o600 });
+  syncNames(directory);
+}
+
+export function restoreEnded({ path: directory }: DataDirectory): void {
+  rmSync(path.join(directory, restoringFile));
+  syncNames(directory);
+}
+
+/** Locks the directory and opens its state store; see {@link takeDataDirectory}. */
+export async function holdDataDirectory(directory: string, damagedStore?: DamagedStore): Promise<DataDirectory> {
+  const taken = await takeDataDirectory(directory);
+  try {
+    return await taken.open(damagedStore);
+  } catch (error) {
+    await taken.release();
+    throw error;
+  }
+}
+
+/**
+ * Creates the directory and its missing parents, and syncs each new name: otherwise a power failure could remove the
+ * directory with all its content. Does not use Node's `recursive` option, because that syncs nothing, and never returns if an
+ * existing parent accepts no directories, as below /proc.
+ */
+function makeDirectories(directory: string): void {
+  if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === true) return;
+  const parent = path.dirname(directory);
+  if (parent !== directory) makeDirectories(parent);
+  try {
+    mkdirSync(directory, { mode: 0o700 });
+  } catch (error) {
+    // Another process may have created the same directory first.
+    const isThere = (error as NodeJS.ErrnoException).code === "EEXIST" && statSync(directory).isDirectory();
+    if (!isThere) throw error;
+  }
+  syncNames(parent);
+}
+
+function syncNames(parent: string): void {
+  const descriptor = openSync(parent, "r");
+  try {
+    fsyncSync(descriptor);
+  } finally {
+    closeSync(descriptor);
+  }
+}
+
+async function openStore(directory: string, damagedStore: DamagedStore | undefined): Promise<LevelStore> {
+  const store = path.join(directory, storeDirectory);
+  try {
+    return await LevelStore.open(store);
+  } catch (error) {
+    if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
+    if (damagedStore === undefined || !(await damagedStore.isReplaceable(directory))) {
+      return repaired(store, error, damagedStore);
+    }
+    damagedStore.onSetAside(await setStoreAside(store), error);
+    return LevelStore.open(store);
+  }
+}
+
+/** Others have the state of a member that is not the only voter, and of a node in front of a service. */
+export async function isStoreReplaceable(disk: Disk): Promise<boolean> {
+  if (!(await disk.exists(metadataDirectory))) return false;
+  const metadata = await fileMetadataStore(disk, metadataDirectory);
+  try {
+    return (await loadFront(metadata)) !== undefined || (await mayRefetch(metadata));
+  } finally {
+    await metadata.close?.();
+  }
+}
+
+/** Logs what happens to a damaged state store. */
+export function tellDamagedStore(log: Log, isReplaceable: DamagedStore["isReplaceable"], source: string): DamagedStore {
+  return {
+    isReplaceable,
+    onSetAside: (setAside, error) =>
+      log.warn({ error: error.message, setAside }, `the state store is damaged and is rebuilt from ${source}`),
+    onRepaired: (kept, error) =>
+      log.warn({ error: error.message, kept }, "the state store was damaged and has been repaired from its tables"),
+  };
+}
+
+/** Adds advice to errors about damage that a single node cannot repair. Other errors stay as they are. */
+export function withAdvice(error: unknown): unknown {
+  if (!(error instanceof QuipuError) || (error.code !== "LOG_CORRUPT" && error.code !== "STORE_CORRUPT")) return error;
+  if (error.message.includes("Restore")) return error;
+  const advice =
+    "This is the only copy of the data. Restore a backup into a new data directory (quipu restore), or the whole directory from a copy made while the server was stopped";
+  return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
+}
+
+/** Repairs the only copy of the state. Uses the result only if LevelDB can repair it and the state has the expected hash. */
+async function repaired(
+  directory: string,
+  damage: QuipuError,
+  damagedStore: DamagedStore | undefined,
+): Promise<LevelStore> {
+  const refusal = withAdvice(damage);
+  // A damaged table has lost data, so a repair cannot help.
+  if (!isOfManifest(damage)) throw refusal;
+  const kept = await repairStore(directory);
+  const store = await LevelStore.open(directory);
+  if (!(await hasStateHash(store))) {
+    await store.close();
+    throw refusal;
+  }
+  damagedStore?.onRepaired(kept, damage);
+  return store;
+}
+
+async function openGuard(directory: string): Promise<LevelStore> {
+  const guard = path.join(directory, guardDirectory);
+  try {
+    return await LevelStore.open(guard).catch((error: unknown) => {
+      if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
+      // The guard contains nothing except its lock file. Keep that file: another process may hold the lock.
+      for (const name of readdirSync(guard)) if (name !== "LOCK") rmSync(path.join(guard, name), { recursive: true });
+      return LevelStore.open(guard);
+    });
+  } catch (error) {
+    if (!(error instanceof QuipuError) || error.code !== "DATA_DIRECTORY_IN_USE") throw error;
+    const holder = readHolder(directory);
+    const who = holder === undefined ? "another process" : describeHolder(holder);
+    throw new QuipuError(
+      "DATA_DIRECTORY_IN_USE",
+      `the data directory ${directory} is in use by ${who}. Stop that process first, or choose another --data.`,
+      { cause: error },
+    );
+  }
+}
+
+function describeHolder(holder: Holder): string {
+  const which = holder.pid === process.pid ? "this process" : `process ${holder.pid}`;
+  return `${which} (on ${holder.host}, since ${holder.startedAt})`;
+}
+
+/** Writes the description of this process, and returns the content of the file. */
+function writeHolder(directory: string): string {
+  const holder: Holder = { pid: process.pid, host: hostname(), startedAt: new Date().toISOString() };
+  const content = `${JSON.stringify(holder)}\n`;
+  writeFileSync(path.join(directory, holderFile), content, { mode: 0o600 });
+  return content;
+}
+
+/**
+ * On network file systems, locks may not reach other machines. There, a changed description shows that another process has
+ * opened the directory too.
+ */
+async function otherHolder(directory: string, ownContent: string): Promise<string | undefined> {
+  const content = await readFile(path.join(directory, holderFile), "utf8").catch(undefinedIfMissing);
+  // Ignore a missing file, because it is not the lock, and an empty file, which is being written.
+  if (content === undefined || content === "" || content === ownContent) return undefined;
+  const holder = readHolder(directory);
+  return `${holder === undefined ? "another process" : describeHolder(holder)} uses it too`;
+}
+
+/** Used only for messages, so any invalid content counts as unknown. */
+function readHolder(directory: string): Holder | undefined {
+  try {
+    const holder = JSON.parse(readFileSync(path.join(directory, holderFile), "utf8")) as Partial<Holder>;
+    if (typeof holder.pid !== "number") return undefined;
+    return { pid: holder.pid, host: String(holder.host), startedAt: String(holder.startedAt) };
+  } catch {
+    return undefined;
+  }
+}
+
+function unusable(directory: string, error: unknown): QuipuError {
+  const text = `cannot use the data directory ${directory}: ${fileProblem(error)}; --data chooses another`;
+  return new QuipuError("DATA_DIRECTORY_UNUSABLE", text, {
+    cause: error,
+  });
+}
+
+/** What a new volume has although it is empty. They belong to the file system, and often only root may read them. */
+export const volumeEntries: ReadonlySet<string> = new Set(["lost+found", ".snapshot", ".zfs"]);

@@ -1,0 +1,92 @@
+/**
+ * Detects that the data directory was removed, moved or replaced while the process runs, for instance by a clean-up job, an
+ * unmounted volume, or a restored backup.
+ *
+ * The process still has its files open, and writes and syncs succeed, but no later start will find the files. So the process
+ * compares the paths with the open files once a second, and once more before it reports a clean stop.
+ */
+import { type Clock, DiskError, QuipuError } from "@quipu/core";
+import type { WatchedDisk } from "@quipu/platform/ports/node-disk";
+import type { Log } from "@quipu/platform/process/log";
+import type { DataDirectory } from "./data-directory.ts";
+
+export interface WatchedDirectory {
+  readonly data: Pick<DataDirectory, "path" | "findLost">;
+  readonly disk: Pick<WatchedDisk, "findLost">;
+  /** Called with an error when a part is lost, and with undefined when everything is back. */
+  readonly onChange: (lost: QuipuError | undefined) => void;
+}
+
+/**
+ * Changes that are acknowledged between the loss and the next check are on no disk, so check often. A check takes about ten
+ * system calls.
+ */
+const lookMs = 1_000;
+
+export class DirectoryWatch {
+  readonly #clock: Clock;
+  readonly #log: Log;
+  #watched: WatchedDirectory | undefined;
+  #lost: QuipuError | undefined;
+  #looking: Promise<void> = Promise.resolve();
+  #cancelTimer: (() => void) | undefined;
+  #isStopped = false;
+
+  constructor(clock: Clock, log: Log) {
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  /** The current problem, or undefined. */
+  get lost(): QuipuError | undefined {
+    return this.#lost;
+  }
+
+  start(watched: WatchedDirectory): void {
+    this.#watched = watched;
+    this.#lookLater();
+  }
+
+  /** Checks a last time. Call it after the last write, while the files are still open. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    this.#cancelTimer?.();
+    await this.#looking;
+    await this.look();
+  }
+
+  #lookLater(): void {
+    if (this.#isStopped) return;
+    this.#cancelTimer = this.#clock.setTimer(lookMs, () => {
+      this.#looking = this.look().then(() => this.#lookLater());
+    });
+  }
+
+  /** Checks now. */
+  async look(): Promise<void> {
+    if (this.#watched === undefined) return;
+    const { data, disk, onChange } = this.#watched;
+    let what: string | undefined;
+    try {
+      what = (await disk.findLost()) ?? (await data.findLost());
+    } catch (error) {
+      // If the disk cannot answer, the next write fails too, and then the process ends.
+      this.#log.warn({ error: String(error) }, "cannot check whether the data directory is still in place");
+      return;
+    }
+    if ((what === undefined) === (this.#lost === undefined)) return;
+    this.#lost = what === undefined ? undefined : directoryLost(data.path, what);
+    onChange(this.#lost);
+  }
+}
+
+function directoryLost(directory: string, what: string): QuipuError {
+  const when = `the data directory ${directory} was removed, moved or replaced while the server ran`;
+  return new QuipuError("DATA_DIRECTORY_LOST", `${when}: ${what}`);
+}
+
+/** The disk failed because a file or directory is not there any more. */
+export function isOfMissingFile(error: unknown): boolean {
+  if (error instanceof DiskError) return error.code === "ENOENT";
+  return error instanceof Error && error.cause !== undefined && isOfMissingFile(error.cause);
+}

@@ -1,0 +1,185 @@
+/** `quipu start --archive`: what a server does for it. */
+import type { BackupSource, LogArchiver } from "@quipu/backup";
+import type { Clock } from "@quipu/core";
+import type { BlobStore } from "@quipu/log";
+import type { Log } from "@quipu/platform/process/log";
+import { ArchiveFiles } from "../backup/archive-files.ts";
+import { BaseBackup, textOf } from "../backup/base-backup.ts";
+import { OwnCellSource } from "../backup/own-cell-source.ts";
+import type { BackupKey } from "../backup/part-format.ts";
+import { openPlace, readKey } from "../backup/place.ts";
+import { RestorePointWatch } from "../backup/restore-point.ts";
+import type { ArchiveSettings } from "../config/settings.ts";
+import type { NodeCore } from "../core/node-core.ts";
+import type { ArchiveStatus } from "../status/node-status.ts";
+
+/** A store that is away is reported once, and when it is back. */
+class Outage {
+  readonly #log: Log;
+  readonly #place: string;
+  /** Why the last round has failed. Undefined: it has not. */
+  problem: string | undefined;
+
+  constructor(log: Log, place: string) {
+    this.#log = log;
+    this.#place = place;
+  }
+
+  began(error: unknown): void {
+    if (this.problem === undefined)
+      this.#log.warn({ error: textOf(error) }, "changes cannot be archived; this is tried again");
+    this.problem = error instanceof Error ? error.message : String(error);
+  }
+
+  ended(): void {
+    if (this.problem !== undefined) this.#log.info({ archive: this.#place }, "changes are archived again");
+    this.problem = undefined;
+  }
+}
+
+export class Archive {
+  readonly #settings: ArchiveSettings;
+  readonly #blobs: BlobStore;
+  readonly #key: BackupKey | undefined;
+
+  private constructor(settings: ArchiveSettings, blobs: BlobStore, key: BackupKey | undefined) {
+    this.#settings = settings;
+    this.#blobs = blobs;
+    this.#key = key;
+  }
+
+  /** Rejects with INVALID_CONFIGURATION if the settings are of no use. */
+  static async open(settings: ArchiveSettings): Promise<Archive> {
+    return new Archive(settings, await openPlace(settings.place), readKey(settings.keyFile));
+  }
+
+  /**
+   * Begins when the core serves: its next checkpoint may trim the log. `cell`: for the shards that this node does not have. Undefined: the core has no
+   * logs of its own at present. `endMs`: when the cell has ended, because another one took over; the list of cells then shows that.
+   */
+  follow(core: NodeCore, log: Log, cell: BackupSource, endMs: () => number, clock: Clock): FollowedArchive | undefined {
+    const { backup } = core;
+    if (backup === undefined) return undefined;
+    const { place } = this.#settings;
+    const outage = new Outage(log, place);
+    const ofPlace = { blobs: this.#blobs, key: this.#key };
+    const sink = new ArchiveFiles({ ...ofPlace, cell: backup.cellId }).sink(core.status().node);
+    const base = new BaseBackup({
+      ...{ place: ofPlace, cell: backup.cellId, log },
+      source: new OwnCellSource(backup, cell),
+      isMaker: () => core.leads(0),
+    });
+    const archiver = backup.archive({
+      sink: {
+        ...sink,
+        reaches: async (reaches) => {
+          await sink.reaches(reaches.map((reach) => ({ ...reach, untilMs: Math.min(reach.untilMs, endMs()) })));
+          outage.ended();
+          if (endMs() === Infinity) base.look();
+        },
+      },
+      onFailure: (error) => outage.began(error),
+      onGap: (shard) => {
+        const text =
+          "changes were not archived in time, and are no longer in the log: a restore cannot go beyond this gap";
+        log.error({ shard }, `${text} until there is a new backup, which this server makes now`);
+        base.needNew();
+      },
+      onLateBeginning: () => base.needNew(),
+    });
+    const point = new RestorePointWatch(ofPlace, { id: backup.cellId, shards: () => backup.shards }, clock);
+    return new FollowedArchive(archiver, base, point, outage);
+  }
+}
+
+/** How often a replica looks whether it has taken over. */
+const lookMs = 1_000;
+
+/** Archives as soon as the core has logs of its own: a replica of another cell has none until it takes over. */
+export class ServerArchive {
+  readonly #begin: () => FollowedArchive | undefined;
+  #followed: FollowedArchive | undefined;
+  #cancel: (() => void) | undefined;
+
+  constructor(begin: () => FollowedArchive | undefined, clock: Pick<Clock, "setTimer">) {
+    this.#begin = begin;
+    const look = (): void => {
+      this.#followed = this.#begin();
+      this.#cancel = this.#followed === undefined ? clock.setTimer(lookMs, look) : undefined;
+    };
+    look();
+  }
+
+  get lagMs(): number {
+    return this.#followed?.lagMs ?? 0;
+  }
+
+  get gaps(): number {
+    return this.#followed?.gaps ?? 0;
+  }
+
+  /** Undefined: the core has no logs of its own yet. */
+  get status(): ArchiveStatus | undefined {
+    return this.#followed?.status;
+  }
+
+  /** Whether the first read of the place has failed for want of any credentials. */
+  async lacksCredentials(): Promise<boolean> {
+    const error = await this.#followed?.point.first;
+    return error instanceof Error && error.cause instanceof Error && error.cause.name === "CredentialsProviderError";
+  }
+
+  async archiveNow(): Promise<void> {
+    await this.#followed?.archiveNow();
+  }
+
+  async close(): Promise<void> {
+    this.#cancel?.();
+    await this.#followed?.close();
+  }
+}
+
+/** What a server archives, and the backup that a restore begins with. */
+export class FollowedArchive {
+  readonly #archiver: LogArchiver;
+  readonly #base: BaseBackup;
+  readonly #outage: Outage;
+  readonly point: RestorePointWatch;
+
+  constructor(archiver: LogArchiver, base: BaseBackup, point: RestorePointWatch, outage: Outage) {
+    this.#outage = outage;
+    this.point = point;
+    this.#archiver = archiver;
+    this.#base = base;
+  }
+
+  /** How much would be lost with the cell now. */
+  get lagMs(): number {
+    return Math.max(this.#archiver.lagMs, this.#base.missingMs, this.point.stalledMs);
+  }
+
+  get status(): ArchiveStatus {
+    const { point, ageMs } = this.point;
+    return {
+      lagMs: Math.round(this.lagMs),
+      restorableUntilMs: point?.restorableMs ?? null,
+      lastBackupMs: point?.lastBackupMs ?? null,
+      readAgoMs: ageMs === undefined ? null : Math.round(ageMs),
+      problem: this.#outage.problem ?? point?.problem ?? null,
+    };
+  }
+
+  get gaps(): number {
+    return this.#archiver.gaps;
+  }
+
+  archiveNow(): Promise<void> {
+    return this.#archiver.archiveNow();
+  }
+
+  async close(): Promise<void> {
+    this.point.close();
+    await this.#base.close();
+    await this.#archiver.close();
+  }
+}

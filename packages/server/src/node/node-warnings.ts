@@ -1,0 +1,33 @@
+/** What the webhook needs of a node. */
+import { type Clock, QuipuError } from "@quipu/core";
+import { submit } from "../common/promise-caller.ts";
+import type { Configuration } from "../config/settings.ts";
+import type { NodeCore } from "../core/node-core.ts";
+import { frontHomeOf } from "../engines/front-home.ts";
+import { SendingTurn } from "../webhook/sending-turn.ts";
+import type { WarnedMachine } from "../webhook/shard-delivery.ts";
+import type { WebhookOptions } from "../webhook/webhook.ts";
+
+export function warningsOf(
+  core: NodeCore,
+  configuration: Configuration,
+  clock: Clock,
+): Pick<WebhookOptions, "led" | "submit" | "isOurTurn"> {
+  const turn = frontHomeOf(configuration) && new SendingTurn(core.door, clock);
+  return {
+    isOurTurn: turn && (() => turn.isOurs()),
+    led() {
+      const led = new Map<number, WarnedMachine>();
+      for (const shard of core.watched?.map.shards ?? []) {
+        const machine = core.leads(shard) ? core.watched?.machineOf(shard) : undefined;
+        // Warnings leave the machine while it is divided.
+        if (machine?.isDividing === false) led.set(shard, machine);
+      }
+      return led;
+    },
+    async submit(operation) {
+      const { outcome } = await submit(core.door, operation);
+      if (outcome.type === "error") throw new QuipuError(outcome.code, "the shard did not note what was delivered");
+    },
+  };
+}

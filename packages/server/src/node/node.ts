@@ -1,0 +1,340 @@
+/** A node: a core and its ports for clients. Opens the lower layers first, and closes them last. */
+import { DiskError, QuipuError } from "@quipu/core";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
+import { Closers } from "@quipu/platform/process/closers";
+import type { Log } from "@quipu/platform/process/log";
+import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
+import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
+import { defaultLimits } from "@quipu/state";
+import { openCellCore } from "../cell/cell-core.ts";
+import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
+import { isLoopback } from "../config/loopback.ts";
+import type { Configuration } from "../config/settings.ts";
+import { type CoreOptions, gatherMsMax } from "../core/core-start.ts";
+import type { NodeCore } from "../core/node-core.ts";
+import { DirectoryWatch } from "../data-directory/directory-watch.ts";
+import { HeldPort } from "../http/held-port.ts";
+import type { HttpDoorOptions } from "../http/http-door.ts";
+import type { ClientFigures } from "../metrics/client-metrics.ts";
+import { DiskUsage } from "../metrics/disk-usage.ts";
+import { Metrics } from "../metrics/metrics.ts";
+import { openReplicaCore, requireNoReplica } from "../replica-cell/replica-core.ts";
+import { SuccessorWatch } from "../replica-cell/successor.ts";
+import { keepRules } from "../rules/keep-rules.ts";
+import { SettingsKeeper } from "../shared-settings/settings-keeper.ts";
+import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
+import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
+import { LimitController } from "../users/limit-controller.ts";
+import { Users } from "../users/users.ts";
+import { version } from "../version.ts";
+import { Archive } from "./archive-logs.ts";
+import { Outlets } from "./outlets.ts";
+import { openRespDoors, type RespDoors } from "./resp-doors.ts";
+
+export interface NodeOptions {
+  readonly configuration: Configuration;
+  readonly log: Log;
+  /**
+   * Called if the disk fails or an invariant is broken. Memory and disk may differ then, so the caller must end the process
+   * without closing the node, and start a new one.
+   */
+  readonly onFatal: (error: unknown) => void;
+  /** Defaults to the production ports. Tests pass others to inject faults. */
+  readonly ports?: NodePorts;
+  /** Cancels the startup. In a cell, the startup may wait for other nodes forever. */
+  readonly signal?: AbortSignal;
+}
+
+export interface QuipuNode {
+  readonly dataDirectory: string;
+  readonly endpoints: NodeEndpoints;
+  status(): NodeStatus;
+  /**
+   * Closes the ports, answers requests in progress, writes a last checkpoint and releases the data directory. Rejects with
+   * DATA_DIRECTORY_LOST if acknowledged changes are on no disk.
+   */
+  close(): Promise<void>;
+}
+
+/**
+ * Resolves when the node serves. If the start fails, closes everything and rejects with a QuipuError that explains the
+ * problem.
+ */
+export async function openNode(options: NodeOptions): Promise<QuipuNode> {
+  const closers = new Closers();
+  try {
+    return await open(options, closers);
+  } catch (error) {
+    await closers.closeAll().catch((failure: unknown) => {
+      options.log.error({ error: String(failure) }, "could not close everything after a failed start");
+    });
+    throw startFailure(error);
+  }
+}
+
+/** During startup, a disk error means that the data directory is unusable: the process has not served anything yet. */
+export function startFailure(error: unknown): unknown {
+  if (!(error instanceof DiskError)) return error;
+  return new QuipuError("DATA_DIRECTORY_UNUSABLE", error.message, { cause: error });
+}
+
+/**
+ * Loading the HTTP server takes longer than starting a node with few counters. Such a node serves Redis clients first. Any other one
+ * opens its HTTP port after this time, so that probes learn what it waits for.
+ */
+const httpDelayMs = 250;
+
+/** State of the ports. The core has its own state. */
+type Phase = "starting" | "serving" | "stopping";
+
+async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> {
+  const { configuration, log, onFatal } = options;
+  const startedMs = performance.now();
+  const metrics = new Metrics();
+  const ports = options.ports ?? nodePorts((durationMs) => metrics.observeSync(durationMs));
+  const { clock } = ports;
+  const { bind, respPort, httpPort, clusterPort, tls } = configuration;
+  watchCertificates(configuration, ports, log, closers);
+  const opened = configuration.archive && (await Archive.open(configuration.archive));
+  const settings = new SettingsKeeper(configuration, clock, log);
+  const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
+  const core = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
+  const successor = new SuccessorWatch(core, gate, clock);
+  const held = await HeldPort.open(bind, httpPort);
+  closers.add("the HTTP port", () => held.close());
+  let phase: Phase = "starting";
+  const at = (port: number): ListenAddress => ({ host: bind, port });
+  // Updated when the ports are open.
+  let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
+  const outlets = new Outlets({ ...options, core, settings, opened, metrics, successor, held, clock });
+  const { history } = outlets;
+  const status = (isHashed = false): NodeStatus =>
+    withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
+  metrics.watch(status);
+  metrics.watchDisk(new DiskUsage(core.dataDirectory, clock));
+  const clients = shareClients(configuration, log, clock, () => phase === "starting");
+  const shared = { replica: core.door, users: new Users(configuration.adminSecrets), log };
+  const doors: { close(): Promise<void> }[] = [];
+  // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
+  closers.add("the doors", async () => void (await Promise.all(doors.map((door) => door.close()))));
+  const events = new KeyEvents({ shards: () => core.watched, clock });
+  const openHttp = async (): Promise<void> => {
+    const { startHttpDoor } = await import("../http/http-door.ts");
+    const operations = operationsOf(core, successor, settings, () => phase);
+    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events };
+    doors.push(await startHttpDoor({ ...options, resp: resp.plain }, held));
+  };
+  // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health checks
+  // would kill a node that does not answer.
+  const resp = await openRespDoors({
+    ...{ core, configuration, shared, clients, history, events, clock },
+    random: new CryptoRandom(),
+    onOpen: (door) => doors.push(door),
+  });
+  metrics.watchClients(clientFigures(options, core, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
+  endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
+  core.announce(endpoints, false);
+  closers.add("the archive and the webhook", () => outlets.close());
+  closers.add("the settings", () => settings.close());
+  const settled = core.serving.then(() =>
+    followSettings(core, settings, options, { ...shared, clients, resp, outlets }),
+  );
+  await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
+    tellLoaded(log, core, startedMs);
+    successor.follow(closers);
+    followState(core, shared, clock, closers);
+    resp.serve();
+    phase = "serving";
+  });
+  core.announce(endpoints, true);
+  const close = async (): Promise<void> => {
+    phase = "stopping";
+    core.announce(endpoints, false);
+    await closers.closeAll();
+    if (watch.lost !== undefined) throw watch.lost;
+    log.info({}, "stopped; everything acknowledged is on disk");
+  };
+  return { dataDirectory: core.dataDirectory, endpoints, status, close };
+}
+
+function openCore(options: CoreOptions): Promise<NodeCore> {
+  const { replicaOf, dataDirectory } = options.configuration;
+  if (replicaOf !== undefined) return openReplicaCore(options, replicaOf);
+  requireNoReplica(dataDirectory);
+  return openCellCore(options);
+}
+
+function withProblems(
+  status: NodeStatus,
+  { sinceMs }: SuccessorWatch,
+  settings: SettingsKeeper,
+  outlets: Outlets,
+): NodeStatus {
+  const [shared, { archive }] = [settings.status, outlets];
+  return {
+    ...status,
+    ...(sinceMs === undefined ? {} : { replacedAt: new Date(sinceMs).toISOString() }),
+    ...(shared === undefined ? {} : { settings: shared }),
+    ...(archive === undefined ? {} : { archive }),
+  };
+}
+
+interface Followers {
+  readonly users: Users;
+  readonly clients: SharedClients;
+  readonly resp: RespDoors;
+  readonly outlets: Outlets;
+}
+
+/** Resolves when the settings of the cell are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
+async function followSettings(
+  core: NodeCore,
+  settings: SettingsKeeper,
+  { configuration, log }: NodeOptions,
+  { users, clients, resp, outlets }: Followers,
+): Promise<void> {
+  let wanted = configuration.clientsMax;
+  const apply = (): void => {
+    const { values } = settings;
+    users.useAdminHashes(values.login);
+    for (const door of [resp.plain, resp.cluster]) door.isFlushAllowed = values["allow-flush"] === true;
+    const memory = values["client-memory-mebibytes"];
+    clients.memory.limitTo(memory && memory * mebibyte);
+    if (wanted === numberOf(values, "max-clients")) return;
+    wanted = numberOf(values, "max-clients");
+    clients.slots.max = possibleClients(wanted, configuration, log);
+  };
+  await settings.settle(core);
+  apply();
+  settings.onChange = () => {
+    apply();
+    outlets.settingsChanged();
+  };
+  await outlets.start();
+}
+
+/** What operators ask of the core, and see of it. */
+function operationsOf(
+  core: NodeCore,
+  successor: SuccessorWatch,
+  settings: SettingsKeeper,
+  phase: () => Phase,
+): Pick<HttpDoorOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
+  return {
+    allowedHosts: () => settings.values["allowed-hosts"] ?? [],
+    isClosed: () => phase() === "starting" && (core.backup !== undefined || core.isServing),
+    operate: (request) => successor.operate(request) ?? core.operate(request),
+    transactions: () => transactionsOf(core, phase()),
+    backup: () => core.backup,
+    watched: () => core.watched,
+  };
+}
+
+function transactionsOf(core: NodeCore, phase: Phase): NodeCore["transactions"] {
+  if (phase === "serving") return core.transactions;
+  // Do not answer with an empty list: other nodes may know of transactions.
+  throw new QuipuError(
+    "OVERLOADED",
+    "this node is still starting and has no list of transactions yet; ask another node, or retry later (quipu status)",
+  );
+}
+
+/** What the node does from time to time with what is in the replicated state. */
+function followState(
+  core: NodeCore,
+  { users, log }: { readonly users: Users; readonly log: Log },
+  clock: NodePorts["clock"],
+  closers: Closers,
+): void {
+  const { door: replica } = core;
+  closers.add("the users", users.follow(replica, clock));
+  const limits = new LimitController({ replica, clock, users, log, isInCharge: () => core.leads(0) });
+  closers.add("the limits of users", () => limits.close());
+  closers.add("the rules", keepRules({ replica, clock }));
+}
+
+function clientFigures(
+  { configuration, log }: NodeOptions,
+  core: NodeCore,
+  shared: Pick<ClientFigures, "resp" | "slots" | "memory" | "users">,
+): () => Omit<ClientFigures, "httpErrors"> {
+  const certificates = certificatesOf(configuration);
+  return () => ({ ...shared, certificates, peers: core.peers, linesLost: log.linesLost?.() ?? 0 });
+}
+
+/** By what they are for. */
+function certificatesOf({ tls, cell, service }: Configuration): ReadonlyMap<string, CertificateFiles> {
+  const all = { clients: tls?.files, nodes: cell?.tls, engine: service.tls };
+  return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
+}
+
+function watchCertificates(configuration: Configuration, { clock }: NodePorts, log: Log, closers: Closers): void {
+  const { tls, cell, bind } = configuration;
+  for (const files of new Set(certificatesOf(configuration).values()))
+    closers.add("the watch over certificates", files.watch(clock, log));
+  if ((tls?.files ?? cell?.tls)?.isOptional === true) {
+    log.warn(
+      {},
+      "connections without TLS are accepted: restart without --tls-optional when all clients and nodes use TLS",
+    );
+  }
+  if (tls !== undefined || isLoopback(bind)) return;
+  log.warn({ bind }, clientsWithoutTls);
+}
+
+function tellLoaded(log: Log, core: NodeCore, startedMs: number): void {
+  const machines = machinesOf(core.door);
+  const keys = machines.reduce((sum, { statistics }) => sum + statistics.keys, 0);
+  const positions = machines.map(({ appliedLsn }) => appliedLsn);
+  log.info({ positions, keys, ms: since(startedMs) }, "the state is loaded and the log is replayed");
+}
+
+async function orAborted(serving: Promise<void>, signal: AbortSignal | undefined): Promise<void> {
+  if (signal === undefined) return serving;
+  const aborted = new Promise<never>((_resolve, reject) => {
+    const give = (): void => reject(new QuipuError("SHUTTING_DOWN", "startup was cancelled"));
+    if (signal.aborted) give();
+    else signal.addEventListener("abort", give, { once: true });
+  });
+  await Promise.race([serving, aborted]);
+}
+
+/** `serve` opens the node to Redis clients when it is `serving`. What is faster comes first: that, or {@link httpDelayMs}. */
+async function serveBothPorts(
+  serving: Promise<void>,
+  clock: Pick<NodePorts["clock"], "setTimer">,
+  openHttp: () => Promise<void>,
+  serve: () => void,
+): Promise<void> {
+  let cancel = (): void => undefined;
+  const late = new Promise<false>((resolve) => (cancel = clock.setTimer(httpDelayMs, () => resolve(false))));
+  const isQuick = await Promise.race([serving.then(() => true), late]).finally(() => cancel());
+  if (!isQuick) await openHttp();
+  await serving;
+  serve();
+  if (isQuick) await openHttp();
+}
+
+function nodeStatus(
+  core: NodeCore,
+  endpoints: NodeEndpoints,
+  phase: Phase,
+  startedMs: number,
+  isHashed: boolean,
+): NodeStatus {
+  return {
+    version,
+    uptimeSeconds: since(startedMs) / 1000,
+    ready: phase === "serving" && core.isServing,
+    stopping: phase === "stopping",
+    endpoints,
+    ...core.status(isHashed),
+    limits: { ...defaultLimits, ...defaultReplicaLimits, gatherMsMax },
+  };
+}
+
+function since(startedMs: number): number {
+  return Math.round(performance.now() - startedMs);
+}

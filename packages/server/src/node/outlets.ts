@@ -1,0 +1,143 @@
+/** Runs the archive and the webhook of a node as the settings of its cell say, and starts them anew when these change. */
+import { type Clock, QuipuError } from "@quipu/core";
+import type { Log } from "@quipu/platform/process/log";
+import { textOf } from "../backup/base-backup.ts";
+import { wholeCell } from "../backup/own-cell-source.ts";
+import { isAddress } from "../backup/place.ts";
+import type { ArchiveSettings, Configuration } from "../config/settings.ts";
+import type { NodeCore } from "../core/node-core.ts";
+import { HistoryReader } from "../history/history-reader.ts";
+import type { HeldPort } from "../http/held-port.ts";
+import type { Metrics } from "../metrics/metrics.ts";
+import type { SuccessorWatch } from "../replica-cell/successor.ts";
+import type { SettingsKeeper } from "../shared-settings/settings-keeper.ts";
+import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
+import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
+import type { ArchiveStatus } from "../status/node-status.ts";
+import { hashOf } from "../users/users.ts";
+import { Webhook } from "../webhook/webhook.ts";
+import { Archive, ServerArchive } from "./archive-logs.ts";
+import { warningsOf } from "./node-warnings.ts";
+
+export interface OutletsOptions {
+  readonly core: NodeCore;
+  readonly configuration: Configuration;
+  readonly settings: SettingsKeeper;
+  /** That of the node's own `--archive`, which it has opened before its state. */
+  readonly opened: Archive | undefined;
+  readonly metrics: Metrics;
+  /** For HTTP. */
+  readonly held: Pick<HeldPort, "port">;
+  readonly successor: Pick<SuccessorWatch, "lastChangeMs">;
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
+/** The search for credentials ends sooner. A store that does not answer must not keep a node from serving. */
+const credentialsMsMax = 4_000;
+
+export class Outlets {
+  /** Reads the archive that is in use. */
+  readonly history: HistoryReader = new HistoryReader(undefined);
+  readonly #options: OutletsOptions;
+  #archive: { readonly settings: ArchiveSettings; readonly running: ServerArchive } | undefined;
+  #webhook: { readonly url: string; readonly running: Webhook } | undefined;
+  /** Changes are carried out one after another. */
+  #last: Promise<void> = Promise.resolve();
+  #isClosed = false;
+
+  constructor(options: OutletsOptions) {
+    this.#options = options;
+    this.history.archiveNow = async () => await this.#archive?.running.archiveNow();
+    this.history.cell = () => options.core.backup?.cellId;
+  }
+
+  /** Undefined: this node archives nothing. */
+  get archive(): ArchiveStatus | undefined {
+    return this.#archive?.running.status;
+  }
+
+  /** Rejects with INVALID_CONFIGURATION if the node has taken over an archive for which it has no credentials. */
+  async start(): Promise<void> {
+    const { configuration, clock } = this.#options;
+    await this.#update();
+    const archive = this.#archive;
+    if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.place)) return;
+    let cancel = (): void => undefined;
+    const late = new Promise<false>((resolve) => (cancel = clock.setTimer(credentialsMsMax, () => resolve(false))));
+    if (!(await Promise.race([archive.running.lacksCredentials(), late]).finally(() => cancel()))) return;
+    const what = `the cell archives to ${archive.settings.place}, and this node has no credentials for it`;
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      `${what}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`,
+    );
+  }
+
+  /** Goes on in the background. */
+  settingsChanged(): void {
+    this.#update().catch((error: unknown) => {
+      this.#options.log.error({ error: textOf(error) }, "this node cannot archive as the settings of its cell say");
+    });
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    this.history.close();
+    await this.#update();
+  }
+
+  #update(): Promise<void> {
+    this.#updateWebhook();
+    const mine = this.#last.then(() => this.#updateArchive());
+    this.#last = mine.catch(() => undefined);
+    return mine;
+  }
+
+  /** A node that lacks the secret does nothing, and has a warning in its status. */
+  #mayRun(name: "archive" | "webhook"): boolean {
+    const { values, own } = this.#options.settings;
+    return !this.#isClosed && lackOf(values, own, name) === undefined;
+  }
+
+  #updateWebhook(): void {
+    const { core, configuration, settings, metrics, clock, log } = this.#options;
+    const url = this.#mayRun("webhook") ? settings.values.webhook?.url : undefined;
+    if (url === this.#webhook?.url) return;
+    this.#webhook?.running.close();
+    const common = { secrets: webhookSecretsOf(configuration), clock, log };
+    this.#webhook =
+      url === undefined
+        ? undefined
+        : { url, running: new Webhook({ url, ...common, ...warningsOf(core, configuration, clock) }) };
+    metrics.watchWebhook(this.#webhook?.running);
+  }
+
+  async #updateArchive(): Promise<void> {
+    const { core, configuration, settings, opened, metrics, successor, clock, log } = this.#options;
+    const value = this.#mayRun("archive") ? settings.values.archive : undefined;
+    const keyFile = value?.key === undefined ? undefined : archiveKeyFileOf(configuration);
+    const wanted = value && { place: value.place, keyFile };
+    if (areEqual(wanted, this.#archive?.settings)) return;
+    const before = this.#archive;
+    this.#archive = undefined;
+    this.history.archive = undefined;
+    metrics.watchArchive(undefined);
+    await before?.running.close();
+    if (wanted === undefined) return;
+    const archive = (areEqual(value, settings.own.values.archive) ? opened : undefined) ?? (await Archive.open(wanted));
+    const endMs = (): number => successor.lastChangeMs;
+    const running = new ServerArchive(() => archive.follow(core, log, this.#wholeCell(), endMs, clock), clock);
+    this.#archive = { settings: wanted, running };
+    this.history.archive = wanted;
+    metrics.watchArchive(running);
+  }
+
+  /** Of several tokens of the admin, the cell may know only some. */
+  #wholeCell(): ReturnType<typeof wholeCell> {
+    const { configuration, settings, held } = this.#options;
+    const adminSecrets = configuration.adminSecrets.filter(
+      (each) => settings.values.login?.includes(hashOf(each)) ?? true,
+    );
+    return wholeCell({ ...configuration, adminSecrets }, held.port);
+  }
+}

@@ -1,0 +1,138 @@
+/** The replies of `CLUSTER …`, with the fields and the order of Redis 7, because clients parse them. */
+import type { RespWriter } from "@quipu/protocol";
+import { slotCount } from "@quipu/routing";
+import type { ClusterNode, ClusterRoles, SlotInterval } from "./cluster-view.ts";
+import type { ClientState } from "./connection-face.ts";
+
+/** If the door listens on every address, clients get the one to which they have connected. */
+export function hostFor({ host }: ClusterNode, { localAddress }: ClientState): string {
+  if (host !== "0.0.0.0" && host !== "::") return host;
+  return localAddress.slice(0, localAddress.lastIndexOf(":")).replace(/^::ffff:/, "");
+}
+
+/** Each range: first slot, last slot, master, replicas. */
+export function writeSlots(reply: RespWriter, roles: ClusterRoles, client: ClientState): void {
+  const rows = roles.shards
+    .flatMap(({ shard, master }) => {
+      if (master === undefined) return [];
+      const nodes = [master, ...roles.replicasOf(shard)];
+      return shard.ranges.map((range) => ({ range, nodes }));
+    })
+    .toSorted((left, right) => left.range.first - right.range.first);
+  reply.arrayHeader(rows.length);
+  for (const { range, nodes } of rows) {
+    reply.arrayHeader(2 + nodes.length);
+    reply.integer(range.first);
+    reply.integer(range.last);
+    for (const node of nodes) {
+      reply.arrayHeader(4);
+      reply.bulkText(hostFor(node, client));
+      reply.integer(node.port);
+      reply.bulkText(node.id);
+      // Other names of the endpoint: there are none.
+      reply.mapHeader(0);
+    }
+  }
+}
+
+/** One entry for each master, with all its slots, because that is a shard in Redis. */
+export function writeShards(reply: RespWriter, roles: ClusterRoles, client: ClientState): void {
+  const masters = roles.view.nodes.filter(({ name }) => roles.isMaster(name));
+  reply.arrayHeader(masters.length);
+  for (const master of masters) {
+    const ranges = roles.rangesOf(master.name);
+    const replicas = roles.view.nodes.filter((node) => !roles.isMaster(node.name) && roles.masterOf(node) === master);
+    reply.mapHeader(2);
+    reply.bulkText("slots");
+    reply.arrayHeader(2 * ranges.length);
+    for (const { first, last } of ranges) {
+      reply.integer(first);
+      reply.integer(last);
+    }
+    reply.bulkText("nodes");
+    reply.arrayHeader(1 + replicas.length);
+    writeShardNode(reply, master, "master", client);
+    for (const node of replicas) writeShardNode(reply, node, "replica", client);
+  }
+}
+
+function writeShardNode(reply: RespWriter, node: ClusterNode, role: "master" | "replica", client: ClientState): void {
+  const host = hostFor(node, client);
+  reply.mapHeader(7);
+  writeText(reply, "id", node.id);
+  reply.bulkText("port");
+  reply.integer(node.port);
+  writeText(reply, "ip", host);
+  writeText(reply, "endpoint", host);
+  writeText(reply, "role", role);
+  reply.bulkText("replication-offset");
+  reply.integer(node.position);
+  writeText(reply, "health", node.isOnline ? "online" : "failed");
+}
+
+function writeText(reply: RespWriter, name: string, value: string): void {
+  reply.bulkText(name);
+  reply.bulkText(value);
+}
+
+/** A line of `CLUSTER NODES`: id, address, flags, master, last ping and pong, epoch, link, slots. */
+export function nodeLine(roles: ClusterRoles, node: ClusterNode, client: ClientState): string {
+  const isSelf = node.name === roles.view.self;
+  const isMaster = roles.isMaster(node.name);
+  const master = isMaster ? undefined : roles.masterOf(node);
+  const flags = [
+    ...(isSelf ? ["myself"] : []),
+    // A node without slots and without a master is shown as a master, as in Redis.
+    master === undefined ? "master" : "slave",
+    ...(node.isOnline ? [] : ["fail"]),
+  ];
+  return [
+    node.id,
+    // There is no cluster bus: nodes use a port that clients do not need.
+    `${hostFor(node, client)}:${node.port}@0`,
+    flags.join(","),
+    master?.id ?? "-",
+    "0",
+    "0",
+    String(epochOfNode(roles, node.name)),
+    node.isOnline ? "connected" : "disconnected",
+    ...roles.rangesOf(node.name).map(rangeText),
+  ].join(" ");
+}
+
+function rangeText({ first, last }: SlotInterval): string {
+  return first === last ? String(first) : `${first}-${last}`;
+}
+
+/** A replica has the epoch of its master. */
+function epochOfNode(roles: ClusterRoles, name: string): number {
+  const node = roles.view.nodes.find((each) => each.name === name);
+  const master = node === undefined || roles.isMaster(name) ? undefined : roles.masterOf(node);
+  return roles.epochOf(master?.name ?? name);
+}
+
+export function nodesText(roles: ClusterRoles, client: ClientState): string {
+  return roles.view.nodes.map((node) => `${nodeLine(roles, node, client)}\n`).join("");
+}
+
+export function clusterInfoText(roles: ClusterRoles): string {
+  const served = roles.shards.filter(({ master }) => master !== undefined).flatMap(({ shard }) => shard.ranges);
+  const slotsServed = served.reduce((sum, { first, last }) => sum + last - first + 1, 0);
+  const fields = {
+    cluster_state: slotsServed === slotCount ? "ok" : "fail",
+    cluster_slots_assigned: slotCount,
+    cluster_slots_ok: slotsServed,
+    cluster_slots_pfail: 0,
+    cluster_slots_fail: slotCount - slotsServed,
+    cluster_known_nodes: roles.view.nodes.length,
+    cluster_size: roles.view.nodes.filter(({ name }) => roles.isMaster(name)).length,
+    cluster_current_epoch: Math.max(0, ...roles.shards.map(({ shard }) => shard.term)),
+    cluster_my_epoch: epochOfNode(roles, roles.view.self),
+    cluster_stats_messages_sent: 0,
+    cluster_stats_messages_received: 0,
+    total_cluster_links_buffer_limit_exceeded: 0,
+  };
+  return Object.entries(fields)
+    .map(([name, value]) => `${name}:${value}\r\n`)
+    .join("");
+}

@@ -1,0 +1,181 @@
+/** What commands see of their connection, and of the door behind it. */
+import type { Clock, Lsn, Random } from "@quipu/core";
+import type { ClientSlots } from "@quipu/platform/connections/client-slots";
+import type { RareWarning } from "@quipu/platform/process/rare-warning";
+import type { RespVersion, RespWriter } from "@quipu/protocol";
+import type { CounterDoor, KeyEvents, ShardPositions } from "@quipu/shard";
+import type { Command } from "@quipu/state";
+import type { CommandArguments } from "../../arguments/command-arguments.ts";
+import type { ClientMemory } from "../../clients/client-memory.ts";
+import type { RespDoorLimits } from "../../common/limits.ts";
+import type { Turns } from "../../common/turns.ts";
+import type { HistoryReader } from "../../history/history-reader.ts";
+import type { User } from "../../users/rights.ts";
+import type { Users } from "../../users/users.ts";
+import type { ClusterPort } from "./cluster-port.ts";
+import type { CommandRow } from "./command-statistics.ts";
+import type { CommandOf } from "./command.ts";
+import type { ConnectionScripts } from "./connection-scripts.ts";
+import type { DoorSettings } from "./door-settings.ts";
+import type { LatencyEvents } from "./latency-events.ts";
+import type { Plan, ReplyContext } from "./plan.ts";
+import type { ReplyFormat } from "./reply-format.ts";
+import type { ScriptLine } from "./script-line.ts";
+import type { SlowLog } from "./slow-log.ts";
+import type { DoorStatistics } from "./statistics.ts";
+import type { TransactionState } from "./transaction-state.ts";
+
+/** Buffers of one connection, in bytes. */
+export interface ClientBuffers {
+  /** The socket's file descriptor; -1 once it is closed. */
+  readonly descriptor: number;
+  /** Received but not parsed yet, or part of the present command. */
+  readonly input: number;
+  /** Replies that were not given to the socket yet. */
+  readonly reply: number;
+  /** Replies that the socket holds because the client does not read them. */
+  readonly unsent: number;
+}
+
+/** How fresh the reads of a connection are. */
+export type ReadMode =
+  | { readonly type: "linearizable" }
+  /** At least as new as `position`, and as everything that this connection has seen. */
+  | { readonly type: "session"; readonly position: Lsn | ShardPositions }
+  | { readonly type: "stale" };
+
+export type ReplyMode = "on" | "off" | "skip";
+
+/** The fields of CLIENT LIST, which CLIENT SET… changes and RESET resets. */
+export interface ClientState {
+  readonly id: number;
+  readonly address: string;
+  readonly localAddress: string;
+  readonly connectedAtMs: number;
+  lastActiveAtMs: number;
+  name: string;
+  libraryName: string;
+  libraryVersion: string;
+  lastCommand: string;
+  database: number;
+  isNoEvict: boolean;
+  /** Undefined: the client has to log in first. */
+  user: User | undefined;
+  readMode: ReadMode;
+}
+
+export interface RespConnection {
+  readonly client: ClientState;
+  readonly transaction: TransactionState<CommandEntry>;
+  readonly scripts: ConnectionScripts;
+  readonly door: DoorServices;
+  protocol: RespVersion;
+  /** Number of commands in the replica's batches. They get their replies in order. */
+  pendingOrdered: number;
+  /** Number of linearizable reads that wait. Never together with pendingOrdered > 0. */
+  readonly pendingReads: number;
+  readonly buffers: ClientBuffers;
+  readonly replyMode: ReplyMode;
+  setReplyMode(mode: ReplyMode): void;
+  /** False: the user has as many connections as it may have. */
+  hasRoomAs(user: User): boolean;
+  /** From here on the client is this user. */
+  login(user: User | undefined): void;
+  /** The command to which the next replies belong, for statistics. */
+  countFor(row: CommandRow): void;
+  /** Replies from the connection itself, after all pending replies. Only allowed while no read is pending. */
+  replyLocally(write: (reply: RespWriter) => void): void;
+  /** False: not possible now. Try the command again after the next reply. */
+  submit(plan: Plan): boolean;
+  /** Only allowed while no read is pending. */
+  submitCommand(command: Command, format: ReplyFormat, context?: ReplyContext): void;
+  /** Submits one of several reads for a single reply, which `context` writes. */
+  submitRead(plan: Plan, context: ReplyContext): void;
+  /** The present command waits, and is tried again after the turns of other connections. */
+  waitForTurn(): void;
+  /** The present command waits, and is tried again when the node serves. */
+  waitUntilLoaded(): void;
+  /** Call this after MULTI, EXEC and DISCARD, because the fast path does not know transactions. */
+  transactionChanged(): void;
+  /** Sends the replies, and goes on with commands that wait. */
+  flush(): void;
+  /** Calls `left` once the client has closed the connection, or its side of it. Returns a function that ends this. */
+  onLeave(left: () => void): () => void;
+  /** Reads no more commands, sends the pending replies, and closes the connection. */
+  closeWhenAnswered(): void;
+  /** Reads no more, and closes the connection with this text, if no reply is due before it. */
+  evict(why: string): void;
+  /** Ends the connection after an exception, because its replies may be incomplete or out of order. */
+  abort(error: unknown): void;
+  /** Closes the connection at once. */
+  destroy(): void;
+}
+
+/** What the door offers to its connections. */
+export interface DoorServices {
+  readonly replica: CounterDoor;
+  /** What the node waits for before it can serve. Undefined once it serves. */
+  readonly loading: string | undefined;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly limits: RespDoorLimits;
+  readonly statistics: DoorStatistics;
+  readonly crossProtocol: RareWarning;
+  readonly failedLogins: RareWarning;
+  readonly settings: DoorSettings;
+  readonly slowLog: SlowLog;
+  readonly latencyEvents: LatencyEvents;
+  /** Logs a bug that has ended a request of this client. */
+  logInternalError(error: unknown, client: ClientState): void;
+  /** For CONFIG RESETSTAT. */
+  resetStatistics(): void;
+  /** The memory limit for all clients of the process. */
+  readonly memory: ClientMemory;
+  /** The limit for the number of clients. */
+  readonly slots: ClientSlots;
+  /** Decides whose commands are next. */
+  readonly turns: Turns;
+  readonly scriptLine: ScriptLine;
+  readonly users: Users;
+  /** Undefined: the node has no archive. */
+  readonly history: Pick<HistoryReader, "read"> | undefined;
+  /** Undefined only in tests of other things. */
+  readonly events: KeyEvents | undefined;
+  readonly isFlushAllowed: boolean;
+  readonly idempotencyRetentionMs: number;
+  /** Of the listening socket. */
+  readonly port: number;
+  readonly bind: string;
+  /** Identifies this run of the server: 40 hexadecimal digits, as in Redis. */
+  readonly runId: string;
+  readonly version: string;
+  readonly startedAtMs: number;
+  /** The RESP doors of the cell that currently serve, this one first. */
+  doors(): readonly DoorAddress[];
+  /** Set only on the door for Redis Cluster clients. */
+  readonly cluster: ClusterPort | undefined;
+  connections(): Iterable<RespConnection>;
+  readonly connectionCount: number;
+}
+
+export interface DoorAddress {
+  readonly name: string;
+  readonly host: string;
+  readonly port: number;
+}
+
+/** A command of the table. */
+export type CommandEntry = CommandOf<RespConnection>;
+
+export interface FoundCommand {
+  readonly entry: CommandEntry | undefined;
+  /** Set if the first word is known but the second is not one of its subcommands. */
+  readonly container?: CommandEntry;
+}
+
+/** What commands about commands need. They are in the table themselves. */
+export interface CommandTable {
+  entries(): Iterable<CommandEntry>;
+  find(words: CommandArguments): FoundCommand;
+  findByName(name: string): CommandEntry | undefined;
+}

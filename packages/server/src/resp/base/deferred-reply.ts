@@ -1,0 +1,29 @@
+/** Replies of commands that take several steps, of which the state machine knows only some. */
+import { InternalError, QuipuError } from "@quipu/core";
+import type { RespWriter } from "@quipu/protocol";
+import { failureText } from "../../arguments/refusal.ts";
+import type { RespConnection } from "./connection-face.ts";
+
+/** Replies when `work` is done. Later commands of the connection wait. Only allowed while nothing is pending. */
+export function replyAfter(connection: RespConnection, work: Promise<(reply: RespWriter) => void>): void {
+  const { transaction } = connection;
+  transaction.isBlocking = true;
+  connection.transactionChanged();
+  // So that the connection stays open, if the client sends nothing more.
+  connection.pendingOrdered += 1;
+  const finish = (write: (reply: RespWriter) => void): void => {
+    transaction.isBlocking = false;
+    connection.transactionChanged();
+    connection.pendingOrdered -= 1;
+    connection.replyLocally(write);
+    connection.flush();
+  };
+  const fail = (error: unknown): void => {
+    if (!(error instanceof QuipuError)) throw error;
+    if (error instanceof InternalError) connection.door.logInternalError(error, connection.client);
+    const text = failureText(error);
+    connection.door.statistics.errorReplied(text);
+    finish((reply) => reply.error(text));
+  };
+  work.then(finish, fail).catch((error: unknown) => connection.abort(error));
+}

@@ -1,0 +1,49 @@
+/** Q.LOCK … WAIT on a connection. Later commands of the connection wait, as behind BLPOP in Redis. */
+import type { RespWriter } from "@quipu/protocol";
+import type { OnceCommand, Operation } from "@quipu/state";
+import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
+import { guardedDoor } from "../../users/guarded-door.ts";
+import { namedDoor } from "../../users/named-door.ts";
+import type { RespConnection } from "./connection-face.ts";
+import { replyAfter } from "./deferred-reply.ts";
+
+/**
+ * True: the operation is such a lock, and its reply follows. "later": call again when the earlier commands have their replies. False: it is
+ * any other operation.
+ */
+export function replyWhenLocked(
+  connection: RespConnection,
+  operation: Operation,
+  once?: Omit<OnceCommand, "command">,
+): boolean | "later" {
+  if (!isWaitingLock(operation)) return false;
+  if (connection.pendingOrdered + connection.pendingReads > 0) return "later";
+  replyWithLock(connection, (client) => takeWaitedLock(client, operation, once));
+  return true;
+}
+
+/** Replies when `work` is done: with an integer, or null. Only allowed while nothing is pending. */
+export function replyWithLock(
+  connection: RespConnection,
+  work: (client: LockClient) => Promise<number | undefined>,
+): void {
+  const { door, client, transaction } = connection;
+  const { user } = client;
+  const lockClient = {
+    door: user === undefined ? door.replica : namedDoor(guardedDoor(door.replica, user), user),
+    mayLock: (name: Uint8Array) => client.user?.mayWrite(name) === true,
+    clock: door.clock,
+    onLeave: (left: () => void) => connection.onLeave(left),
+  };
+  transaction.isListening = true;
+  const done = work(lockClient).finally(() => {
+    transaction.isListening = false;
+  });
+  replyAfter(
+    connection,
+    done.then((result) => (reply: RespWriter) => {
+      if (result === undefined) reply.null();
+      else reply.integer(result);
+    }),
+  );
+}

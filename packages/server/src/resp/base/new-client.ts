@@ -1,0 +1,23 @@
+/** The state of a client that has just connected. */
+import type { ClientStream } from "../../clients/client-stream.ts";
+import { everyone } from "../../users/rights.ts";
+import type { ClientState, DoorServices } from "./connection-face.ts";
+
+export function newClient(door: DoorServices, socket: ClientStream, id: number): ClientState {
+  const nowMs = door.clock.monotonicMs();
+  return {
+    id,
+    address: `${socket.remoteAddress ?? ""}:${socket.remotePort ?? 0}`,
+    localAddress: `${socket.localAddress ?? ""}:${socket.localPort ?? 0}`,
+    connectedAtMs: nowMs,
+    lastActiveAtMs: nowMs,
+    name: "",
+    libraryName: "",
+    libraryVersion: "",
+    lastCommand: "NULL",
+    database: 0,
+    isNoEvict: false,
+    user: door.users.areRequired ? undefined : everyone,
+    readMode: { type: "linearizable" },
+  };
+}

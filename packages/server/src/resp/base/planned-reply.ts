@@ -1,0 +1,72 @@
+/**
+ * Replies for which a format number is not enough: commands that write their own (STRLEN, OBJECT), and several replies
+ * in one.
+ */
+import type { RespWriter } from "@quipu/protocol";
+import type { OutcomeValue } from "@quipu/state";
+import { failureText } from "../../arguments/refusal.ts";
+import type { Plan, ReplyContext } from "./plan.ts";
+import { formatByContext, type ReplyFormat, writeOutcome } from "./reply-format.ts";
+
+export type Show = NonNullable<Plan["show"]>;
+
+/** One of several replies. It is made of the next outcome, with a format or a context, or it needs none: it is complete already, or a function returns it when its turn has come. */
+export type PlannedReply = ReplyFormat | ReplyContext | Uint8Array | (() => Uint8Array);
+
+/** `show` writes the reply, unless the outcome is an error. */
+export function contextOf(show: Show): ReplyContext {
+  return {
+    write(reply, outcome) {
+      if (outcome.type === "error") writeOutcome(reply, outcome, formatByContext);
+      else show(reply, outcome);
+    },
+    fail: (reply, error) => reply.error(failureText(error)),
+  };
+}
+
+export function plannedReplyOf({ format, show }: Plan): PlannedReply {
+  return show === undefined ? format : contextOf(show);
+}
+
+/** The reply to the only operation of a transaction, or the error because of which nothing was done. */
+export function onlyReply(planned: ReplyFormat | ReplyContext): ReplyContext {
+  return {
+    write(reply, outcome) {
+      const only = outcome.type === "array" ? (outcome.items[0] as OutcomeValue) : outcome;
+      if (typeof planned === "number") writeOutcome(reply, only, planned);
+      else planned.write(reply, only);
+    },
+    fail: (reply, error) => reply.error(failureText(error)),
+  };
+}
+
+/** Writes an array with one reply for each of `replies`. `outcomes` has one for each reply that is not complete. */
+export function writeReplies(
+  reply: RespWriter,
+  outcomes: readonly OutcomeValue[],
+  replies: readonly PlannedReply[],
+): void {
+  reply.arrayHeader(replies.length);
+  let next = 0;
+  for (const planned of replies) {
+    if (typeof planned === "number") writeOutcome(reply, outcomes[next++] as OutcomeValue, planned);
+    else if (planned instanceof Uint8Array) reply.raw(planned);
+    else if (typeof planned === "function") reply.raw(planned());
+    else planned.write(reply, outcomes[next++] as OutcomeValue);
+  }
+}
+
+/**
+ * The reply to a transaction: an array, null if a watched key has changed, or the error because of which nothing was
+ * done.
+ */
+export function transactionReply(replies: readonly PlannedReply[]): ReplyContext {
+  return {
+    write(reply, outcome) {
+      if (outcome.type === "nil") reply.nullArray();
+      else if (outcome.type === "array") writeReplies(reply, outcome.items, replies);
+      else writeOutcome(reply, outcome, formatByContext);
+    },
+    fail: (reply, error) => reply.error(failureText(error)),
+  };
+}

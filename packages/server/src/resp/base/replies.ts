@@ -1,0 +1,176 @@
+/**
+ * The outgoing side of a connection. It writes replies into one buffer and sends them once for each turn. It also has
+ * what replies need besides their tag, in the order of the replies.
+ */
+import { type ErrorCode, InternalError, type QuipuError } from "@quipu/core";
+import { type RespVersion, RespWriter } from "@quipu/protocol";
+import type { OutcomeValue } from "@quipu/state";
+import { failureText } from "../../arguments/refusal.ts";
+import type { ClientMemory } from "../../clients/client-memory.ts";
+import type { ClientStream } from "../../clients/client-stream.ts";
+import { Fifo } from "../../common/fifo.ts";
+import type { RespDoorLimits } from "../../common/limits.ts";
+import type { DoorServices } from "./connection-face.ts";
+import type { ReplyContext } from "./plan.ts";
+import { commandNumberOf, formatByContext, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
+import type { DoorStatistics } from "./statistics.ts";
+
+/** About as much as a socket accepts at once. */
+const gatheredBytes = 16 * 1024;
+
+const allocate = (bytes: number): Uint8Array => Buffer.allocUnsafe(bytes);
+
+export class Replies {
+  readonly writer: RespWriter = new RespWriter(2, allocate);
+  /**
+   * True if there are too many unsent replies. Then the connection accepts no command until the socket has sent them.
+   */
+  isFull = false;
+  readonly #socket: ClientStream;
+  readonly #limits: RespDoorLimits;
+  readonly #statistics: DoorStatistics;
+  readonly #memory: ClientMemory;
+  /** For replies that are not sent, or not yet: replies after pending ones, and those under CLIENT REPLY OFF. */
+  readonly #scratch: RespWriter = new RespWriter(2);
+  readonly #contexts = new Fifo<ReplyContext>();
+  readonly #rides = new Fifo<Uint8Array>();
+  #rideBytes = 0;
+
+  constructor(
+    socket: ClientStream,
+    { limits, statistics, memory }: Pick<DoorServices, "limits" | "statistics" | "memory">,
+  ) {
+    this.#socket = socket;
+    this.#limits = limits;
+    this.#statistics = statistics;
+    this.#memory = memory;
+  }
+
+  get version(): RespVersion {
+    return this.writer.version;
+  }
+
+  set version(version: RespVersion) {
+    this.writer.version = version;
+    this.#scratch.version = version;
+  }
+
+  /** If `write` throws, nothing of the reply remains. */
+  writeNow(write: (reply: RespWriter) => void): void {
+    writeWhole(this.writer, write);
+  }
+
+  /** Calls `write` for its side effects, without sending the reply. */
+  writeNowhere(write: (reply: RespWriter) => void): void {
+    writeWhole(this.#scratch, write);
+    this.#scratch.truncate(0);
+  }
+
+  /** Keeps the reply until {@link writeRide}. */
+  writeLater(write: (reply: RespWriter) => void): void {
+    writeWhole(this.#scratch, write);
+    const bytes = this.#scratch.take();
+    this.#rides.push(bytes);
+    this.#rideBytes += bytes.length;
+    this.#memory.grew(bytes.length);
+  }
+
+  /** Writes the oldest kept reply, whose turn has come. */
+  writeRide(): void {
+    const bytes = this.#rides.shift();
+    if (bytes === undefined) return;
+    this.#rideBytes -= bytes.length;
+    this.writer.raw(bytes);
+  }
+
+  /** True if too many kept replies wait for the log. Then the connection accepts no command. */
+  get isWaitingFull(): boolean {
+    return this.#rideBytes > this.#limits.outputPauseBytes;
+  }
+
+  /** Sets the context for the reply to the next command. */
+  pushContext(context: ReplyContext): void {
+    this.#contexts.push(context);
+  }
+
+  answer(tag: number, outcome: OutcomeValue): void {
+    if (outcome.type === "error") this.#countError(tag, outcome.code);
+    const how = tag & replyMask;
+    if (how < formatByContext) {
+      writeOutcome(this.writer, outcome, how);
+    } else if ((how & formatByContext) === formatByContext) {
+      const reply = how >= silentFlag ? this.#scratch : this.writer;
+      this.#contexts.shift()?.write(reply, outcome);
+      if (how >= silentFlag) this.#scratch.truncate(0);
+    }
+    if (this.writer.length > this.#limits.outputPauseBytes) this.send();
+  }
+
+  /** `isNewest`: the command was refused at once, before earlier ones have their replies. */
+  fail(tag: number, error: QuipuError, isNewest: boolean): void {
+    this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
+    const isSilent = (tag & silentFlag) !== 0;
+    const reply = isSilent ? this.#scratch : this.writer;
+    if ((tag & formatByContext) === formatByContext) {
+      (isNewest ? this.#contexts.pop() : this.#contexts.shift())?.fail(reply, error);
+    } else {
+      reply.error(failureText(error));
+    }
+    if (isSilent) this.#scratch.truncate(0);
+  }
+
+  /** Writes the error of the newest command to `reply`, which may be sent later. */
+  failNewest(reply: RespWriter, tag: number, error: QuipuError): void {
+    this.#countError(tag, error instanceof InternalError ? "INTERNAL" : error.code);
+    if ((tag & formatByContext) === formatByContext) this.#contexts.pop()?.fail(reply, error);
+    else reply.error(failureText(error));
+  }
+
+  #countError(tag: number, code: ErrorCode): void {
+    this.#statistics.failed(code);
+    const row = this.#statistics.byCommand.at(commandNumberOf(tag));
+    if (row !== undefined) row.failed += 1;
+  }
+
+  /** Approximate memory of unsent replies. A large buffer is handed over with its unused end. */
+  get heldBytes(): number {
+    return 2 * (this.#socket.writableLength + this.writer.length) + this.#rideBytes;
+  }
+
+  /**
+   * Sends everything in one write. Disconnects a client that reads too slowly, as Redis does. While the socket accepts
+   * nothing, short replies are collected, because a separate write takes many times their length.
+   */
+  send(): void {
+    const { length } = this.writer;
+    if (length === 0 || (length < gatheredBytes && this.#socket.writableNeedDrain)) return;
+    this.sendAll();
+  }
+
+  sendAll(): void {
+    const { length } = this.writer;
+    if (length === 0) return;
+    const bytes = this.writer.take();
+    if (this.#socket.destroyed) return;
+    this.#statistics.outputBytes += length;
+    this.#socket.write(bytes);
+    this.#memory.grew(2 * length);
+    const unsent = this.#socket.writableLength;
+    if (unsent > this.#limits.outputBytesMax) {
+      this.#statistics.slowReadersDisconnected += 1;
+      this.#socket.destroy();
+    } else if (unsent > this.#limits.outputPauseBytes) {
+      this.isFull = unsent > this.#limits.outputHeldBytesMax || 2 * unsent > this.#memory.shareOfFree(2 * unsent);
+    }
+  }
+}
+
+function writeWhole(writer: RespWriter, write: (reply: RespWriter) => void): void {
+  const before = writer.length;
+  try {
+    write(writer);
+  } catch (error) {
+    writer.truncate(before);
+    throw error;
+  }
+}

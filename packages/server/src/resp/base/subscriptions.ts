@@ -1,0 +1,206 @@
+/**
+ * The keyspace notifications of Redis: `SUBSCRIBE __keyspace@0__:stock:7` and `PSUBSCRIBE __keyevent@0__:*`. They are events (decision 0052) in
+ * the words of Redis. Quipu has no other channels.
+ */
+import { encodeUtf8 } from "@quipu/protocol";
+import type { ChangeEvent, EventQuery, EventReader, KeyEvents } from "@quipu/shard";
+import { globMatches } from "@quipu/state";
+import { Fifo } from "../../common/fifo.ts";
+import { databaseCount } from "../../common/limits.ts";
+import type { RespConnection } from "./connection-face.ts";
+import { notificationWords } from "./notification-word.ts";
+
+/** Of one connection. */
+export const subscriptionsMax = 1_000;
+/** Written together, before other connections have their turn. */
+const eventsAtOnce = 100;
+/** If the client has not read as much, it gets no more for a while, and then only the last changes. */
+const unsentBytesMax = 256 * 1024;
+/** Time for the events of one connection in one turn. A pattern can take long for a long key. */
+const sendingMsMax = 5;
+const pauseMs = 20;
+
+const keyspaceOf = (database: number): Uint8Array => encodeUtf8(`__keyspace@${database}__:`);
+const keyeventOf = (database: number): Uint8Array => encodeUtf8(`__keyevent@${database}__:`);
+
+interface Subscription {
+  readonly id: string;
+  readonly name: Uint8Array;
+  readonly isPattern: boolean;
+  readonly readers: readonly EventReader[];
+}
+
+const ofConnections = new WeakMap<RespConnection, Subscriptions>();
+
+export function subscriptionsOf(connection: RespConnection, events: KeyEvents): Subscriptions {
+  const present = ofConnections.get(connection);
+  if (present !== undefined) return present;
+  const made = new Subscriptions(connection, events);
+  ofConnections.set(connection, made);
+  return made;
+}
+
+export function endSubscriptions(connection: RespConnection): void {
+  ofConnections.get(connection)?.end();
+}
+
+export class Subscriptions {
+  readonly #connection: RespConnection;
+  readonly #events: KeyEvents;
+  readonly #all = new Map<string, Subscription>();
+  /** Events that the readers have given, and that are not sent yet. */
+  readonly #taken = new Fifo<{ readonly subscription: Subscription; readonly event: ChangeEvent }>();
+  #isScheduled = false;
+
+  constructor(connection: RespConnection, events: KeyEvents) {
+    this.#connection = connection;
+    this.#events = events;
+    connection.onLeave(() => this.end());
+  }
+
+  get count(): number {
+    return this.#all.size;
+  }
+
+  names(isPattern: boolean): readonly Uint8Array[] {
+    return [...this.#all.values()].filter((each) => each.isPattern === isPattern).map(({ name }) => name);
+  }
+
+  /** False: there is no such channel. Throws OVERLOADED, NOT_READY. */
+  add(name: Uint8Array, isPattern: boolean): boolean {
+    const id = idOf(name, isPattern);
+    if (this.#all.has(id)) return true;
+    const queries = queriesOf(name, isPattern);
+    if (queries.length === 0) return false;
+    const readers: EventReader[] = [];
+    try {
+      for (const query of queries) readers.push(this.#events.open({ ...query, user: this.#connection.client.user }));
+    } catch (error) {
+      for (const reader of readers) reader.close();
+      throw error;
+    }
+    for (const reader of readers) {
+      // The present value is no notification.
+      reader.take(eventsAtOnce);
+      reader.onEvents = () => this.#schedule();
+    }
+    this.#all.set(id, { id, name: name.slice(), isPattern, readers });
+    this.#changed();
+    return true;
+  }
+
+  delete(name: Uint8Array, isPattern: boolean): void {
+    const id = idOf(name, isPattern);
+    for (const reader of this.#all.get(id)?.readers ?? []) reader.close();
+    this.#all.delete(id);
+    this.#changed();
+  }
+
+  end(): void {
+    for (const { readers } of this.#all.values()) for (const reader of readers) reader.close();
+    this.#all.clear();
+    this.#changed();
+  }
+
+  #changed(): void {
+    this.#connection.transaction.isSubscribed = this.#all.size > 0;
+    this.#connection.transactionChanged();
+  }
+
+  /** Later, because the replica is in the middle of a record. */
+  #schedule(delayMs?: number): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    const send = (): void => {
+      this.#isScheduled = false;
+      this.#send();
+    };
+    if (delayMs === undefined) queueMicrotask(send);
+    else this.#connection.door.clock.setTimer(delayMs, send);
+  }
+
+  #send(): void {
+    const connection = this.#connection;
+    const { unsent } = connection.buffers;
+    // A message may not stand among the replies to reads that wait.
+    if (connection.pendingReads > 0 || unsent > unsentBytesMax) return this.#schedule(pauseMs);
+    const { clock } = connection.door;
+    const untilMs = clock.monotonicMs() + sendingMsMax;
+    let hasMore = this.#taken.length > 0;
+    if (!hasMore) {
+      for (const subscription of this.#all.values()) {
+        for (const reader of subscription.readers) {
+          const taken = reader.take(eventsAtOnce);
+          hasMore ||= taken.length >= eventsAtOnce;
+          for (const { event } of taken) if (event.type === "change") this.#taken.push({ subscription, event });
+          // The client connects again, perhaps to another node.
+          if (taken.length > 0 || reader.endedBecause === undefined) continue;
+          if (this.#taken.length === 0) return connection.closeWhenAnswered();
+          hasMore = true;
+        }
+      }
+    }
+    for (let next = this.#taken.shift(); next !== undefined; next = this.#taken.shift()) {
+      if (this.#all.get(next.subscription.id) === next.subscription) this.#tell(next.subscription, next.event);
+      if (clock.monotonicMs() >= untilMs) break;
+    }
+    connection.flush();
+    if (hasMore || this.#taken.length > 0) this.#schedule(0);
+  }
+
+  #tell({ name, isPattern }: Subscription, event: ChangeEvent): void {
+    const { user } = this.#connection.client;
+    if (user?.mayRead(event.key) !== true) return;
+    const messages = notificationWords(event)
+      .map(encodeUtf8)
+      .flatMap((word) => [
+        [joined(keyspaceOf(event.database), event.key), word] as const,
+        [joined(keyeventOf(event.database), word), event.key] as const,
+      ]);
+    for (const [channel, message] of messages) {
+      if (isPattern ? !globMatches(name, channel) : Buffer.compare(name, channel) !== 0) continue;
+      this.#connection.replyLocally((reply) => {
+        const words = isPattern ? [encodeUtf8("pmessage"), name, channel] : [encodeUtf8("message"), channel];
+        reply.pushHeader(words.length + 1);
+        for (const each of [...words, message]) reply.bulk(each);
+      });
+    }
+  }
+}
+
+function idOf(name: Uint8Array, isPattern: boolean): string {
+  return `${isPattern ? "p" : "c"}${Buffer.from(name).toString("latin1")}`;
+}
+
+function joined(start: Uint8Array, rest: Uint8Array): Uint8Array {
+  return Buffer.concat([start, rest]);
+}
+
+function startsWith(bytes: Uint8Array, start: Uint8Array): boolean {
+  return Buffer.compare(bytes.subarray(0, start.length), start) === 0;
+}
+
+/** Which keys to watch for a channel or a pattern. Empty: there is no such channel. */
+function queriesOf(name: Uint8Array, isPattern: boolean): readonly EventQuery[] {
+  const all = (database: number): EventQuery => ({
+    database,
+    key: new Uint8Array(0),
+    isPrefix: true,
+    tellsOperations: true,
+  });
+  for (let database = 0; database < databaseCount; database++) {
+    const keyspace = keyspaceOf(database);
+    if (startsWith(name, keyspace)) {
+      const key = name.slice(keyspace.length);
+      return [{ ...all(database), key: isPattern ? literalStart(key) : key, isPrefix: isPattern }];
+    }
+    if (startsWith(name, keyeventOf(database))) return [all(database)];
+  }
+  return isPattern ? Array.from({ length: databaseCount }, (_, database) => all(database)) : [];
+}
+
+/** What all keys that match the pattern begin with. */
+function literalStart(pattern: Uint8Array): Uint8Array {
+  const end = pattern.findIndex((byte) => "*?[\\".includes(String.fromCharCode(byte)));
+  return end < 0 ? pattern : pattern.slice(0, end);
+}

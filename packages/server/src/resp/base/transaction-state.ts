@@ -1,0 +1,110 @@
+/** The state of MULTI and WATCH on one connection. */
+import type { Operation, Watch } from "@quipu/state";
+import type { CommandArguments } from "../../arguments/command-arguments.ts";
+import type { PlannedReply } from "./planned-reply.ts";
+
+export interface QueuedCommand<Entry> {
+  readonly entry: Entry;
+  readonly args: CommandArguments;
+}
+
+/** The transaction for EXEC, as far as it is planned. */
+export interface TransactionPlan {
+  readonly operations: Operation[];
+  /** One for each queued command. */
+  readonly replies: PlannedReply[];
+  /** An UNWATCH inside the transaction does not change them. */
+  readonly watches: readonly Watch[];
+  /** The connection's database before a SELECT inside the transaction. */
+  readonly databaseBefore: number;
+  /** Size of the replies that are complete. */
+  replyBytes: number;
+  /** Length of the texts that its EVALSHAs carry. */
+  scriptBytes: number;
+  /** Length of the texts of its SCRIPT LOADs. */
+  loadedScriptBytes: number;
+  /** True after a SCRIPT FLUSH among its commands. */
+  flushesScripts: boolean;
+}
+
+export class TransactionState<Entry> {
+  /** True between MULTI and EXEC. */
+  isOpen = false;
+  /** True if a queued command was refused. EXEC then replies EXECABORT. */
+  isBroken = false;
+  queued: QueuedCommand<Entry>[] = [];
+  queuedBytes = 0;
+  queuedWords = 0;
+  queuedKeys = 0;
+  #queuedHeldBytes = 0;
+  watches: Watch[] = [];
+  /** Number of keys whose versions WATCH does not know yet. EXEC waits for them. */
+  watchesPending = 0;
+  /** The plan of an EXEC that will be submitted soon. */
+  plan: TransactionPlan | undefined;
+  /**
+   * True while a command is in progress for which later ones wait: an EXEC with a SELECT, because their database depends on
+   * its success, a change of rules, and a lock.
+   */
+  isBlocking = false;
+  /** True while the client has subscriptions. In RESP2, it may send only few commands then. */
+  isSubscribed = false;
+  /** True while a client waits for a lock or an event. Its socket is read all the time, because otherwise nobody would notice that it goes away. */
+  isListening = false;
+
+  /** Approximate memory of the queue and the watches. */
+  get heldBytes(): number {
+    const planned = this.#queuedHeldBytes + (this.plan?.replyBytes ?? 0);
+    return this.watches.reduce((sum, { key }) => sum + wordBytes + key.length, planned);
+  }
+
+  begin(): void {
+    this.isOpen = true;
+    this.isBroken = false;
+    this.queued = [];
+    this.queuedBytes = 0;
+    this.queuedWords = 0;
+    this.queuedKeys = 0;
+    this.#queuedHeldBytes = 0;
+    this.plan = undefined;
+  }
+
+  /** `bytes`: about the size of the command in the log. */
+  queue(entry: Entry, args: CommandArguments, bytes: number, keys: number): void {
+    this.queued.push({ entry, args });
+    this.queuedBytes += bytes;
+    this.queuedWords += args.length;
+    this.queuedKeys += keys;
+    this.#queuedHeldBytes += heldBytesOf(args);
+  }
+
+  /** Ends the transaction and its watches, for EXEC, DISCARD and RESET. */
+  end(): void {
+    this.begin();
+    this.isOpen = false;
+    this.watches = [];
+  }
+
+  watch(watch: Watch): void {
+    // The first version of a key counts. Redis also ignores a second WATCH.
+    if (!this.watches.some((known) => known.database === watch.database && sameBytes(known.key, watch.key))) {
+      this.watches.push(watch);
+    }
+  }
+}
+
+export function bytesOf(args: CommandArguments): number {
+  return args.reduce((sum, argument) => sum + argument.length, 0);
+}
+
+/** Memory of a view, whatever its length. */
+const wordBytes = 150;
+
+/** Memory that words take while they are stored. */
+export function heldBytesOf(args: CommandArguments): number {
+  return bytesOf(args) + args.length * wordBytes;
+}
+
+function sameBytes(left: Uint8Array, right: Uint8Array): boolean {
+  return left.length === right.length && left.every((byte, index) => byte === right[index]);
+}

@@ -1,0 +1,228 @@
+/** `CLUSTER …`, READONLY, READWRITE, ASKING (https://redis.io/docs/latest/commands/?group=cluster). */
+import type { QuipuError } from "@quipu/core";
+import type { RespWriter } from "@quipu/protocol";
+import { keySlot, slotCount } from "@quipu/routing";
+import { machinesOf } from "@quipu/shard";
+import { type OutcomeValue, scanCursor } from "@quipu/state";
+import { type CommandArguments, integerAt, textAt } from "../../arguments/command-arguments.ts";
+import { failureText, Refusal } from "../../arguments/refusal.ts";
+import { scanCountMax } from "../../common/limits.ts";
+import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
+import type { ClusterRoles } from "../base/cluster-view.ts";
+import type { CommandFlag } from "../base/command.ts";
+import type { CommandEntry, DoorServices, RespConnection } from "../base/connection-face.ts";
+import { container } from "../base/container.ts";
+import { formatByContext, writeOutcome } from "../base/reply-format.ts";
+
+/**
+ * On the ordinary port, replies like a Redis without cluster support, so that clients see that they use the wrong port.
+ */
+function rolesOf({ door }: RespConnection): ClusterRoles {
+  if (door.cluster === undefined) throw new Refusal("ERR This instance has cluster support disabled");
+  return door.cluster.roles;
+}
+
+type Run = (
+  reply: RespWriter,
+  roles: ClusterRoles,
+  connection: RespConnection,
+  commandArguments: CommandArguments,
+) => void;
+
+const argumentsOf: Readonly<Record<string, string>> = {
+  keyslot: "key",
+  replicas: "node-id",
+  countkeysinslot: "slot",
+  getkeysinslot: "slot count",
+};
+
+function subcommand(
+  name: string,
+  arity: number,
+  since: string,
+  summary: string,
+  action: CommandEntry["action"],
+  flags: readonly CommandFlag[] = ["stale"],
+): CommandEntry {
+  return {
+    name: `cluster|${name}`,
+    ...(arity === 2 ? {} : { syntax: argumentsOf[name] ?? "" }),
+    arity,
+    flags,
+    group: "cluster",
+    since,
+    summary,
+    complexity: "O(N) where N is the number of nodes, slots or keys in the reply",
+    action,
+  };
+}
+
+function told(run: Run): CommandEntry["action"] {
+  return {
+    type: "local",
+    run: (connection, commandArguments, reply) => run(reply, rolesOf(connection), connection, commandArguments),
+  };
+}
+
+function writeReplicas(
+  reply: RespWriter,
+  roles: ClusterRoles,
+  { client }: RespConnection,
+  commandArguments: CommandArguments,
+): void {
+  const id = textAt(commandArguments, 2);
+  const master = roles.view.nodes.find((node) => node.id === id);
+  if (master === undefined) throw new Refusal(`ERR Unknown node ${id}`);
+  if (!roles.isMaster(master.name)) throw new Refusal("ERR The specified node is not a master");
+  const replicas = roles.view.nodes.filter((node) => !roles.isMaster(node.name) && roles.masterOf(node) === master);
+  reply.arrayHeader(replicas.length);
+  for (const node of replicas) reply.bulkText(nodeLine(roles, node, client));
+}
+
+interface SlotQuestion {
+  readonly slot: number;
+  /** Number of keys to return. */
+  readonly count: number;
+  readonly door: DoorServices;
+}
+
+/** Reads the first keys of one slot, on whichever shard it is. `write` gets the keys. */
+function keysOfSlot(
+  slotRefusal: string,
+  write: (reply: RespWriter, keys: readonly Uint8Array[], question: SlotQuestion) => void,
+): CommandEntry["action"] {
+  return {
+    type: "flow",
+    run(connection, commandArguments) {
+      rolesOf(connection);
+      const slot = integerAt(commandArguments, 2);
+      // To count them, all that fit are read: this node may have no replica that knows their number.
+      const count = commandArguments.length > 3 ? integerAt(commandArguments, 3) : scanCountMax;
+      if (slot < 0 || slot >= slotCount || count < 0) throw new Refusal(slotRefusal);
+      const cursor = scanCursor(slot, 0);
+      const most = Math.min(Math.max(count, 1), scanCountMax);
+      const operation = { type: "scan", database: 0, cursor, count: most, pattern: null } as const;
+      connection.submitRead(
+        { operation, format: formatByContext },
+        {
+          write(reply, outcome) {
+            if (outcome.type === "error") return writeOutcome(reply, outcome, formatByContext);
+            write(
+              reply,
+              keysIn(outcome).filter((key) => keySlot(key) === slot),
+              { slot, count, door: connection.door },
+            );
+          },
+          fail: (reply, error: QuipuError) => reply.error(failureText(error)),
+        },
+      );
+    },
+  };
+}
+
+function keysIn(outcome: OutcomeValue): readonly Uint8Array[] {
+  const keys = outcome.type === "array" ? outcome.items[1] : undefined;
+  return keys?.type === "array" ? keys.items.flatMap((item) => (item.type === "bytes" ? [item.value] : [])) : [];
+}
+
+/**
+ * The read has brought this node's replicas up to date, so they know the number of keys. There may be more than a reply
+ * can contain.
+ */
+function writeCount(reply: RespWriter, keys: readonly Uint8Array[], { slot, door }: SlotQuestion): void {
+  const known = machinesOf(door.replica).reduce((sum, machine) => sum + machine.keysInSlot(0, slot), 0);
+  reply.integer(Math.max(known, keys.length));
+}
+
+function writeKeys(reply: RespWriter, keys: readonly Uint8Array[], { count }: SlotQuestion): void {
+  const asked = keys.slice(0, count);
+  reply.arrayHeader(asked.length);
+  for (const key of asked) reply.bulk(key);
+}
+
+const subcommands: readonly CommandEntry[] = [
+  subcommand(
+    "slots",
+    2,
+    "3.0.0",
+    "Return the mapping of slots to nodes",
+    told((reply, roles, { client }) => writeSlots(reply, roles, client)),
+  ),
+  subcommand(
+    "shards",
+    2,
+    "7.0.0",
+    "Return the mapping of slots to shards and their nodes",
+    told((reply, roles, { client }) => writeShards(reply, roles, client)),
+  ),
+  subcommand(
+    "nodes",
+    2,
+    "3.0.0",
+    "Return the nodes, one a line",
+    told((reply, roles, { client }) => reply.verbatim(nodesText(roles, client))),
+  ),
+  subcommand(
+    "info",
+    2,
+    "3.0.0",
+    "Return the state of the cluster",
+    told((reply, roles) => reply.verbatim(clusterInfoText(roles))),
+  ),
+  subcommand(
+    "myid",
+    2,
+    "3.0.0",
+    "Return the id of the node",
+    told((reply, { view }) => reply.bulkText(view.nodes.find(({ name }) => name === view.self)?.id ?? "")),
+  ),
+  subcommand(
+    "keyslot",
+    3,
+    "3.0.0",
+    "Return the slot of a key",
+    told((reply, _, __, words) => reply.integer(keySlot(words[2] as Uint8Array))),
+  ),
+  subcommand("replicas", 3, "5.0.0", "Return the replicas of a master", told(writeReplicas), ["admin", "stale"]),
+  subcommand(
+    "countkeysinslot",
+    3,
+    "3.0.0",
+    "Return the number of keys in a slot",
+    keysOfSlot("ERR Invalid slot", writeCount),
+  ),
+  subcommand(
+    "getkeysinslot",
+    4,
+    "3.0.0",
+    "Return keys of a slot",
+    keysOfSlot("ERR Invalid slot or number of keys", writeKeys),
+  ),
+];
+
+/**
+ * READONLY allows reads from a replica, which may be older, and READWRITE ends that. Here any node returns the latest
+ * value for any slot, so they change nothing. ASKING is for slots that move, which does not happen here.
+ */
+function acknowledged(name: string, summary: string, flags: readonly CommandFlag[]): CommandEntry {
+  return {
+    name,
+    arity: 1,
+    flags,
+    group: "cluster",
+    since: "3.0.0",
+    summary,
+    complexity: "O(1)",
+    action: told((reply) => reply.simpleString("OK")),
+  };
+}
+
+export const clusterCommands: readonly CommandEntry[] = [
+  container(
+    { name: "cluster", group: "cluster", since: "3.0.0", summary: "Show Redis Cluster clients where keys are" },
+    subcommands,
+  ),
+  acknowledged("readonly", "Allow reads from replicas", ["loading", "stale", "fast"]),
+  acknowledged("readwrite", "Read from masters again", ["loading", "stale", "fast"]),
+  acknowledged("asking", "Follow an ASK redirection", ["fast"]),
+];

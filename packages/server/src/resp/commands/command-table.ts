@@ -1,0 +1,75 @@
+/** The table of all commands, and how to find one by the words of a client. */
+import { type CommandArguments, nameAt } from "../../arguments/command-arguments.ts";
+import type { CommandEntry, CommandTable, FoundCommand } from "../base/connection-face.ts";
+import { aclCommands } from "./acl.ts";
+import { awaitCommands } from "./await.ts";
+import { batchCommands } from "./batch.ts";
+import { clientCommands } from "./client.ts";
+import { clusterCommands } from "./cluster.ts";
+import { configCommands } from "./config.ts";
+import { connectionCommands } from "./connection.ts";
+import { eventCommands } from "./events.ts";
+import { fenceCommands } from "./fence.ts";
+import { introspectionCommands } from "./introspection.ts";
+import { latencyCommands } from "./latency.ts";
+import { onceCommands } from "./once.ts";
+import { operationCommands } from "./operation-words.ts";
+import { quipuCommands } from "./quipu.ts";
+import { ruleCommands } from "./rules.ts";
+import { scriptCommands } from "./scripts.ts";
+import { serverCommands } from "./server.ts";
+import { slowLogCommands } from "./slowlog.ts";
+import { strictTransactionCommands } from "./strict-transaction.ts";
+import { subscribeCommands } from "./subscribe.ts";
+import { transactionCommands } from "./transactions.ts";
+import { historyCommands } from "./why.ts";
+
+export const commandTable: CommandTable = {
+  entries: () => byName.values(),
+  find: findCommand,
+  findByName: (name) => byFullName.get(name.toLowerCase()),
+};
+
+/** Commands, without subcommands. */
+const byName = new Map<string, CommandEntry>(
+  [
+    ...connectionCommands,
+    ...clientCommands,
+    ...configCommands,
+    ...aclCommands,
+    ...serverCommands,
+    ...slowLogCommands,
+    ...latencyCommands,
+    ...introspectionCommands(commandTable),
+    ...operationCommands,
+    ...transactionCommands,
+    ...strictTransactionCommands,
+    ...onceCommands(commandTable),
+    ...fenceCommands(commandTable),
+    ...quipuCommands,
+    ...ruleCommands,
+    ...historyCommands,
+    ...eventCommands,
+    ...subscribeCommands,
+    ...scriptCommands,
+    ...batchCommands,
+    ...awaitCommands,
+    ...clusterCommands,
+  ].map((entry) => [entry.name, entry]),
+);
+
+/** Subcommands too, as `client|id`. */
+const byFullName = new Map<string, CommandEntry>(
+  [...byName.values()]
+    .flatMap((entry) => (entry.action.type === "container" ? [entry, ...entry.action.subcommands] : [entry]))
+    .map((entry) => [entry.name, entry]),
+);
+
+export function findCommand(words: CommandArguments): FoundCommand {
+  const name = nameAt(words, 0);
+  const entry = name === undefined ? undefined : byName.get(name);
+  if (entry === undefined || entry.action.type !== "container" || words.length === 1) return { entry };
+  const subcommand = nameAt(words, 1);
+  const found = subcommand === undefined ? undefined : byFullName.get(`${entry.name}|${subcommand}`);
+  return found === undefined ? { entry: undefined, container: entry } : { entry: found };
+}

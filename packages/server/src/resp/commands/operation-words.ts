@@ -1,0 +1,179 @@
+/**
+ * Operations in words, for clients that send several at once: Q.TRANSACTION, the SDK's batches (Q.BATCH) and HTTP.
+ *
+ *   ADD stock -3  GETDEL offer  *5 SET price 7 EX 60
+ *
+ * Each is a command of the tables in `commands/`, whose row says how it is read and answered, so a new row is known here at once. It
+ * takes as many words as the command needs at least. With options, `*n` in front says how many words there are.
+ */
+import { type Int64, int64Parse, invariant, SeededRandom } from "@quipu/core";
+import type { Operation } from "@quipu/state";
+import { type CommandArguments, nameAt } from "../../arguments/command-arguments.ts";
+import { Refusal } from "../../arguments/refusal.ts";
+import { hasArity, hasFlag, keyIndexes } from "../base/command.ts";
+import type { CommandEntry } from "../base/connection-face.ts";
+import type { Plan, PlanContext } from "../base/plan.ts";
+import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
+import { counterCommands } from "./counters.ts";
+import { expiryCommands } from "./expiry.ts";
+import { hashCommands, refuseTooManyFields, repeatedKeyBytes } from "./hashes.ts";
+import { holdCommands } from "./holds.ts";
+import { keyCommands } from "./keys.ts";
+import { lockCommands } from "./locks.ts";
+import { objectCommands } from "./objects.ts";
+import { stringCommands } from "./strings.ts";
+
+/** The commands that consist of one operation. */
+export const operationCommands: readonly CommandEntry[] = [
+  ...stringCommands,
+  ...counterCommands,
+  ...keyCommands,
+  ...objectCommands,
+  ...expiryCommands,
+  ...hashCommands,
+  ...holdCommands,
+  ...lockCommands,
+];
+
+/** Those that name their keys. Commands on whole databases cannot be in a transaction over shards. */
+const byName = new Map(
+  operationCommands
+    .filter(({ keys }) => keys !== undefined)
+    .flatMap((entry) => [entry.name, entry.shortName ?? entry.name].map((name) => [name, entry] as const)),
+);
+
+/** The same by names of up to four letters as one number. The SDK's batches have only such names, by the thousand. */
+const byPackedName = new Map(
+  [...byName]
+    .filter(([name]) => name.length <= 4)
+    .map(([name, entry]) => [pack(new TextEncoder().encode(name)), entry]),
+);
+
+/** Bit 5 makes a letter lower case, and no other byte a letter. */
+function pack(name: Uint8Array): number {
+  let packed = 0;
+  for (let at = 0; at < name.length; at++) packed = (packed << 8) | (name[at] as number) | 0x20;
+  return packed;
+}
+
+function entryAt(args: CommandArguments, index: number): CommandEntry | undefined {
+  const word = args[index];
+  if (word !== undefined && word.length <= 4) return byPackedName.get(pack(word));
+  return byName.get(nameAt(args, index) ?? "");
+}
+
+const asterisk = 42;
+
+interface FoundOperation {
+  readonly entry: CommandEntry;
+  /** The words of the operation, the command's name first. */
+  readonly words: CommandArguments;
+  /** Index of the first word. */
+  readonly start: number;
+  /** Index after the last word. */
+  readonly end: number;
+}
+
+/** The `n` of a word `*n`. Undefined: the word is no count. */
+export function countAt(args: CommandArguments, at: number): Int64 | undefined {
+  return args[at]?.[0] === asterisk ? int64Parse(args[at] as Uint8Array, 1) : undefined;
+}
+
+/** Undefined: no operation begins at `at`, or words are missing. */
+function findOperation(args: CommandArguments, at: number): FoundOperation | undefined {
+  const counted = countAt(args, at);
+  const start = counted === undefined ? at : at + 1;
+  const entry = entryAt(args, start);
+  if (entry === undefined) return undefined;
+  const count = counted === undefined ? Math.abs(entry.arity) : Number(counted);
+  const end = start + count;
+  if (!hasArity(entry, count) || end > args.length) return undefined;
+  return { entry, words: args.slice(start, end), start, end };
+}
+
+/** The indexes of all keys of the operations from `from` on. */
+export function keysOfOperations(args: CommandArguments, from: number): readonly number[] {
+  const indexes: number[] = [];
+  let found = findOperation(args, from);
+  for (; found !== undefined; found = findOperation(args, found.end)) {
+    const { entry, words, start } = found;
+    for (const index of keyIndexes(entry, words)) indexes.push(start + index);
+  }
+  return indexes;
+}
+
+/** The words of each operation from `from` on, with the full name of its command. */
+export function splitOperations(args: CommandArguments, from: number): readonly NamedWords[] {
+  const operations: NamedWords[] = [];
+  for (let found = findOperation(args, from); found !== undefined; found = findOperation(args, found.end)) {
+    operations.push({ name: found.entry.name, words: found.words });
+  }
+  return operations;
+}
+
+export interface NamedWords {
+  /** In lower case. */
+  readonly name: string;
+  readonly words: CommandArguments;
+}
+
+/** Commands on named keys only use the database of the context. */
+const noContext = { random: new SeededRandom(0), isFlushAllowed: false };
+
+/** Plans a single operation. Throws a Refusal that says what is wrong. */
+export function planOperation(words: CommandArguments, database: number): Plan {
+  const entry = entryAt(words, 0);
+  if (entry === undefined || !hasArity(entry, words.length)) {
+    throw new Refusal("ERR this is not a command on keys, or some of its arguments are missing");
+  }
+  return planEntry(entry, words, { database, ...noContext });
+}
+
+function planEntry({ action }: CommandEntry, words: CommandArguments, context: PlanContext): Plan {
+  invariant(action.type === "state", `a command with the action ${action.type} is not an operation`);
+  return action.plan(words, context);
+}
+
+/** Several operations, and how to reply to each. */
+export class OperationList {
+  readonly operations: Operation[] = [];
+  readonly replies: PlannedReply[] = [];
+  readonly #context: PlanContext;
+  readonly #owner: string;
+  #repeatedKeyBytes = 0;
+
+  /** `owner`: for error messages. */
+  constructor(database: number, owner: "batch" | "transaction") {
+    this.#context = { database, ...noContext };
+    this.#owner = owner;
+  }
+
+  /**
+   * Reads the operation that begins at `at`. Returns where the next one begins. Throws a Refusal that says what is
+   * wrong.
+   */
+  read(args: CommandArguments, at: number): number {
+    const found = findOperation(args, at);
+    if (found === undefined) {
+      const place = this.operations.length;
+      throw new Refusal(
+        `ERR operation ${place} of the ${this.#owner} is not a command on keys, or some of its arguments are missing`,
+      );
+    }
+    this.#repeatedKeyBytes += repeatedKeyBytes(found.entry.name, found.words);
+    refuseTooManyFields(this.#repeatedKeyBytes);
+    const plan = planEntry(found.entry, found.words, this.#context);
+    if (this.#owner === "transaction" && hasFlag(found.entry, "no_multi")) {
+      throw new Refusal(
+        `ERR ${found.entry.name.toUpperCase()} cannot be undone, so it is not possible in a transaction`,
+      );
+    }
+    this.push(plan.operation, plannedReplyOf(plan));
+    return found.end;
+  }
+
+  push(operation: Operation, reply: PlannedReply): void {
+    this.operations.push(operation);
+    this.replies.push(reply);
+  }
+}

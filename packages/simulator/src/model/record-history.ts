@@ -1,0 +1,166 @@
+/**
+ * Every record that one log ever delivered, kept by the test and replayed through a machine of its own. A position is the
+ * same record for every reader, and the state after it is the same on every node.
+ */
+import { invariant, lsn as toLsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { commandsOf, CounterMachine, eachKey, type MachineOptions, operationsOf, systemDatabase } from "@quipu/state";
+import { check } from "../failure.ts";
+import { isSameBytes } from "../text.ts";
+import type { NaiveHeader } from "./naive-model.ts";
+
+interface KnownRecord {
+  readonly bytes: Uint8Array;
+  readonly stateHash: string;
+}
+
+export interface RecordHistoryOptions {
+  /** No clock has shown a later time yet. */
+  readonly latestStampMs: () => number;
+  /** As those of the nodes: the state depends on them. */
+  readonly machine?: MachineOptions;
+  /** A record has split the shard: with this state the new one begins. */
+  readonly onSplit?: (child: number, state: CounterMachine) => void;
+}
+
+export class RecordHistory {
+  /** Never has a deliberate bug: the nodes' states are compared with this one. */
+  protected reference: CounterMachine;
+  readonly #records = new Map<number, KnownRecord>();
+  readonly #latestStampMs: () => number;
+  readonly #onSplit: RecordHistoryOptions["onSplit"];
+  readonly #emptyHash: string;
+  /** Of the state before the first record. */
+  #firstHash: string;
+  #firstLsn = 0;
+  #lastLsn = 0;
+  /** Shards that were split off, with the position of the record that did it. */
+  readonly #children: { readonly child: number; readonly at: number }[] = [];
+
+  constructor({ latestStampMs, machine = {}, onSplit }: RecordHistoryOptions) {
+    this.#latestStampMs = latestStampMs;
+    this.#onSplit = onSplit;
+    this.reference = new CounterMachine(machine);
+    this.#emptyHash = this.#firstHash = this.reference.stateHash();
+  }
+
+  /** The shard comes from a split, and begins with this state. */
+  begin(state: CounterMachine): void {
+    check(this.#lastLsn === 0, "record-changed", () => `a new shard has ${this.#lastLsn} records before its birth`);
+    this.reference = state;
+    this.#firstHash = state.stateHash();
+    this.#firstLsn = this.#lastLsn = state.appliedLsn;
+  }
+
+  /** Shards that records up to there have split off. */
+  childrenUpTo(position: number): readonly number[] {
+    return this.#children.filter(({ at }) => at <= position).map(({ child }) => child);
+  }
+
+  /** The highest position ever delivered: all below it is acknowledged, by the loglet's contract. */
+  get lastLsn(): number {
+    return this.#lastLsn;
+  }
+
+  /** The log begins above this position. */
+  get firstLsn(): number {
+    return this.#firstLsn;
+  }
+
+  /** Those that had a record, ascending. */
+  get positions(): readonly number[] {
+    return [...this.#records.keys()];
+  }
+
+  /** Number of positions that had a record. */
+  get length(): number {
+    return this.#records.size;
+  }
+
+  get logTimeMs(): number {
+    return this.reference.logTimeMs;
+  }
+
+  /** The state hash after every record up to `lsn`. */
+  hashAt(lsn: number): string {
+    if (lsn === this.#firstLsn) return this.#firstHash;
+    // A replica that waits for the state of a new shard.
+    if (lsn === 0) return this.#emptyHash;
+    const record = this.#records.get(lsn);
+    invariant(record !== undefined, `no record at ${lsn}`);
+    return record.stateHash;
+  }
+
+  /** The state is that of the whole history replayed from zero, with sessions, idempotency entries and transactions. */
+  checkState(machine: CounterMachine): void {
+    // Its state changes without a record.
+    if (machine.isDividing) return;
+    const expected = this.hashAt(machine.appliedLsn);
+    const hash = machine.stateHash();
+    check(
+      hash === expected,
+      "state-hash",
+      () => `the state at ${machine.appliedLsn} is ${hash} instead of ${expected}`,
+    );
+  }
+
+  /** A record was delivered: a known one must be unchanged, a new one is the next. */
+  observe(lsn: number, bytes: Uint8Array): void {
+    const known = this.#records.get(lsn);
+    if (known !== undefined) {
+      check(isSameBytes(known.bytes, bytes), "record-changed", () => `record ${lsn} is not what it was`);
+      return;
+    }
+    check(lsn > this.#lastLsn, "record-changed", () => `a new record at ${lsn}, below ${this.#lastLsn}`);
+    this.#lastLsn = lsn;
+    const header = readHeader(bytes);
+    check(
+      header.stampMs <= this.#latestStampMs() + 1,
+      "log-time",
+      () => `record ${lsn} is stamped ${header.stampMs}, later than any clock: ${this.#latestStampMs()}`,
+    );
+    this.replay(lsn, bytes, header);
+    const { division } = this.reference;
+    if (division !== undefined) {
+      while (division.next(Infinity));
+      this.#children.push({ child: division.split.child, at: lsn });
+      this.#onSplit?.(division.split.child, division.child);
+    }
+    this.#records.set(lsn, { bytes: bytes.slice(), stateHash: this.reference.stateHash() });
+  }
+
+  protected replay(lsn: number, bytes: Uint8Array, _header: NaiveHeader): void {
+    const { slots } = this.reference;
+    if (this.reference.apply(toLsn(lsn), bytes) !== "apply" || slots === undefined) return;
+    for (const slot of slotsOf(bytes)) {
+      check(
+        slots.has(slot),
+        "slot-owner",
+        () => `record ${lsn} is applied, with slot ${slot}, which the shard has not`,
+      );
+    }
+  }
+}
+
+export function readHeader(bytes: Uint8Array): NaiveHeader {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  return {
+    node: view.getUint32(4, true),
+    incarnation: view.getUint32(8, true),
+    number: view.getFloat64(12, true),
+    stampMs: view.getFloat64(20, true),
+    clockMs: view.getUint8(1) === 0 ? 0 : view.getFloat64(bytes.length - 8, true),
+  };
+}
+
+/** Of the keys that the record's commands name. */
+function slotsOf(record: Uint8Array): ReadonlySet<number> {
+  const slots = new Set<number>();
+  for (const command of commandsOf(record)) {
+    for (const operation of operationsOf(command))
+      eachKey(operation, (database, key) => {
+        if (database !== systemDatabase) slots.add(keySlot(key));
+      });
+  }
+  return slots;
+}

@@ -1,0 +1,68 @@
+/**
+ * Rules that change while clients write. Keys of the family `q` are quotas: they begin anew in every window, and clients only add to them,
+ * set and read them.
+ */
+import type { Random } from "@quipu/core";
+import type { Command, Operation, Rule, WriteOperation } from "@quipu/state";
+import { bytesOf } from "../text.ts";
+
+const quotaKeys = ["q0", "q1", "q2"] as const;
+/** Short, so that many end during a run. */
+const windowMs = 200;
+const quota = 12;
+/** A shard refuses some of the lists, so its version may be an earlier one than the last that was sent. */
+const versionsSettled = 8;
+
+export class RuleWorkload {
+  readonly #random: Random;
+  /** All keys that may have a rule. */
+  readonly #keys: readonly Uint8Array[];
+  #version = 0;
+
+  /** `otherKeys`: of other clients, in database 0, whose rules change too. */
+  constructor(random: Random, otherKeys: readonly string[]) {
+    this.#random = random;
+    this.#keys = [...quotaKeys, ...otherKeys].map(bytesOf);
+  }
+
+  /** One command: a new list of rules, or a write under a quota. */
+  next(): Command {
+    const random = this.#random;
+    const kind = random.below(10);
+    if (kind === 0) return this.#change();
+    // What a node does after a change.
+    if (kind === 1) return this.#settling();
+    const on = { database: 0, key: bytesOf(quotaKeys[random.below(quotaKeys.length)] as string) } as const;
+    if (kind > 2) return { type: "add", ...on, delta: 1 + random.below(3) };
+    const value = bytesOf(String(random.below(quota + 2)));
+    return { type: "set", ...on, value, condition: "always", returnPrevious: true, expiry: { type: "in", ms: 5 } };
+  }
+
+  /** Bounds for keys that other clients use, which have values already. The windows stay the same. */
+  #change(): WriteOperation {
+    const random = this.#random;
+    const offsets = [{ fromMs: 0, offsetMs: 0 }];
+    const window = { unit: "ms", count: windowMs, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 0 } as const;
+    const warnAbove = { isPercent: true, amount: 50 };
+    const rules: Rule[] = [{ database: 0, prefix: bytesOf("q"), maximum: quota, window, warnAbove }];
+    for (const prefix of ["m", "m1", "c", "c1"]) {
+      if (random.chance(1, 2)) continue;
+      const minimum = random.chance(1, 3) ? null : -random.below(40);
+      // The checks compare requests as text, so the properties come in the order in which the log has them.
+      const maximum = random.chance(1, 2) ? { maximum: random.below(100) } : {};
+      const warnBelow = { isPercent: false, amount: random.below(60) };
+      const others = { onlyUp: random.chance(1, 6), warnBelow };
+      rules.push({ database: 0, prefix: bytesOf(prefix), minimum, ...maximum, ...others });
+    }
+    return { type: "adoptRules", database: null, list: { version: ++this.#version, rules } };
+  }
+
+  /** Names all keys that may not have the end yet that their rule gives them, and says so in the same record. */
+  #settling(): Command {
+    const first = Math.max(1, this.#version - versionsSettled + 1);
+    const operations: Operation[] = [{ type: "enterWindows", database: 0, keys: this.#keys }];
+    for (let version = first; version <= this.#version; version++)
+      operations.push({ type: "settleWindows", database: null, version });
+    return { type: "transaction", watches: [], conditions: [], atomicity: "each", operations };
+  }
+}

@@ -1,0 +1,163 @@
+/**
+ * Clients that mix the workloads of ../workloads: for each turn, a client draws one of those that the run has. Backups,
+ * a standby cell and readers of events run beside them.
+ */
+import type { CounterMachine } from "@quipu/state";
+import type { Load, LoadOptions } from "../cell/load.ts";
+import type { CellSwarm, WorkloadName } from "../cell/swarm.ts";
+import { check } from "../failure.ts";
+import type { ProcessLife } from "../scheduler.ts";
+import { Asker } from "../workloads/asker.ts";
+import { BankWorkload } from "../workloads/bank.ts";
+import { HashWorkload } from "../workloads/hashes.ts";
+import { LockWorkload } from "../workloads/locks.ts";
+import { QuotaWorkload } from "../workloads/quotas.ts";
+import { RegisterWorkload } from "../workloads/registers.ts";
+import { RenameWorkload } from "../workloads/renames.ts";
+import { RepeatWorkload } from "../workloads/repeats.ts";
+import { SaleWorkload } from "../workloads/sale.ts";
+import { ScriptWorkload } from "../workloads/scripts.ts";
+import { SecondCopies } from "../workloads/second-copies.ts";
+import { TallyWorkload } from "../workloads/tallies.ts";
+import { UserWorkload } from "../workloads/users.ts";
+import type { MixedWorkload, ReadState, WorkloadOptions } from "../workloads/workload.ts";
+
+/** A transaction over shards makes many events: another seed finds more than a longer run. */
+const usMax = 12_000_000;
+const eventsMax = 40_000;
+const eventReaders = 2;
+
+const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm: CellSwarm) => MixedWorkload>> = {
+  bank: (options, { accounts }) => new BankWorkload(options, accounts),
+  sale: (options) => new SaleWorkload(options),
+  registers: (options, { registers }) => new RegisterWorkload(options, registers),
+  tallies: (options) => new TallyWorkload(options),
+  locks: (options) => new LockWorkload(options),
+  scripts: (options, { coldKeys }) => new ScriptWorkload(options, coldKeys),
+  hashes: (options, { separatesHashes }) => new HashWorkload(options, separatesHashes),
+  quotas: (options) => new QuotaWorkload(options),
+  renames: (options) => new RenameWorkload(options),
+  repeats: (options) => new RepeatWorkload(options),
+  users: (options) => new UserWorkload(options),
+};
+
+export class MixedLoad implements Load {
+  readonly #options: LoadOptions;
+  readonly #asker: Asker;
+  readonly #workloads: readonly MixedWorkload[];
+  /** Those whose keys are prepared, until they finish. */
+  readonly #open: MixedWorkload[] = [];
+  /** What clients are doing at present. */
+  readonly #tasks = new Set<{ name: string }>();
+  #goesLeft: number;
+
+  constructor(options: LoadOptions) {
+    this.#options = options;
+    const { split, swarm, scheduler, effects } = options;
+    this.#asker = new Asker(options);
+    const isOver = (): boolean => this.#isOver();
+    const shared = { asker: this.#asker, effects, nowUs: () => scheduler.nowUs, isOver };
+    this.#workloads = swarm.workloads.map((name) => workloadOf[name]({ ...shared, random: split() }, swarm));
+    this.#goesLeft = swarm.goes;
+  }
+
+  get progress(): number {
+    const { scheduler, swarm } = this.#options;
+    return Math.max(1 - this.#goesLeft / swarm.goes, scheduler.nowUs / usMax, scheduler.events / eventsMax);
+  }
+
+  /** Clients begin nothing new any more. In a cell that grows, they go on until the faults end. */
+  #isOver(): boolean {
+    const { wanted, swarm } = this.#options;
+    return wanted() !== "new" || (this.progress >= 1 && !swarm.grows);
+  }
+
+  get isResolved(): boolean {
+    return this.#tasks.size === 0;
+  }
+
+  get waiting(): string {
+    return `waiting: ${[...this.#tasks].map(({ name }) => name).join(", ")}; ${this.#asker.waiting}`;
+  }
+
+  start(): void {
+    const { swarm, hosts } = this.#options;
+    for (const workload of this.#workloads) {
+      this.#run("opening", async () => {
+        await workload.open?.();
+        this.#open.push(workload);
+      });
+      if (workload instanceof BankWorkload) this.#startCopies(workload);
+      if (!(workload instanceof ScriptWorkload)) continue;
+      for (let reader = 0; reader < eventReaders; reader++) this.#run("events", () => workload.follow(hosts));
+    }
+    for (let client = 0; client < swarm.clients; client++) this.#run("client", () => this.#client());
+  }
+
+  finish(): void {
+    for (const workload of this.#open.splice(0)) {
+      if (workload.finish !== undefined) this.#run("last requests", async () => await workload.finish?.());
+    }
+  }
+
+  #startCopies(bank: BankWorkload): void {
+    const { backsUp, isFollowed } = this.#options.swarm;
+    const copies = new SecondCopies({ ...this.#options, asker: this.#asker, bank, isOver: () => this.#isOver() });
+    if (backsUp) this.#run("backup", () => copies.backUp());
+    if (isFollowed) this.#run("standby", () => copies.follow());
+  }
+
+  #run(name: string, action: () => Promise<void>): void {
+    const task = { name };
+    this.#tasks.add(task);
+    action().then(
+      () => this.#tasks.delete(task),
+      (error: unknown) =>
+        this.#options.guard(() => {
+          throw error;
+        }),
+    );
+  }
+
+  async #client(): Promise<void> {
+    const { swarm, random } = this.#options;
+    while (!this.#isOver()) {
+      const workload = this.#open[random.below(Math.max(1, this.#open.length))];
+      // Turns count only while a node serves, or a workload that has nothing to do yet would use them up.
+      if (workload !== undefined && this.#options.hosts.some(({ isReachable }) => isReachable)) {
+        this.#goesLeft -= 1;
+        await workload.step();
+      }
+      await this.#asker.pause(2 * swarm.thinkUs);
+    }
+  }
+
+  afterEvent(): void {}
+
+  disconnected(life: ProcessLife): void {
+    this.#asker.lost(life);
+  }
+
+  /** What was acknowledged shows in the state at the end. */
+  checkRecovered(): void {}
+
+  isQuiet(machines: readonly CounterMachine[]): boolean {
+    return machines.every((machine) => [...machine.transactions].length === 0 && machine.statistics.openHolds === 0);
+  }
+
+  checkStates(machines: readonly (CounterMachine | undefined)[]): void {
+    const read: ReadState = (operation) => {
+      const shard = this.#asker.shardOf(operation.key);
+      const machine = machines[shard];
+      check(machine !== undefined, "placement", () => `no node has shard ${shard}`);
+      return machine.read(operation);
+    };
+    const present = machines.filter((machine) => machine !== undefined);
+    for (const workload of this.#workloads) workload.checkState?.(read, present);
+  }
+
+  checkOrder(): void {
+    // A run that ends because all nodes refuse their log leaves outcomes unknown.
+    if (this.isResolved) for (const workload of this.#workloads) workload.checkHistory?.();
+  }
+}

@@ -1,0 +1,516 @@
+/**
+ * One run: a seed, a swarm configuration, a cell of whole nodes under load and faults, then healing ({@link Healing}). The
+ * workload, the faults and the checks are parts of their own; this file connects them.
+ */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import { type Random, SeededRandom } from "@quipu/core";
+import type { ExternalMutation } from "@quipu/log";
+import { ArchivePlace } from "../cell/archive-place.ts";
+import type { BookOptions, ConsensusBook, ObservedGroup } from "../cell/book.ts";
+import { CellRoster } from "../cell/cell-roster.ts";
+import { CellCoverage } from "../cell/cell-state.ts";
+import { ChainBooks } from "../cell/chain-books.ts";
+import { Chaos } from "../cell/chaos.ts";
+import { CounterLoad } from "../cell/counter-load.ts";
+import { drawSettings } from "../cell/draw-settings.ts";
+import { describe } from "../cell/error-text.ts";
+import { isSnapshotChunk } from "../cell/frames.ts";
+import { GroupBook } from "../cell/group-book.ts";
+import { Growth } from "../cell/growth.ts";
+import { Healing } from "../cell/healing.ts";
+import { CellHost } from "../cell/host.ts";
+import type { Load, LoadOptions } from "../cell/load.ts";
+import { metadataGroup } from "../cell/metadata-book.ts";
+import type { CellMutationSet, LinkMutation } from "../cell/mutation-set.ts";
+import { SimulatedNetwork } from "../cell/network.ts";
+import { PaxosBook } from "../cell/paxos-book.ts";
+import { CellEar, type PlannerSurroundings } from "../cell/planned-cell.ts";
+import { Promises } from "../cell/promises.ts";
+import { ServiceLoss } from "../cell/service-loss.ts";
+import { CellService } from "../cell/service.ts";
+import { Standing } from "../cell/standing.ts";
+import type { CellSwarm } from "../cell/swarm.ts";
+import { Effects } from "../effects.ts";
+import { check, SimulationFailure } from "../failure.ts";
+import { allMicrotasks } from "../microtasks.ts";
+import { History } from "../model/history.ts";
+import { RecordHistory } from "../model/record-history.ts";
+import { Scheduler } from "../scheduler.ts";
+import { Trace } from "../trace.ts";
+import { MixedLoad } from "./mixed-load.ts";
+
+export interface CellSimulationOptions {
+  readonly seed: number;
+  readonly trace?: Trace;
+  readonly mutations?: CellMutationSet;
+  readonly coverage?: CellCoverage;
+  /** Settings of the swarm to fix instead of drawing them. */
+  readonly swarm?: Partial<CellSwarm>;
+  /** The states of the nodes are not compared with a replay of the log, so that other checks have to see a mutation. */
+  readonly isBlind?: boolean;
+}
+
+export interface CellResult {
+  readonly seed: number;
+  /** All settings, drawn or fixed. */
+  readonly swarm: CellSwarm;
+  readonly effects: Effects;
+  readonly failure: SimulationFailure | undefined;
+  readonly traceHash: string;
+  readonly virtualMs: number;
+  readonly events: number;
+  readonly lives: number;
+  readonly records: number;
+  readonly frames: number;
+}
+
+/** A run is over at the latest after this many events: a loop that only waits is not progress. */
+const eventsMax = 3_000_000;
+/** Any number. */
+const serviceSeed = 0x5e41;
+const rosterSeed = 0x7057;
+const growthSeed = 0x6207;
+const lossSeed = 0x1055;
+const placeSeed = 0x91ace;
+
+export class CellSimulation {
+  readonly #seed: number;
+  readonly #trace: Trace;
+  readonly #coverage: CellCoverage;
+  readonly #swarm: CellSwarm;
+  readonly #random: Random;
+  readonly #scheduler: Scheduler;
+  /** By shard. */
+  readonly #histories: RecordHistory[];
+  readonly #effects = new Effects();
+  readonly #isBlind: boolean;
+  readonly #groupBooks = new Map<number, ConsensusBook>();
+  readonly #chains: ChainBooks;
+  readonly #promises: Promises;
+  readonly #network: SimulatedNetwork;
+  readonly #service: CellService | undefined;
+  readonly #archive: ArchivePlace | undefined;
+  readonly #hosts: readonly CellHost[];
+  readonly #load: Load;
+  readonly #chaos: Chaos;
+  readonly #standing: Standing;
+  readonly #growth: Growth;
+  readonly #healing: Healing;
+  /** Faults strike. */
+  #isFaulty = true;
+  #failure: SimulationFailure | undefined;
+
+  constructor(options: CellSimulationOptions) {
+    const { seed, trace = new Trace(), coverage = new CellCoverage() } = options;
+    [this.#seed, this.#trace, this.#coverage] = [seed, trace, coverage];
+    const random = new SeededRandom(options.seed);
+    const split = (): Random => new SeededRandom(random.uint32());
+    this.#swarm = drawSettings(seed, split, options.swarm ?? {});
+    this.#random = split();
+    this.#scheduler = new Scheduler(split());
+    const history = this.#makeHistory();
+    const { shards } = this.#swarm;
+    const isCounted = this.#swarm.workloads.length === 0;
+    this.#histories = isCounted ? [history] : Array.from({ length: shards }, () => this.#makeRecords());
+    this.#isBlind = options.isBlind ?? false;
+    this.#chains = new ChainBooks({
+      shards,
+      effects: this.#effects,
+      isSplitting: this.#swarm.splits > 0,
+      onShard: () => this.#histories.push(this.#makeRecords()),
+      bookOf: (group) => this.#groupBooks.get(group),
+      stateUpTo: (member, shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0,
+      nodeUpTo: (node, shard) => {
+        const host = this.#hosts[node - 1];
+        return host?.member === undefined ? 0 : host.stores.stateUpTo(host.member as MemberId, shard);
+      },
+    });
+    this.#promises = new Promises((group) => this.#groupBooks.get(group));
+    this.#network = this.#makeNetwork(split(), options.mutations?.link);
+    this.#service = this.#makeService(options.mutations?.external);
+    this.#archive = this.#makeArchive();
+    this.#hosts = this.#makeHosts(options, split);
+    this.#standing = new Standing(this.#hosts, this.#groupBooks, this.#chains);
+    const loadOptions = this.#loadOptions(split, options.mutations ?? {});
+    this.#load = isCounted ? new CounterLoad(loadOptions, history) : new MixedLoad(loadOptions);
+    this.#chaos = new Chaos({
+      random: split(),
+      swarm: this.#swarm,
+      scheduler: this.#scheduler,
+      network: this.#network,
+      hosts: this.#hosts,
+      bookOf: (group) => this.#groupBooks.get(group),
+      openGroups: () => this.#chains.openGroups,
+      belongs: (group, node) => this.#chains.isOn(group, node),
+      service: this.#service,
+      isAhead: (group) => this.#chains.isAhead(group),
+      mayDamage: (host) => this.#standing.mayDamage(host),
+      isOn: () => this.#isFaulty,
+      shards: () => this.#histories.length,
+      progress: () => this.#load.progress,
+      logTimeMs: () => Math.min(...this.#histories.map(({ logTimeMs }) => logTimeMs)),
+    });
+    this.#growth = new Growth({
+      random: new SeededRandom((this.#seed ^ growthSeed) >>> 0),
+      swarm: this.#swarm,
+      scheduler: this.#scheduler,
+      hosts: this.#hosts,
+      standing: this.#standing,
+      effects: this.#effects,
+      leader: () => this.#hosts.find((host) => host.isReachable && !host.isPaused && host.process?.isLeading),
+      guard: (action) => this.#guard(action),
+      note: (text) => this.#note(text),
+    });
+    this.#healing = this.#makeHealing();
+  }
+
+  /** Runs to the end. Never rejects: what goes wrong is in the result. */
+  async run(): Promise<CellResult> {
+    this.#trace.add(`seed ${this.#seed} ${JSON.stringify(this.#swarm)}`);
+    try {
+      await this.#run();
+      if (this.#failure === undefined) this.#load.checkOrder();
+    } catch (error) {
+      this.#fail(error);
+    }
+    for (const host of this.#hosts) host.life.alive = false;
+    if (this.#failure !== undefined) this.#trace.add(`FAILED ${this.#failure.message}`);
+    return {
+      seed: this.#seed,
+      swarm: this.#swarm,
+      effects: this.#effects,
+      failure: this.#failure,
+      traceHash: this.#trace.hash(),
+      virtualMs: this.#scheduler.nowUs / 1000,
+      events: this.#scheduler.events,
+      lives: this.#hosts.reduce((sum, host) => sum + host.lives, 0),
+      records: this.#histories.reduce((sum, { length }) => sum + length, 0),
+      frames: this.#network.frames,
+    };
+  }
+
+  async #run(): Promise<void> {
+    for (const host of this.#hosts) this.#scheduleStart(host, this.#random.below(this.#hosts.length > 1 ? 300_000 : 1));
+    this.#load.start();
+    this.#chaos.start();
+    this.#growth.start();
+    this.#startLoss();
+    while (this.#healing.step !== "done" && this.#failure === undefined) {
+      check(this.#scheduler.events < eventsMax, "not-live", () => `${eventsMax} events and no end`);
+      check(
+        this.#scheduler.step(),
+        "not-live",
+        () => `nothing more happens, ${this.#isFaulty ? "with faults" : this.#healing.step}`,
+      );
+      await allMicrotasks();
+      if (this.#failure === undefined) this.#afterEvent();
+    }
+  }
+
+  #afterEvent(): void {
+    this.#load.afterEvent();
+    for (const host of this.#hosts) host.afterEvent(this.#scheduler.lastLife);
+    if (!this.#isFaulty) return this.#healing.checkTime();
+    this.#maybeCrash();
+    const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.progress >= 1;
+    if (!isOver && this.#scheduler.nowUs <= this.#swarm.chaosMsMax * 1000) return;
+    this.#isFaulty = false;
+    this.#healing.begin();
+  }
+
+  #maybeCrash(): void {
+    const { nodes, crashEveryEvents } = this.#swarm;
+    const first = this.#hosts[0] as CellHost;
+    const everyEvents = nodes === 1 ? first.crashEveryEvents : crashEveryEvents;
+    if (everyEvents === 0 || this.#random.below(everyEvents) > 0) return;
+    const host = nodes === 1 ? first : (this.#hosts[this.#random.below(nodes)] as CellHost);
+    if (nodes === 1 && !host.isFaulty) return;
+    host.met("crash at an event");
+    host.crash("at an event");
+  }
+
+  #note(text: string): void {
+    this.#trace.add(`${this.#scheduler.nowUs} ${text}`);
+  }
+
+  /** Checks run inside the code under test: they are recorded, never thrown through it. */
+  #guard(action: () => void): void {
+    try {
+      action();
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  #fail(error: unknown): void {
+    this.#failure ??=
+      error instanceof SimulationFailure ? error : new SimulationFailure("threw", describe(error), error);
+  }
+
+  #makeBook(group: number, engine: ObservedGroup["engine"]): ConsensusBook {
+    const options: BookOptions =
+      group === metadataGroup
+        ? {
+            group,
+            storedUpTo: (member) => this.#hostOf(member)?.stores.metadataUpTo(member) ?? 0,
+            onCommitted: (entry) => this.#chains.metadata.committed(entry),
+          }
+        : {
+            group,
+            storedUpTo: (member) =>
+              this.#chains.toGroup(group, (shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0),
+          };
+    const book = engine === "raft" ? new GroupBook(options) : new PaxosBook(options);
+    this.#groupBooks.set(group, book);
+    return book;
+  }
+
+  #hostOf(member: MemberId): CellHost | undefined {
+    return this.#hosts[nodeOf(member) - 1];
+  }
+
+  // The parts
+
+  #makeNetwork(random: Random, mutation: LinkMutation | undefined): SimulatedNetwork {
+    return new SimulatedNetwork({
+      mutation,
+      scheduler: this.#scheduler,
+      random,
+      rates: this.#swarm,
+      faulty: () => this.#isFaulty,
+      met: (fault, node) => this.#hosts[node - 1]?.metOften(fault),
+      onSend: (node, from, to, frame) => {
+        this.#trace.addNumbers(
+          node,
+          to,
+          frame.length,
+          () => `${this.#scheduler.nowUs} ${from} sends ${frame.length} to ${to}`,
+        );
+        this.#guard(() => {
+          this.#hosts[node - 1]?.past.checkSent(frame);
+          this.#promises.sent(from, frame);
+        });
+      },
+      onArrival: (node, from, frame) => {
+        this.#trace.addNumbers(
+          this.#scheduler.nowUs,
+          from,
+          node,
+          () => `${this.#scheduler.nowUs} node ${node} hears ${from}`,
+        );
+        if (isSnapshotChunk(frame)) this.#hosts[node - 1]?.snapshotChunk();
+      },
+    });
+  }
+
+  /** Its own chance: runs without it are what they would be if there were none. */
+  #makeService(mutation: ExternalMutation | undefined): CellService | undefined {
+    if (!this.#swarm.engines.includes("external")) return undefined;
+    const random = new SeededRandom((this.#seed ^ serviceSeed) >>> 0);
+    return new CellService({
+      scheduler: this.#scheduler,
+      split: () => new SeededRandom(random.uint32()),
+      mutation,
+      isHarsh: this.#swarm.isServiceHarsh,
+      hasStandby: this.#swarm.losesBatches,
+      // A log that the chain names no more is gone, and who has not heard of that finds it damaged.
+      onDamage: (error) =>
+        this.#guard(() => {
+          const isExpected = this.#service?.hasLost === true || !this.#chains.names(error.message);
+          check(isExpected, "fatal-without-fault", () => error.message);
+        }),
+    });
+  }
+
+  #makeArchive(): ArchivePlace | undefined {
+    if (!this.#swarm.archives) return undefined;
+    return new ArchivePlace({
+      random: new SeededRandom((this.#seed ^ placeSeed) >>> 0),
+      scheduler: this.#scheduler,
+      histories: this.#histories,
+      effects: this.#effects,
+      faulty: () => this.#isFaulty,
+      hasLostDisk: () => this.#hosts.some((host) => host.hasLostDisk || (host.isRetired && !this.#swarm.grows)),
+      guard: (action) => this.#guard(action),
+    });
+  }
+
+  #startLoss(): void {
+    if (!this.#swarm.losesBatches || this.#service === undefined) return;
+    new ServiceLoss({
+      random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
+      scheduler: this.#scheduler,
+      service: this.#service,
+      hosts: this.#hosts,
+      logs: () => this.#chains.logsOnService,
+      guard: (action) => this.#guard(action),
+      note: (text) => this.#note(text),
+      refused: () => {
+        this.#effects.count("lost batches refused");
+        this.#healing.end();
+      },
+    }).start();
+  }
+
+  #makeHosts(options: CellSimulationOptions, split: () => Random): readonly CellHost[] {
+    const ear = new CellEar(() => this.#hosts);
+    const planner: PlannerSurroundings = {
+      look: (nowMs, shards, draining) => ear.look(nowMs, shards, draining),
+      onChange: () => this.#effects.count("planner changed a placement"),
+    };
+    const roster = new CellRoster({
+      scheduler: this.#scheduler,
+      random: new SeededRandom((this.#seed ^ rosterSeed) >>> 0),
+      hosts: () => this.#hosts,
+    });
+    return Array.from({ length: this.#swarm.nodes }, (_, i) => {
+      const host: CellHost = new CellHost(i + 1, i < this.#swarm.founders, {
+        scheduler: this.#scheduler,
+        network: this.#network,
+        histories: this.#histories,
+        swarm: this.#swarm,
+        ...{ planner, roster },
+        mutations: options.mutations ?? {},
+        bookOf: (group) => this.#groupBooks.get(group),
+        makeBook: (group, engine) => this.#makeBook(group, engine),
+        chains: this.#chains,
+        groupsSeen: () => [...this.#groupBooks.keys()],
+        split,
+        service: this.#service,
+        archive: this.#archive,
+        guard: (action) => this.#guard(action),
+        note: (text) => this.#note(text),
+        count: (fault, states) => {
+          for (const state of states) this.#coverage.count(fault, state);
+        },
+        faulty: () => this.#isFaulty,
+        mayDamage: () => this.#standing.mayDamage(host),
+        stepped: (group) => this.#stepped(host, group),
+        recovered: (shard) => this.#recovered(host, shard),
+        started: () => this.#started(host),
+        lost: () => this.#healing.end(),
+        down: () => this.#down(host),
+      });
+      return host;
+    });
+  }
+
+  #makeRecords(): RecordHistory {
+    return new RecordHistory({
+      ...this.#stamps,
+      machine: { idempotencyRefusalRetentionMs: this.#swarm.refusalRetentionMs },
+      onSplit: (child, state) => {
+        this.#effects.count("shard split");
+        this.#histories[child]?.begin(state);
+      },
+    });
+  }
+
+  #makeHistory(): History {
+    return new History({
+      ...this.#stamps,
+      effects: this.#effects,
+      clientsLeave: this.#swarm.nodes > 1,
+      refusalRetentionMs: this.#swarm.refusalRetentionMs,
+    });
+  }
+
+  get #stamps(): { readonly latestStampMs: () => number } {
+    const fastest = 1 + this.#swarm.driftPerThousand / 1000;
+    return { latestStampMs: () => Math.max(...this.#hosts.map(({ wall }) => wall.latestStampMs(fastest))) };
+  }
+
+  #loadOptions(split: () => Random, mutations: CellMutationSet): LoadOptions {
+    return {
+      seed: this.#seed,
+      random: split(),
+      split,
+      swarm: this.#swarm,
+      mutations,
+      scheduler: this.#scheduler,
+      trace: this.#trace,
+      effects: this.#effects,
+      hosts: this.#hosts,
+      guard: (action) => this.#guard(action),
+      wanted: () => (this.#isFaulty ? "new" : this.#healing.step === "resolving" ? "unresolved" : "none"),
+      afterGo: (host) => {
+        if (host.isReachable && this.#random.chance(1, 8)) this.#guard(() => this.#checkStates(host));
+      },
+    };
+  }
+
+  #makeHealing(): Healing {
+    return new Healing({
+      random: this.#random,
+      swarm: this.#swarm,
+      scheduler: this.#scheduler,
+      network: this.#network,
+      service: this.#service,
+      hosts: this.#hosts,
+      archive: this.#archive,
+      load: this.#load,
+      chaos: this.#chaos,
+      standing: this.#standing,
+      growth: this.#growth,
+      chains: this.#chains,
+      bookOf: (group) => this.#groupBooks.get(group),
+      histories: this.#histories,
+      coverage: this.#coverage,
+      checkStates: (host) => this.#checkStates(host),
+      guard: (action) => this.#guard(action),
+      note: (text) => this.#note(text),
+    });
+  }
+
+  // What hosts report
+
+  #scheduleStart(host: CellHost, delayUs: number): void {
+    this.#scheduler.schedule(delayUs, undefined, () => this.#guard(() => host.start()));
+  }
+
+  #stepped(host: CellHost, group: number): void {
+    const { member } = host;
+    const view = member === undefined ? undefined : this.#groupBooks.get(group)?.member(member as never)?.view;
+    if (view === undefined) return;
+    this.#standing.stepped();
+    this.#trace.addNumbers(view.term, view.last, view.committed, () => {
+      const { term, role, start, delivered, committed, persisted, last } = view;
+      const log = `${start.index}/${delivered}/${committed}/${persisted}/${last}`;
+      return `${this.#scheduler.nowUs} node ${host.node} group ${group} ${role} of ${term}: ${log}`;
+    });
+    const isBad =
+      this.#chains.isSwitching ||
+      view.role === "candidate" ||
+      view.configuration.outgoing.length > 0 ||
+      host.isInstalling;
+    if (isBad && this.#isFaulty) this.#chaos.badMoment(host);
+  }
+
+  #recovered(host: CellHost, shard: number): void {
+    const at = host.process?.machines[shard]?.appliedLsn;
+    this.#note(`node ${host.node} has shard ${shard} at ${at}, the log ends at ${this.#histories[shard]?.lastLsn}`);
+    this.#checkState(host, shard);
+    this.#load.checkRecovered(host, shard);
+  }
+
+  /** The states of all shards on a node that serves. */
+  #checkStates(host: CellHost): void {
+    this.#histories.forEach((_, shard) => this.#checkState(host, shard));
+  }
+
+  #checkState(host: CellHost, shard: number): void {
+    const machine = host.process?.machines[shard];
+    if (machine !== undefined && !this.#isBlind) this.#histories[shard]?.checkState(machine);
+  }
+
+  #started(host: CellHost): void {
+    this.#note(`node ${host.node} serves`);
+  }
+
+  #down(host: CellHost): void {
+    this.#load.disconnected(host.life);
+    if (!this.#isFaulty && this.#healing.step === "stopping") return;
+    const delayUs = this.#isFaulty ? this.#random.below(this.#swarm.restartUsMax) : 1_000;
+    this.#scheduleStart(host, delayUs);
+  }
+}

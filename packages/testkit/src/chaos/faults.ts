@@ -1,0 +1,313 @@
+/**
+ * Faults for a cell of real processes. Each fault affects a minority, or all nodes for a short time, and ends by itself.
+ * Afterwards everything is running again, but nodes may still be catching up.
+ */
+import type { SeededRandom } from "@quipu/core";
+import type { EngineName } from "quipudb/config/engine-names";
+import type { LocalNode } from "quipudb/local-cell/local-cell";
+import { delay } from "../delay.ts";
+import type { Services } from "../services.ts";
+import type { ChaosCell } from "./chaos-cell.ts";
+import { openLink, type LinkFault } from "./peer-proxy.ts";
+
+export interface FaultContext {
+  readonly cell: ChaosCell;
+  readonly random: SeededRandom;
+  readonly note: (text: string) => void;
+  /** etcd and ZooKeeper, if the run uses them. */
+  readonly services?: Services | undefined;
+}
+
+export interface Fault {
+  readonly name: string;
+  /** Relative frequency of this fault. */
+  readonly weight: number;
+  run(context: FaultContext): Promise<void>;
+}
+
+const hourMs = 3_600_000;
+
+export const faults: readonly Fault[] = [
+  { name: "kill the leader", weight: 3, run: async (context) => kill(context, await context.cell.leader()) },
+  { name: "kill a node", weight: 2, run: (context) => kill(context, anyNode(context)) },
+  { name: "kill all nodes", weight: 1, run: killAll },
+  { name: "pause the leader", weight: 3, run: async (context) => pause(context, await context.cell.leader()) },
+  { name: "pause a node", weight: 2, run: (context) => pause(context, anyNode(context)) },
+  { name: "block an event loop", weight: 2, run: block },
+  { name: "cut a node off", weight: 2, run: (context) => isolate(context, "cut", "cut") },
+  { name: "black hole around a node", weight: 2, run: (context) => isolate(context, "hole", "hole") },
+  { name: "a node is not heard", weight: 2, run: (context) => isolate(context, "hole", "open") },
+  { name: "a node does not hear", weight: 2, run: (context) => isolate(context, "open", "hole") },
+  { name: "delayed links", weight: 2, run: delayLinks },
+  { name: "flapping links", weight: 1, run: flap },
+  { name: "damaged links", weight: 2, run: damageLinks },
+  { name: "two nodes do not hear each other", weight: 2, run: part },
+  { name: "rolling restart", weight: 1, run: rollingRestart },
+  { name: "planned transfer", weight: 2, run: transfer },
+  { name: "wipe a node", weight: 2, run: wipe },
+  { name: "add and remove a node", weight: 1, run: guest },
+  { name: "full disk", weight: 2, run: fullDisk },
+  { name: "failing disk", weight: 2, run: failingDisk },
+  { name: "shifted clock", weight: 2, run: shiftClock },
+  { name: "switch engine", weight: 3, run: switchEngine },
+  { name: "kill amid a switch", weight: 2, run: killAmidSwitch },
+  { name: "kill a member of the service", weight: 2, run: killServiceMember },
+];
+
+export function drawFault(random: SeededRandom): Fault {
+  let left = random.below(faults.reduce((sum, { weight }) => sum + weight, 0));
+  for (const fault of faults) {
+    left -= fault.weight;
+    if (left < 0) return fault;
+  }
+  return faults[0] as Fault;
+}
+
+function between(random: SeededRandom, min: number, max: number): number {
+  return min + random.below(max - min + 1);
+}
+
+function anyNode({ cell, random }: FaultContext): LocalNode {
+  return cell.nodes[random.below(cell.nodes.length)] as LocalNode;
+}
+
+function others(cell: ChaosCell, node: LocalNode): readonly LocalNode[] {
+  return cell.nodes.filter((each) => each !== node);
+}
+
+async function kill({ cell, random, note }: FaultContext, node: LocalNode): Promise<void> {
+  note(`kill -9 ${node.name}`);
+  await cell.kill(node);
+  await delay(between(random, 0, 4_000));
+  note(`start ${node.name}`);
+  await cell.restart(node);
+}
+
+async function killAll({ cell, note }: FaultContext): Promise<void> {
+  note("kill -9 all nodes; start them");
+  await Promise.all(cell.nodes.map((node) => cell.kill(node)));
+  await Promise.all(cell.nodes.map((node) => cell.restart(node)));
+}
+
+async function pause({ random, note }: FaultContext, node: LocalNode): Promise<void> {
+  const ms = between(random, 200, 8_000);
+  note(`SIGSTOP ${node.name} for ${ms} ms`);
+  node.server.signal("SIGSTOP");
+  await delay(ms);
+  node.server.signal("SIGCONT");
+}
+
+async function block(context: FaultContext): Promise<void> {
+  const node = anyNode(context);
+  const ms = between(context.random, 200, 3_000);
+  context.note(`the event loop of ${node.name} is blocked for ${ms} ms`);
+  await context.cell.tell(node, { type: "block", ms });
+}
+
+/** `says` is the state of everything that the node sends, `hears` of everything that it receives, on all its connections. */
+async function isolate(context: FaultContext, says: LinkFault["out"], hears: LinkFault["out"]): Promise<void> {
+  const { cell, random, note } = context;
+  const node = random.below(2) === 0 ? await cell.leader() : anyNode(context);
+  const ms = between(random, 500, 8_000);
+  note(`${node.name} for ${ms} ms: sending ${says}, receiving ${hears}`);
+  for (const other of others(cell, node)) {
+    cell.proxyOf(other).set(node.name, { ...openLink, out: says, back: hears });
+    cell.proxyOf(node).set(other.name, { ...openLink, out: hears, back: says });
+  }
+  await delay(ms);
+  for (const each of cell.nodes) cell.proxyOf(each).heal();
+}
+
+async function delayLinks({ cell, random, note }: FaultContext): Promise<void> {
+  const ms = between(random, 1_000, 8_000);
+  note(`links are slow for ${ms} ms`);
+  for (const node of cell.nodes) {
+    for (const other of others(cell, node)) {
+      cell.proxyOf(node).set(other.name, { ...openLink, delayMs: between(random, 0, 150) });
+    }
+  }
+  await delay(ms);
+  for (const each of cell.nodes) cell.proxyOf(each).heal();
+}
+
+/** Damaged bytes, as from a broken switch or an attacker on the network. */
+async function damageLinks({ cell, random, note }: FaultContext): Promise<void> {
+  const ms = between(random, 1_000, 8_000);
+  const everyBytes = between(random, 300, 10_000);
+  note(`one bit in ${everyBytes} bytes is flipped between the nodes for ${ms} ms`);
+  for (const node of cell.nodes) {
+    for (const other of others(cell, node)) {
+      cell.proxyOf(node).set(other.name, { ...openLink, damage: { everyBytes, random } });
+    }
+  }
+  await delay(ms);
+  for (const each of cell.nodes) cell.proxyOf(each).heal();
+}
+
+/** Disconnects two nodes from each other; a third node still reaches both. */
+async function part(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const leader = await cell.leader();
+  const [other] = others(cell, leader);
+  if (other === undefined) return;
+  const ms = between(random, 2_000, 8_000);
+  const state = random.below(2) === 0 ? "cut" : "hole";
+  note(`no connection between ${leader.name} and ${other.name} for ${ms} ms (${state})`);
+  cutBetween(cell, leader, other, state);
+  await delay(ms);
+  for (const each of cell.nodes) cell.proxyOf(each).heal();
+}
+
+export function cutBetween(cell: ChaosCell, one: LocalNode, other: LocalNode, state: LinkFault["out"]): void {
+  cell.proxyOf(one).set(other.name, { ...openLink, out: state, back: state });
+  cell.proxyOf(other).set(one.name, { ...openLink, out: state, back: state });
+}
+
+async function flap(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const [node, times] = [anyNode(context), between(random, 3, 12)];
+  note(`the links of ${node.name} break ${times} times`);
+  for (let time = 0; time < times; time++) {
+    for (const other of others(cell, node)) {
+      cell.proxyOf(node).set(other.name, { ...openLink, out: "cut" });
+      cell.proxyOf(other).set(node.name, { ...openLink, out: "cut" });
+    }
+    await delay(between(random, 20, 400));
+    for (const each of cell.nodes) cell.proxyOf(each).heal();
+    await delay(between(random, 20, 400));
+  }
+}
+
+async function rollingRestart({ cell, note }: FaultContext): Promise<void> {
+  for (const node of cell.nodes) {
+    note(`stop ${node.name} gracefully, start it`);
+    await cell.stop(node);
+    await cell.restart(node);
+    await cell.whenWhole();
+  }
+}
+
+async function transfer(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const targets = others(cell, await cell.leader());
+  const target = targets[random.below(targets.length)] as LocalNode;
+  note(`transfer leadership to ${target.name}`);
+  note(await cell.ask({ type: "transferLeadership", to: target.name }));
+}
+
+/** Chooses an engine that is available in this run, and its endpoints. */
+function drawEngine({ random, services }: FaultContext): { engine: EngineName; endpoints?: readonly string[] } {
+  const { etcd, zookeeper } = services?.endpoints ?? {};
+  const engines = [
+    { engine: "raft" as const },
+    { engine: "multi-paxos" as const },
+    ...(etcd === undefined ? [] : [{ engine: "etcd" as const, endpoints: etcd }]),
+    ...(zookeeper === undefined ? [] : [{ engine: "zookeeper" as const, endpoints: zookeeper }]),
+  ];
+  return engines[random.below(engines.length)] as (typeof engines)[number];
+}
+
+async function switchEngine(context: FaultContext): Promise<void> {
+  const target = drawEngine(context);
+  context.note(`switch to ${target.engine}`);
+  context.note(await context.cell.ask({ type: "switchEngine", ...target }));
+}
+
+/**
+ * Kills the node that performs the switch, or another one, in the middle of the switch. Other nodes must finish it, or
+ * nothing has changed.
+ */
+async function killAmidSwitch(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const target = drawEngine(context);
+  const victim = random.below(3) === 0 ? anyNode(context) : await cell.leader();
+  const afterMs = random.below(400);
+  note(`switch to ${target.engine}, kill -9 ${victim.name} after ${afterMs} ms`);
+  const asked = cell.ask({ type: "switchEngine", ...target });
+  asked.catch(() => undefined);
+  await delay(afterMs);
+  await cell.kill(victim);
+  await delay(between(random, 0, 2_000));
+  await cell.restart(victim);
+  note(await asked);
+}
+
+async function killServiceMember(context: FaultContext): Promise<void> {
+  const { random, services, note } = context;
+  const engines = Object.keys(services?.endpoints ?? {}) as EngineName[];
+  const engine = engines[random.below(Math.max(1, engines.length))];
+  if (services === undefined || engine === undefined) return note("the run uses no service");
+  const member = random.below(3);
+  note(`kill -9 member ${member + 1} of ${engine}`);
+  await services.withoutMember(engine, member, () => delay(between(random, 0, 4_000)));
+}
+
+async function follower({ cell, random }: FaultContext): Promise<LocalNode> {
+  const candidates = others(cell, await cell.leader());
+  return candidates[random.below(candidates.length)] as LocalNode;
+}
+
+/**
+ * Deletes the data of a node. The node has to be replaced, joins as a learner under its old name, and becomes a voter again.
+ */
+async function wipe(context: FaultContext): Promise<void> {
+  const { cell, note } = context;
+  const node = await follower(context);
+  note(`kill -9 ${node.name}, remove its data, replace it`);
+  await cell.kill(node);
+  cell.wipe(node);
+  // Use force, because the leader still believes for a moment that the dead node is alive.
+  note(await cell.ask({ type: "replace", name: node.name, force: true }));
+  await cell.restart(node);
+  await cell.whenWhole();
+  note(`${node.name} votes again`);
+}
+
+async function guest({ cell, note }: FaultContext): Promise<void> {
+  const { guest: node, guestAddress: address } = cell;
+  note(await cell.ask({ type: "add", name: node.name, address }));
+  await cell.restart(node);
+  await cell.until(`${node.name} to follow the cell`, async () => {
+    const status = await cell.status(node);
+    const own = status?.cell?.nodes.find(({ name }) => name === node.name);
+    return own?.isReady === true && own.standing !== "none" ? true : undefined;
+  });
+  note(`${node.name} follows`);
+  // If a founder has lost its vote, the node may vote and lead by now, and a leader cannot be removed.
+  await cell.ask({ type: "transferLeadership", to: (cell.nodes[0] as LocalNode).name });
+  note(await cell.ask({ type: "remove", name: node.name }));
+  await cell.kill(node);
+  cell.wipe(node);
+}
+
+async function fullDisk(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const node = random.below(2) === 0 ? await cell.leader() : anyNode(context);
+  const ms = between(random, 500, 5_000);
+  note(`the disk of ${node.name} is full for ${ms} ms`);
+  await cell.tell(node, { type: "disk", state: "full" });
+  await delay(ms);
+  await cell.tell(node, { type: "disk", state: "good" });
+}
+
+async function failingDisk(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const node = random.below(2) === 0 ? await cell.leader() : anyNode(context);
+  note(`the next fsync of ${node.name} fails, so its process has to end`);
+  await cell.expectEnd(node, () => cell.tell(node, { type: "disk", state: "failing" }));
+  const { code } = await node.server.exited;
+  note(`it ended with code ${code}; start ${node.name}`);
+  await cell.restart(node);
+}
+
+async function shiftClock(context: FaultContext): Promise<void> {
+  const { cell, random, note } = context;
+  const node = anyNode(context);
+  const offsetMs = between(random, -hourMs, hourMs);
+  const rate = between(random, 85, 115) / 100;
+  const ms = between(random, 1_000, 6_000);
+  note(`the clock of ${node.name} jumps by ${Math.round(offsetMs / 1000)} s and runs at ${rate}, for ${ms} ms`);
+  await cell.tell(node, { type: "clock", offsetMs, rate });
+  await delay(ms);
+  await cell.tell(node, { type: "clock", offsetMs: 0, rate: 1 });
+}

@@ -1,0 +1,69 @@
+/**
+ * Runs `quipu start` with faults that its parent process switches on and off over the channel of node:child_process. For
+ * tests only, as the program of a `ChildServer`. It answers each command with "done" when it has been carried out.
+ */
+import { describeError, exitCodeOf } from "@quipu/cli/commands/exit";
+import { runStart } from "@quipu/cli/commands/run-start";
+import { givenFlags, startCommand } from "@quipu/cli/commands/start";
+import { type Command, eachKey, operationsOf } from "@quipu/state";
+import { z } from "zod";
+import { FaultPorts } from "./fault-ports.ts";
+
+/** Commands of the parent process. */
+export type FaultCommand =
+  | { readonly type: "disk"; readonly state: "good" | "full" | "failing" }
+  | { readonly type: "clock"; readonly offsetMs: number; readonly rate: number }
+  /** Commands on this key throw while they are applied. */
+  | { readonly type: "failpoint"; readonly key: string }
+  /** Blocks the event loop for this long, like a long garbage collection. */
+  | { readonly type: "block"; readonly ms: number };
+
+const commandSchema: z.ZodType<FaultCommand> = z.discriminatedUnion("type", [
+  z.object({ type: z.literal("disk"), state: z.enum(["good", "full", "failing"]) }),
+  z.object({ type: z.literal("clock"), offsetMs: z.number(), rate: z.number().positive() }),
+  z.object({ type: z.literal("failpoint"), key: z.string() }),
+  z.object({ type: z.literal("block"), ms: z.number().nonnegative() }),
+]);
+
+function carryOut(ports: FaultPorts, command: FaultCommand): void {
+  switch (command.type) {
+    case "disk":
+      ports.disk = command.state;
+      return;
+    case "clock":
+      ports.clock.shift(command.offsetMs, command.rate);
+      return;
+    case "failpoint":
+      poison = command.key;
+      return;
+    case "block":
+      // Unlike a busy loop, this leaves the CPU to other processes.
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.ms);
+      return;
+  }
+}
+
+/** The key of the failpoint. One from the environment counts from the start, so also in the replay. */
+let poison = process.env["FAILPOINT_KEY"];
+
+function failpoint(command: Command): void {
+  if (poison === undefined) return;
+  for (const operation of operationsOf(command)) {
+    eachKey(operation, (_, key) => {
+      if (Buffer.from(key).toString() === poison) throw new Error("the failpoint of a test");
+    });
+  }
+}
+
+const ports = Object.assign(new FaultPorts(), { failpoint });
+process.on("message", (message: unknown) => {
+  carryOut(ports, commandSchema.parse(message));
+  process.send?.("done");
+});
+try {
+  const command = startCommand().action((_options: unknown, self) => runStart(givenFlags(self), ports));
+  await command.parseAsync(process.argv.slice(3), { from: "user" });
+} catch (error) {
+  process.stderr.write(`${describeError(error)}\n`);
+  process.exitCode = exitCodeOf(error);
+}
