@@ -1,18 +1,47 @@
 /**
- * Finds files of production code that import each other in a circle, types included. A reader cannot start with any of them,
- * and none can move alone.
+ * Finds files of production code that import each other in a circle, types included, and folders that do. A reader cannot start with any
+ * of them, and none can move alone.
  */
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { importsOf, layers, typeScriptFiles } from "./tidy-layers.ts";
 
-/** One line with the files of each circle. */
+type Graph = ReadonlyMap<string, readonly string[]>;
+
+/** One line with the files or folders of each circle. */
 export function checkCircles(root: string): readonly string[] {
-  return Object.keys(layers).flatMap((folder) => circlesOf(importGraph(root, folder)));
+  return Object.keys(layers).flatMap((folder) => circlesIn(importGraph(root, folder)));
+}
+
+/** `files`: for each file, the files that it imports. */
+export function circlesIn(files: Graph): readonly string[] {
+  return [...circlesOf(files), ...circlesOf(folderGraph(files))];
+}
+
+/**
+ * Which folders import which others that have the same parent. The loose files of a folder count together, as `folder/*.ts`. The
+ * public interface of a package imports all its folders, and is left out.
+ */
+function folderGraph(files: Graph): Graph {
+  const graph = new Map<string, string[]>();
+  for (const [file, targets] of files) {
+    if (file.endsWith("/src/mod.ts")) continue;
+    for (const target of targets.filter((each) => !each.endsWith("/src/mod.ts"))) {
+      const [from, to] = [file, target].map((each) => [...each.split("/").slice(0, -1), "*.ts"]) as [
+        string[],
+        string[],
+      ];
+      const depth = from.findIndex((name, at) => name !== to[at]) + 1;
+      if (depth === 0) continue;
+      const part = from.slice(0, depth).join("/");
+      graph.set(part, [...(graph.get(part) ?? []), to.slice(0, depth).join("/")]);
+    }
+  }
+  return graph;
 }
 
 /** For each file, the files of its package that it imports. */
-function importGraph(root: string, folder: string): ReadonlyMap<string, readonly string[]> {
+function importGraph(root: string, folder: string): Graph {
   const files = typeScriptFiles(path.join(root, "packages", folder, "src"));
   const shown = (file: string): string => path.relative(root, file);
   return new Map(
@@ -24,7 +53,7 @@ function importGraph(root: string, folder: string): ReadonlyMap<string, readonly
 }
 
 /** Strongly connected components of more than one file (Tarjan, "Depth-first search and linear graph algorithms", 1972). */
-function circlesOf(graph: ReadonlyMap<string, readonly string[]>): readonly string[] {
+function circlesOf(graph: Graph): readonly string[] {
   const circles: string[] = [];
   const order = new Map<string, number>();
   const lowest = new Map<string, number>();
