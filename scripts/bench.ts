@@ -1,13 +1,13 @@
 /**
  * `npm run bench`: the figures of docs/benchmarks.md. Ours beside Debian's redis-server, etcd and ZooKeeper, measured
- * in interleaved pairs with the same tool, ours synced before every answer (a cell: by a majority).
+ * in interleaved pairs with the same tool, ours synced before every answer (a cluster: by a majority).
  */
 import { parseArgs } from "node:util";
 import { benchmarkBackup } from "./bench/groups/backup.ts";
-import { benchmarkCellCpu } from "./bench/groups/cell-cpu.ts";
-import { benchmarkCellDoors } from "./bench/groups/cell-doors.ts";
-import { benchmarkCellFailover } from "./bench/groups/cell-failover.ts";
-import { benchmarkCellPostgres, benchmarkCellSdk } from "./bench/groups/cell-sdk.ts";
+import { benchmarkClusterCpu } from "./bench/groups/cluster-cpu.ts";
+import { benchmarkClusterDoors } from "./bench/groups/cluster-doors.ts";
+import { benchmarkClusterFailover } from "./bench/groups/cluster-failover.ts";
+import { benchmarkClusterPostgres, benchmarkClusterSdk } from "./bench/groups/cluster-sdk.ts";
 import { benchmarkClients, benchmarkLatency } from "./bench/groups/clients.ts";
 import { benchmarkCommandsTable } from "./bench/groups/commands-table.ts";
 import { benchmarkCpu } from "./bench/groups/cpu.ts";
@@ -36,7 +36,7 @@ import { benchmarkStart } from "./bench/groups/start.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
 import { benchmarkTransfers } from "./bench/groups/transfers.ts";
-import { startCell } from "./bench/peers/quipu-cell.ts";
+import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
 import type { BenchOptions } from "./bench/report.ts";
 
@@ -57,11 +57,11 @@ const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<vo
   sizes: benchmarkSizes,
   start: benchmarkStart,
   tls: benchmarkTls,
-  cell: benchmarkCellDoors,
-  "cell-sdk": benchmarkCellSdk,
-  "cell-postgres": benchmarkCellPostgres,
-  "cell-cpu": benchmarkCellCpu,
-  "cell-failover": benchmarkCellFailover,
+  cluster: benchmarkClusterDoors,
+  "cluster-sdk": benchmarkClusterSdk,
+  "cluster-postgres": benchmarkClusterPostgres,
+  "cluster-cpu": benchmarkClusterCpu,
+  "cluster-failover": benchmarkClusterFailover,
   forwarding: benchmarkForwarding,
   "shard-steps": benchmarkShardSteps,
   "large-split": benchmarkLargeSplit,
@@ -94,12 +94,12 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
   --only   which groups (default: all)
              single process   incr, get, bounded, once, scripts (a rate limiter in Lua), clients, latency, cpu, sizes, start (of the
                               packed server, and sizes of the packages), tls
-             cell             cell (redis-benchmark through its doors, beside a single redis), cell-sdk (beside etcd,
-                              ZooKeeper, redis with replicas), cell-postgres (beside a row in PostgreSQL with a
-                              synchronous replica), cell-cpu, cell-failover (30 kills; --scale 0.1: 3), forwarding
+             cluster             cluster (redis-benchmark through its doors, beside a single redis), cluster-sdk (beside etcd,
+                              ZooKeeper, redis with replicas), cluster-postgres (beside a row in PostgreSQL with a
+                              synchronous replica), cluster-cpu, cluster-failover (30 kills; --scale 0.1: 3), forwarding
                               (through a node without a replica of the shard), shard-steps (time without a write while
                               a shard is split or moved), growth (a million counters move; a node joins and gets its
-                              share), join (memory of a node that joins a cell with 2,000,000 counters), scale (1, 3
+                              share), join (memory of a node that joins a cluster with 2,000,000 counters), scale (1, 3
                               and 5 nodes beside what the model of docs/scale.md predicts)
              engines          engine-paxos (beside Raft), engine-services (logs on etcd and ZooKeeper beside a lock
                               per key there), engine-postgresql (a log in PostgreSQL beside a row there), engine-switch (100 live switches, time without a write)
@@ -108,7 +108,7 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
                               settle, beside Lua in redis and statements in PostgreSQL), commands-table (how soon
                               counters follow transactions in PostgreSQL)
              locks            lock and unlock, beside etcd's lock service and ZooKeeper's recipe
-             copies           backup (create, verify and restore 10 million counters), replica-lag (of a cell that
+             copies           backup (create, verify and restore 10 million counters), replica-lag (of a cluster that
                               follows another one), import (a million counters from redis)
              no server        raft, groups (1,000 idle consensus groups on three nodes; twelve busy ones beside one),
                               open-holds (memory of a million holds, additions beside them), history (of one counter,
@@ -116,10 +116,10 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
                               steps take longest, and how long others wait for large ones)
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
-  --nodes  of our cell: 3, 5, or 1 for a single process in its place (default 3)
+  --nodes  of our cluster: 3, 5, or 1 for a single process in its place (default 3)
 
-Needs Linux' /proc and what scripts/install-peers.sh installs: redis, for cell-sdk and cell-cpu etcd and ZooKeeper, for
-cell-postgres, engine-postgresql, transfers and holds PostgreSQL.
+Needs Linux' /proc and what scripts/install-peers.sh installs: redis, for cluster-sdk and cluster-cpu etcd and ZooKeeper, for
+cluster-postgres, engine-postgresql, transfers and holds PostgreSQL.
 `;
 
 function usage(problem: string): never {
@@ -156,7 +156,7 @@ const { groups, ...options } = readArguments();
 for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => process.exit(130));
 
 if (Object.keys(singleGroups).some((name) => groups.has(name))) {
-  const quipu = await startCell(1);
+  const quipu = await startCluster(1);
   const redis = await startRedisWithReplicas(0);
   const single = (peer: Peer): BenchServer => ({ name: peer.name, port: peer.ports[0] ?? 0, pid: peer.pids()[0] ?? 0 });
   try {

@@ -1,5 +1,5 @@
 /**
- * `npm run chaos -- --minutes N` runs a cell of real processes under load and faults. All counts must be exact and the recorded
+ * `npm run chaos -- --minutes N` runs a cluster of real processes under load and faults. All counts must be exact and the recorded
  * histories linearizable. The seed chooses the faults, but timing also depends on the machine. Exit codes: 0 success; 1 a
  * problem was found, data and histories are kept; 2 wrong arguments.
  */

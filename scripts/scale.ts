@@ -1,5 +1,5 @@
 /**
- * `npm run scale`: the tables and the plot of docs/scale.md, from a model of a cell whose costs were measured. It starts no server;
+ * `npm run scale`: the tables and the plot of docs/scale.md, from a model of a cluster whose costs were measured. It starts no server;
  * `npm run bench -- --only scale` compares the model with real nodes.
  */
 import { writeFileSync } from "node:fs";
@@ -8,9 +8,9 @@ import {
   backgroundCosts,
   evenOutAfterLoss,
   freeShareOf,
-  type ModelCellResult,
+  type ModelClusterResult,
   placeEvenly,
-  runModelCell,
+  runModelCluster,
   scaleCosts,
 } from "@quipu/simulator";
 import { drawChart, type Line } from "./scale/chart.ts";
@@ -29,7 +29,7 @@ const series = [
 ] as const;
 
 /** Undefined: heartbeats take the whole core. */
-function run(nodes: number, shards: number, asksLeader: boolean): ModelCellResult | undefined {
+function run(nodes: number, shards: number, asksLeader: boolean): ModelClusterResult | undefined {
   const freeShare = freeShareOf(placeEvenly(nodes, shards, 3), nodes, scaleCosts, backgroundCosts);
   if (freeShare <= 0) return undefined;
   // Several times as long as the slowest replies take: callers begin together, and come in waves at first.
@@ -37,7 +37,16 @@ function run(nodes: number, shards: number, asksLeader: boolean): ModelCellResul
   const callers = callersPerNode * nodes;
   // With more than twice as many nodes as replicas, the planner takes the counters out of the shard that every node has.
   const usesFirstShard = nodes <= 6;
-  return runModelCell({ nodes, shards, costs: scaleCosts, callers, asksLeader, usesFirstShard, freeShare, ...times });
+  return runModelCluster({
+    nodes,
+    shards,
+    costs: scaleCosts,
+    callers,
+    asksLeader,
+    usesFirstShard,
+    freeShare,
+    ...times,
+  });
 }
 
 function print(text: string): void {
@@ -54,7 +63,7 @@ function compare(asksLeader: boolean): readonly Line[] {
   return series.map(({ shards, colour }) => {
     const name = shards === undefined ? `${shardsPerNode} for each node` : shards.toLocaleString("en");
     const points: [nodes: number, perSecond: number][] = [];
-    const cells = nodeCounts.map((nodes) => {
+    const columns = nodeCounts.map((nodes) => {
       const result = run(nodes, shards ?? shardsPerNode * nodes, asksLeader);
       if (result === undefined) return "–";
       points.push([nodes, result.perSecond]);
@@ -62,7 +71,7 @@ function compare(asksLeader: boolean): readonly Line[] {
       const ofLinear = result.perSecond / nodes / (least / smallest);
       return `${thousands(result.perSecond)} (${ofLinear.toFixed(2)}), ${result.p50Ms.toFixed(0)} ms`;
     });
-    print(`| ${name} | ${cells.join(" | ")} |`);
+    print(`| ${name} | ${columns.join(" | ")} |`);
     return {
       name: `${name}, ${asksLeader ? "the leader" : "any node"}`,
       colour,

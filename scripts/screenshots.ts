@@ -1,5 +1,5 @@
 /**
- * `npm run screenshots` makes the pictures of the README, `docs/images/page*.png`: a cell of three nodes with a shop's counters, in a real
+ * `npm run screenshots` makes the pictures of the README, `docs/images/page*.png`: a cluster of three nodes with a shop's counters, in a real
  * browser (Debian: chromium). `-- --to DIR` writes them elsewhere, and also those of a dark page and of a phone, to see whether they are good.
  */
 import path from "node:path";
@@ -8,7 +8,7 @@ import { parseArgs } from "node:util";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { chromium, type Page } from "playwright-core";
-import { LocalCell, type LocalNode } from "quipudb/local-cell/local-cell";
+import { LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 
 const { values } = parseArgs({ options: { to: { type: "string" } } });
 const folder = path.resolve(values.to ?? path.join(import.meta.dirname, "../docs/images"));
@@ -71,7 +71,7 @@ async function save(page: Page, name: string): Promise<void> {
 }
 
 const directory = new TemporaryDirectory("screenshots");
-const cell = await LocalCell.prepare({
+const cluster = await LocalCluster.prepare({
   directory: directory.path,
   nodes: 3,
   extraArguments: ["--archive", path.join(directory.path, "archive")],
@@ -83,8 +83,8 @@ const browser = await chromium.launch({
 });
 try {
   mkdirSync(folder, { recursive: true });
-  await cell.startAll();
-  const [first] = cell.nodes as readonly [LocalNode];
+  await cluster.startAll();
+  const [first] = cluster.nodes as readonly [LocalNode];
   await fill(first.server);
   const page = await browser.newPage({ viewport: desk, colorScheme: "light" });
   page.on("console", (message) => console.error(message.text()));
@@ -99,6 +99,6 @@ try {
   await shoot(page, "page-counter");
 } finally {
   await browser.close();
-  cell.killNow();
+  cluster.killNow();
   directory.remove();
 }

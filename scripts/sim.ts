@@ -8,11 +8,11 @@ import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import {
   catchMutation,
-  CellCoverage,
-  cellMutationCases,
-  type CellResult,
-  CellSimulation,
-  type CellSwarm,
+  ClusterCoverage,
+  clusterMutationCases,
+  type ClusterResult,
+  ClusterSimulation,
+  type ClusterSwarm,
   EffectSummary,
   NotLinearizableFailure,
   storedSeedLine,
@@ -32,7 +32,7 @@ const help = `Usage:
         … --update                           stores the seeds that have changed
 Exit code 1 if a run failed, or a mutation survived.`;
 
-const storedSeedsFile = new URL("../packages/simulator/testdata/cell-seeds.txt", import.meta.url);
+const storedSeedsFile = new URL("../packages/simulator/testdata/cluster-seeds.txt", import.meta.url);
 const mutationSeedsFile = new URL("../packages/simulator/testdata/mutation-seeds.json", import.meta.url);
 const defaultSwarmMinutes = 1;
 /** Seeds that a mutation may survive before the simulator counts as blind to it. */
@@ -68,10 +68,10 @@ const options = {
 const flags = parseFlags();
 const settings = parseSettings(flags.set ?? "{}");
 
-const coverage = new CellCoverage();
+const coverage = new ClusterCoverage();
 const effects = new EffectSummary();
 
-let present: { readonly seed: number; readonly swarm: Partial<CellSwarm> } | undefined;
+let present: { readonly seed: number; readonly swarm: Partial<ClusterSwarm> } | undefined;
 // A promise that the code under test left without a handler is a bug of this seed.
 process.on("unhandledRejection", (error: unknown) => {
   console.error(`seed ${present?.seed}: unhandled rejection`, error);
@@ -87,9 +87,9 @@ function parseFlags(): ReturnType<typeof parseArgs<{ options: typeof options }>>
   }
 }
 
-function parseSettings(text: string): Partial<CellSwarm> {
+function parseSettings(text: string): Partial<ClusterSwarm> {
   try {
-    return JSON.parse(text) as Partial<CellSwarm>;
+    return JSON.parse(text) as Partial<ClusterSwarm>;
   } catch {
     return misused(`--set takes a JSON object, not ${text}`);
   }
@@ -115,7 +115,7 @@ function commit(): string {
   }
 }
 
-function report(seed: number, swarm: Partial<CellSwarm>): void {
+function report(seed: number, swarm: Partial<ClusterSwarm>): void {
   const fixed = Object.keys(swarm).length > 0 ? ` --set '${JSON.stringify(swarm)}'` : "";
   console.error(`  commit ${commit()}\n  replay: npm run sim -- --seed ${seed} --trace${fixed}`);
 }
@@ -123,11 +123,11 @@ function report(seed: number, swarm: Partial<CellSwarm>): void {
 async function run(
   seed: number,
   totals: Totals,
-  swarm: Partial<CellSwarm> = settings,
+  swarm: Partial<ClusterSwarm> = settings,
   trace: Trace = new Trace(),
-): Promise<CellResult> {
+): Promise<ClusterResult> {
   present = { seed, swarm };
-  const result = await new CellSimulation({ seed, swarm, coverage, trace }).run();
+  const result = await new ClusterSimulation({ seed, swarm, coverage, trace }).run();
   effects.add(result);
   totals.runs += 1;
   totals.virtualMs += result.virtualMs;
@@ -174,7 +174,7 @@ async function one(seed: number): Promise<number> {
 }
 
 async function many(
-  swarmOf: (seed: number) => Partial<CellSwarm>,
+  swarmOf: (seed: number) => Partial<ClusterSwarm>,
   from: number,
   isEnough: (runs: number, seconds: number) => boolean,
 ): Promise<number> {
@@ -189,9 +189,9 @@ async function many(
 
 async function mutations(): Promise<number> {
   const stored = JSON.parse(readFileSync(mutationSeedsFile, "utf8")) as Record<string, number | undefined>;
-  const seeds = new Map(cellMutationCases.map(({ name }) => [name, stored[name] ?? 1]));
+  const seeds = new Map(clusterMutationCases.map(({ name }) => [name, stored[name] ?? 1]));
   let survivors = 0;
-  for (const mutation of cellMutationCases.filter(({ name }) => name.includes(flags.only ?? ""))) {
+  for (const mutation of clusterMutationCases.filter(({ name }) => name.includes(flags.only ?? ""))) {
     const { name, check } = mutation;
     const storedSeed = seeds.get(name) ?? 1;
     const { seed, message } = await catchMutation(mutation, storedSeed, mutationSeedsMax);
@@ -222,7 +222,8 @@ async function main(): Promise<number> {
   if (flags.swarm) {
     const secondsMax = 60 * (flags.minutes === undefined ? defaultSwarmMinutes : wholeNumber("minutes", flags.minutes));
     const isFixed = Object.keys(settings).length > 0;
-    const swarmOf = (seed: number): Partial<CellSwarm> => (isFixed || seed % aloneEvery > 0 ? settings : { nodes: 1 });
+    const swarmOf = (seed: number): Partial<ClusterSwarm> =>
+      isFixed || seed % aloneEvery > 0 ? settings : { nodes: 1 };
     return many(swarmOf, from ?? randomInt(2 ** 40), (_, seconds) => seconds >= secondsMax);
   }
   const runsMax = flags.seeds === undefined ? defaultSeeds : wholeNumber("seeds", flags.seeds);

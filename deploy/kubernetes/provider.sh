@@ -1,6 +1,6 @@
 #!/bin/sh
-# Gives the cell of quipu.yaml as many pods as it wants, and takes back those whose nodes have left the cell:
-#   quipu cell autoscale --min 3 --max 9 --provider deploy/kubernetes/provider.sh
+# Gives the cluster of quipu.yaml as many pods as it wants, and takes back those whose nodes have left the cluster:
+#   quipu cluster autoscale --min 3 --max 9 --provider deploy/kubernetes/provider.sh
 # A StatefulSet always ends its last pod, which is the newest node.
 set -eu
 pods=$(kubectl get statefulset quipu --output 'jsonpath={.spec.replicas}')
@@ -19,7 +19,7 @@ case "$1" in
     esac
     last=$((pods - 1))
     if [ "$number" -lt "$last" ]; then
-      echo "$2 has left the cell, but its pod can be removed only after quipu-$last, which is the last one" >&2
+      echo "$2 has left the cluster, but its pod can be removed only after quipu-$last, which is the last one" >&2
       exit 1
     fi
     # Each step may have been done by an earlier call that failed later.

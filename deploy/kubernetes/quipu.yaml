@@ -1,6 +1,6 @@
-# A cell of three nodes. First build the image (deploy/Dockerfile), push it, and set its name below. Then:
+# A cluster of three nodes. First build the image (deploy/Dockerfile), push it, and set its name below. Then:
 #   kubectl create secret generic quipu --from-literal=admin-secret="$(openssl rand -hex 32)" \
-#     --from-literal=cell-secret="$(openssl rand -hex 32)"
+#     --from-literal=cluster-secret="$(openssl rand -hex 32)"
 #   kubectl apply -f deploy/kubernetes/quipu.yaml
 # To use TLS, create the secret quipu-tls with tls.crt, tls.key and ca.crt (cert-manager does), remove the comments marked TLS, and set
 # the probes' scheme to HTTPS.
@@ -48,7 +48,7 @@ metadata:
 spec:
   serviceName: quipu-nodes
   replicas: 3
-  # A new cell needs all of its nodes to start. Updates still replace one node at a time.
+  # A new cluster needs all of its nodes to start. Updates still replace one node at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: quipu }
@@ -90,14 +90,14 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: QUIPU_ADVERTISE
               value: $(QUIPU_NAME).quipu-nodes:7381
-            - name: QUIPU_CELL_PEERS
+            - name: QUIPU_CLUSTER_PEERS
               value: quipu-0=quipu-0.quipu-nodes:7381,quipu-1=quipu-1.quipu-nodes:7381,quipu-2=quipu-2.quipu-nodes:7381
-            # Pods that are not in this list join the cell.
+            # Pods that are not in this list join the cluster.
             - name: QUIPU_JOIN
               value: quipu-0.quipu-nodes:7381,quipu-1.quipu-nodes:7381,quipu-2.quipu-nodes:7381
-            - name: QUIPU_CELL_SECRET
+            - name: QUIPU_CLUSTER_SECRET
               valueFrom:
-                secretKeyRef: { name: quipu, key: cell-secret }
+                secretKeyRef: { name: quipu, key: cluster-secret }
             - name: QUIPU_ADMIN_SECRET
               valueFrom:
                 secretKeyRef: { name: quipu, key: admin-secret }

@@ -3,7 +3,7 @@ rule_files: [quipu.rules.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: a healthy cell raises no alert
+  - name: a healthy cluster raises no alert
     interval: 1m
     input_series:
       - { series: 'up{job="quipu", instance="n1"}', values: "1x30" }

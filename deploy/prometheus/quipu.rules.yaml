@@ -10,7 +10,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          meaning: The process has ended, or Prometheus cannot reach its HTTP port. A cell of three continues without one node.
+          meaning: The process has ended, or Prometheus cannot reach its HTTP port. A cluster of three continues without one node.
           action: Look at the end of its log, and start it. It catches up by itself.
 
       - alert: QuipuNoMajority
@@ -180,6 +180,6 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} disagrees with {{ $value }} settings of its cell"
+          summary: "{{ $labels.instance }} disagrees with {{ $value }} settings of its cluster"
           meaning: The node lacks a new secret, or has flags without effect. Or an archive, a webhook or TLS is off since a restore or a restart.
           action: The first line of quipu status on this node names the setting, and what to do.

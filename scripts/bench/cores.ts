@@ -56,7 +56,7 @@ const electionTicksMax = 1_000;
 
 const members: readonly MemberId[] = [1, 2, 3].map(memberId);
 
-class MemoryCell {
+class MemoryCluster {
   readonly #cores: ReadonlyMap<MemberId, Core>;
   readonly #delivered = new Map<MemberId, LogIndex>(members.map((member) => [member, logIndex(0)]));
   readonly #kind: CoreKind;
@@ -162,7 +162,7 @@ class MemoryCell {
 
   #post(from: MemberId, { to, message }: Envelope<CoreMessage>): void {
     const inner = { type: this.#kind === "raft" ? "raft" : "paxos", group: 1, message } as PeerMessage;
-    const frame = { cell: 1, from, to, message: inner };
+    const frame = { cluster: 1, from, to, message: inner };
     this.#queue.push({ from, to, message: this.#encoded ? encodePeerFrame(frame) : message });
   }
 }
@@ -193,26 +193,26 @@ function startedCore(kind: CoreKind, member: MemberId): Core {
 
 /** Runs a closed loop for `seconds`. A proposal counts when it is committed and delivered at the leader. */
 export function measureCore(load: CoreLoad, seconds: number): CoreRates {
-  const cell = new MemoryCell(load.core, load.encoded);
-  const leader = cell.elect();
+  const cluster = new MemoryCluster(load.core, load.encoded);
+  const leader = cluster.elect();
   const records = Array.from({ length: load.entriesPerProposal }, () => new Uint8Array(load.recordBytes).fill(1));
   const outstandingMax = load.clients * load.entriesPerProposal;
-  const first = cell.delivered(leader);
-  const firstMessages = cell.messages;
+  const first = cluster.delivered(leader);
+  const firstMessages = cluster.messages;
   let proposed: number = first;
   const cpuBefore = process.cpuUsage();
   const end = performance.now() + seconds * 1000;
   while (performance.now() < end) {
-    const free = Math.floor((outstandingMax - (proposed - cell.delivered(leader))) / load.entriesPerProposal);
-    cell.propose(leader, free, records);
+    const free = Math.floor((outstandingMax - (proposed - cluster.delivered(leader))) / load.entriesPerProposal);
+    cluster.propose(leader, free, records);
     proposed += free * load.entriesPerProposal;
-    for (let letters = 0; letters < 64 && cell.deliverNext(); letters++);
-    cell.trim();
+    for (let letters = 0; letters < 64 && cluster.deliverNext(); letters++);
+    cluster.trim();
   }
   const { user, system } = process.cpuUsage(cpuBefore);
   const elapsedSeconds = (user + system) / 1e6;
   return {
-    entriesPerSecond: (cell.delivered(leader) - first) / elapsedSeconds,
-    messagesPerSecond: (cell.messages - firstMessages) / elapsedSeconds,
+    entriesPerSecond: (cluster.delivered(leader) - first) / elapsedSeconds,
+    messagesPerSecond: (cluster.messages - firstMessages) / elapsedSeconds,
   };
 }

@@ -1,6 +1,6 @@
 /** Callers that count through one SDK client without a pause, and the times of their acknowledgements. */
 import { type Client, connect } from "quipudb-client";
-import { quipuAddress } from "./peers/quipu-cell.ts";
+import { quipuAddress } from "./peers/quipu-cluster.ts";
 
 /** Enough to have a batch in progress all the time, and few enough to leave the machine to the nodes. */
 const callers = 16;

@@ -16,7 +16,7 @@ import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
-import type { GroupsAnswer, GroupsCommand } from "./groups-cell.ts";
+import type { GroupsAnswer, GroupsCommand } from "./groups-cluster.ts";
 
 const clock = new NodeClock();
 const random = new CryptoRandom();
@@ -28,7 +28,7 @@ let engines: GroupEngines | undefined;
 const logs: Loglet[] = [];
 
 const transport = await PeerTransport.start({
-  self: { name: `node-${node}`, cell: 7, node },
+  self: { name: `node-${node}`, cluster: 7, node },
   secret: Buffer.from("only for this benchmark"),
   listen: { host: "127.0.0.1", port: 0 },
   peers: new Map(),
@@ -55,7 +55,7 @@ async function open({ ports, groups, engine }: Extract<GroupsCommand, { readonly
     onFatal: fail,
     gather: () => new Promise((resolve) => clock.endOfTurn(resolve)),
   });
-  const hub = openPeerHub({ network: transport.network, cell: 7, member: memberOf(node, 0) });
+  const hub = openPeerHub({ network: transport.network, cluster: 7, member: memberOf(node, 0) });
   const made = groupEngines({
     wal,
     hub,

@@ -6,7 +6,7 @@ export interface BenchOptions {
   readonly pairs: number;
   /** Multiplies numbers of requests, seconds and repetitions. */
   readonly scale: number;
-  /** Nodes of our cell; 1 means a single process. */
+  /** Nodes of our cluster; 1 means a single process. */
   readonly nodes: number;
 }
 

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 import { TemporaryDirectory } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { residentMegabytes } from "./process-usage.ts";
 
 const pipelined = 10_000;

@@ -1,4 +1,4 @@
-/** Copies of a cell outside it: backups, the archive of its logs, restores, histories and replica cells. */
+/** Copies of a cluster outside it: backups, the archive of its logs, restores, histories and replica clusters. */
 export { type ArchivedPiece, firstMissing, mergeRanges } from "./archive/archived-ranges.ts";
 export {
   type ArchiveReach,
@@ -13,7 +13,7 @@ export {
   type BackupSink,
   type BackupSource,
   type Chunks,
-  type FollowedCell,
+  type FollowedCluster,
   type LaterBackup,
   logName,
   logPieces,
@@ -27,4 +27,4 @@ export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./
 export { lastSystemState, type RestoredMachine, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";
-export { CellFollower, mayAnswerLater } from "./standby/cell-follower.ts";
+export { ClusterFollower, mayAnswerLater } from "./standby/cluster-follower.ts";

@@ -1,9 +1,9 @@
-/** Backups of a cell while clients write, and restores into new ones. */
-import { CellDoor, type CellNode } from "@quipu/cluster";
+/** Backups of a cluster while clients write, and restores into new ones. */
+import { ClusterDoor, type ClusterNode } from "@quipu/cluster";
 import { type Clock, DiskError, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, Operation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { backUp, restoreInto } from "./memory-backup.ts";
@@ -12,10 +12,10 @@ const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const dayMs = 24 * 3_600_000;
 
 /** Resolves to the reply of the first shard. */
-async function ask(cell: TestCell, node: CellNode, command: Command): Promise<string> {
+async function ask(cluster: TestCluster, node: ClusterNode, command: Command): Promise<string> {
   const caller = new RecordingCaller();
   node.door.submit(caller, 1, { type: "write", command });
-  await cell.until(() => caller.replies.length > 0);
+  await cluster.until(() => caller.replies.length > 0);
   return (caller.replies[0] as string).slice(2);
 }
 
@@ -30,15 +30,15 @@ const once = (id: string, delta: number): Command => ({
 
 describe("a backup", () => {
   test("has everything acknowledged before it began; a request repeated days later counts once", async () => {
-    const cell = new TestCell(3);
-    await cell.startAll();
-    for (let i = 1; i <= 20; i++) await cell.add(1, `key ${i % 5}`);
-    expect(await ask(cell, cell.host(2).up, once("order 1", -3))).toBe("-3");
-    const backup = await backUp(cell, 3);
-    expect(await ask(cell, cell.host(2).up, once("order 2", -4))).toBe("-7");
+    const cluster = new TestCluster(3);
+    await cluster.startAll();
+    for (let i = 1; i <= 20; i++) await cluster.add(1, `key ${i % 5}`);
+    expect(await ask(cluster, cluster.host(2).up, once("order 1", -3))).toBe("-3");
+    const backup = await backUp(cluster, 3);
+    expect(await ask(cluster, cluster.host(2).up, once("order 2", -4))).toBe("-7");
 
-    const other = new TestCell(3, {}, 1);
-    other.clock.nowMs = cell.clock.nowMs + 3 * dayMs;
+    const other = new TestCluster(3, {}, 1);
+    other.clock.nowMs = cluster.clock.nowMs + 3 * dayMs;
     other.isAlone = true;
     const report = await restoreInto(other, backup);
     expect(report).toMatchObject({ shards: 1, keys: 6, skipped: [] });
@@ -53,10 +53,10 @@ describe("a backup", () => {
 });
 
 test("a disk that fails during a backup ends the node", async () => {
-  const cell = new TestCell(1);
-  await cell.startAll();
-  await cell.add(1, "a");
-  const { store, fatal } = cell.host(1);
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  await cluster.add(1, "a");
+  const { store, fatal } = cluster.host(1);
   const broken = new DiskError("EIO", "write", "store");
   const batch = store.batch.bind(store);
   store.batch = () => ({
@@ -65,7 +65,7 @@ test("a disk that fails during a backup ends the node", async () => {
     delete: () => undefined,
     write: () => Promise.reject(broken),
   });
-  await expect(backUp(cell, 1)).rejects.toBe(broken);
+  await expect(backUp(cluster, 1)).rejects.toBe(broken);
   expect(fatal).toEqual([broken]);
 });
 
@@ -74,19 +74,19 @@ const total = accounts.length * 100;
 
 /** Transfers between accounts on four shards, several at a time, until it is stopped. */
 class Bank {
-  readonly #cell: TestCell;
-  readonly #doors: readonly CellDoor[];
+  readonly #cluster: TestCluster;
+  readonly #doors: readonly ClusterDoor[];
   readonly #random: SeededRandom;
   transfers = 0;
   isStopped = false;
 
-  constructor(cell: TestCell, numbers: readonly number[], seed: number) {
-    this.#cell = cell;
+  constructor(cluster: TestCluster, numbers: readonly number[], seed: number) {
+    this.#cluster = cluster;
     this.#random = new SeededRandom(seed);
-    const { clock } = cell;
+    const { clock } = cluster;
     this.#doors = numbers.map((number) => {
-      return new CellDoor({
-        node: cell.host(number).up,
+      return new ClusterDoor({
+        node: cluster.host(number).up,
         clock,
         random: new SeededRandom(seed + number),
         protocol: "two",
@@ -102,7 +102,7 @@ class Bank {
   async ask(command: Command): Promise<string> {
     const caller = new RecordingCaller();
     this.#send(caller, command);
-    await this.#cell.until(() => caller.replies.length > 0);
+    await this.#cluster.until(() => caller.replies.length > 0);
     return (caller.replies[0] as string).slice(2);
   }
 
@@ -129,13 +129,13 @@ class Bank {
     const caller = new RecordingCaller();
     caller.flush = (): void => {
       this.transfers += 1;
-      this.#cell.clock.setTimer(this.#random.below(4), () => this.#next());
+      this.#cluster.clock.setTimer(this.#random.below(4), () => this.#next());
     };
     this.#send(caller, { type: "transaction", watches: [], conditions: [], atomicity: "all", operations });
   }
 
   #send(caller: RecordingCaller, command: Command): void {
-    const { door } = this.#doors[this.#random.below(this.#doors.length)] as CellDoor;
+    const { door } = this.#doors[this.#random.below(this.#doors.length)] as ClusterDoor;
     door.submit(caller, 1, { type: "write", command });
   }
 }
@@ -154,22 +154,23 @@ describe("a backup of four shards", () => {
   const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
 
   test.each(sample([1, 2, 3, 4, 5, 6]))("never has half of a transaction (seed %i)", async (seed) => {
-    const cell = new TestCell(3, { shards: 4, settings });
-    for (const { number } of cell.hosts) void cell.start(number, false, { clock: withOffset(cell.clock, 40 * number) });
-    await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
-    const bank = new Bank(cell, [1, 2, 3], seed);
+    const cluster = new TestCluster(3, { shards: 4, settings });
+    for (const { number } of cluster.hosts)
+      void cluster.start(number, false, { clock: withOffset(cluster.clock, 40 * number) });
+    await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+    const bank = new Bank(cluster, [1, 2, 3], seed);
     await bank.open();
     bank.run(6);
-    await cell.run(50 + 7 * seed);
+    await cluster.run(50 + 7 * seed);
     const before = bank.transfers;
-    const backup = await backUp(cell, 1 + (seed % 3));
+    const backup = await backUp(cluster, 1 + (seed % 3));
     expect(bank.transfers).toBeGreaterThan(before);
     bank.isStopped = true;
 
-    const other = new TestCell(1, { settings });
-    other.clock.nowMs = cell.clock.nowMs + dayMs;
+    const other = new TestCluster(1, { settings });
+    other.clock.nowMs = cluster.clock.nowMs + dayMs;
     other.isAlone = true;
-    // Every other time, the new cell has more shards.
+    // Every other time, the new cluster has more shards.
     const shardCount = seed % 2 === 0 ? 4 : 7;
     const report = await restoreInto(other, backup, { shardCount });
     expect(report).toMatchObject({ shards: shardCount, keys: accounts.length });

@@ -52,7 +52,7 @@ class LoggedShard implements StoredBackup {
 
   get description(): BackupDescription {
     const shard = { shard: 0, position: this.#position, stateHash: this.#stateHash };
-    return { cell: "7", cutMs: this.#cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards: [shard] };
+    return { cluster: "7", cutMs: this.#cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards: [shard] };
   }
 
   async *read(name: string): AsyncIterableIterator<Uint8Array> {
@@ -149,7 +149,7 @@ describe("the cut", () => {
       ],
     } as const;
     const source: BackupSource = {
-      cell: () => Promise.resolve({ cell: "7", map }),
+      cluster: () => Promise.resolve({ cluster: "7", map }),
       openState: (shard) => Promise.resolve((shard === 0 ? participant : new LoggedShard(105)).open()),
       async *readLog(shard) {
         if (shard === 0) return yield* participant.read("shard-0/log-0");

@@ -1,7 +1,7 @@
-/** Backups in memory, and restores of them into the hosts of a test cell. */
+/** Backups in memory, and restores of them into the hosts of a test cluster. */
 import { prepareAlone } from "@quipu/cluster";
 import { QuipuError, SeededRandom } from "@quipu/core";
-import type { TestCell } from "@quipu/simulator/testing";
+import type { TestCluster } from "@quipu/simulator/testing";
 import {
   type ArchivedPiece,
   type ArchiveReach,
@@ -43,7 +43,7 @@ export class MemoryBackup implements BackupSink, StoredBackup {
   }
 }
 
-/** The place to which the nodes of a cell archive. */
+/** The place to which the nodes of a cluster archive. */
 export class MemoryPlace {
   readonly pieces: (ArchivedPiece & { readonly shard: number })[] = [];
   readonly failures: unknown[] = [];
@@ -71,63 +71,63 @@ export class MemoryPlace {
   }
 }
 
-/** Resolves when the action has ended, while the time of the cell goes on. */
-export async function during<Result>(cell: TestCell, action: Promise<Result>): Promise<Result> {
+/** Resolves when the action has ended, while the time of the cluster goes on. */
+export async function during<Result>(cluster: TestCluster, action: Promise<Result>): Promise<Result> {
   let isOver = false;
   const end = (): void => void (isOver = true);
   action.then(end, end);
-  await cell.until(() => isOver);
+  await cluster.until(() => isOver);
   return await action;
 }
 
 /** Of a node that has a replica of every shard. */
 export function sourceOf(
-  cell: TestCell,
+  cluster: TestCluster,
   number: number,
   leads: (shard: number) => boolean = () => true,
 ): NodeBackupSource {
-  const { up } = cell.host(number);
+  const { up } = cluster.host(number);
   const shards = up.openShards;
   if (shards === undefined) throw new Error(`node ${number} has no shards yet`);
   return new NodeBackupSource({
-    cell: "7",
+    cluster: "7",
     shards,
     logOf: (shard) => up.logOf(shard).log,
     leads,
-    clock: cell.clock,
+    clock: cluster.clock,
   });
 }
 
-export async function backUp(cell: TestCell, number: number): Promise<MemoryBackup> {
+export async function backUp(cluster: TestCluster, number: number): Promise<MemoryBackup> {
   const backup = new MemoryBackup();
-  await during(cell, createBackup(sourceOf(cell, number), backup));
+  await during(cluster, createBackup(sourceOf(cluster, number), backup));
   return backup;
 }
 
-/** Restores into the first host of `cell`, which is empty, and starts its node. */
+/** Restores into the first host of `cluster`, which is empty, and starts its node. */
 export async function restoreInto(
-  cell: TestCell,
+  cluster: TestCluster,
   backup: StoredBackup,
   options: Partial<RestoreBackupOptions> = {},
 ): Promise<RestoreReport> {
-  const host = cell.host(1);
+  const host = cluster.host(1);
   const { disk, store } = host;
-  const { clock } = cell;
+  const { clock } = cluster;
   const random = new SeededRandom(99);
   const restoring = restoreBackup({ backup, disk, store, clock, random, skip: 1_000, forgotten: [], ...options });
-  const report = await during(cell, restoring);
-  await startRestored(cell);
+  const report = await during(cluster, restoring);
+  await startRestored(cluster);
   return report;
 }
 
 /** As a server that is started alone. */
-export async function startRestored(cell: TestCell): Promise<void> {
-  const { disk, store } = cell.host(1);
+export async function startRestored(cluster: TestCluster): Promise<void> {
+  const { disk, store } = cluster.host(1);
   const onFatal = (error: unknown): never => {
     throw error;
   };
-  const membership = await during(cell, prepareAlone({ disk, store, random: new SeededRandom(5), onFatal }));
-  const { cell: id, bootstrap } = membership;
-  void cell.start(1, false, { cell: id, bootstrap, initialEngine: "local" });
-  await cell.until(() => cell.host(1).node?.isServing === true);
+  const membership = await during(cluster, prepareAlone({ disk, store, random: new SeededRandom(5), onFatal }));
+  const { cluster: id, bootstrap } = membership;
+  void cluster.start(1, false, { cluster: id, bootstrap, initialEngine: "local" });
+  await cluster.until(() => cluster.host(1).node?.isServing === true);
 }

@@ -12,7 +12,7 @@ const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["dev", async () => (await import("./commands/dev.ts")).devCommand()],
   ["status", async () => (await import("./commands/status.ts")).statusCommand()],
   ["top", async () => (await import("./commands/top.ts")).topCommand()],
-  ["cell", async () => (await import("./commands/cell.ts")).cellCommand()],
+  ["cluster", async () => (await import("./commands/cluster.ts")).clusterCommand()],
   ["shards", async () => (await import("./commands/shards.ts")).shardsCommand()],
   ["engine", async () => (await import("./commands/engine.ts")).engineCommand()],
   ["backup", async () => (await import("./commands/backup.ts")).backupCommand()],

@@ -1,7 +1,7 @@
 /** `quipu backup create` while a shard is split. */
 import type { BackupSource } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { chunksOf } from "@quipu/testkit/fixtures/written-cell";
+import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { BackupFiles } from "quipudb/backup/backup-files";
 import { DirectoryStore } from "quipudb/backup/directory-store";
 import { expect, test } from "vitest";
@@ -15,10 +15,10 @@ test("it waits for the split to end before it begins again", async () => {
   let [opened, looks] = [0, 0];
   let isSplitting = true;
   const source: BackupSource = {
-    cell: () => {
+    cluster: () => {
       // Two attempts without a wait ask twice between them. So the split ends only for a command that waits.
       if (++looks === 3) isSplitting = false;
-      return Promise.resolve({ cell: "7", map: isSplitting ? { ...map, splits } : map });
+      return Promise.resolve({ cluster: "7", map: isSplitting ? { ...map, splits } : map });
     },
     openState: () => {
       opened++;

@@ -2,7 +2,7 @@
 import path from "node:path";
 import { type BackupSource, ChunkBuilder, createBackup } from "@quipu/backup";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { add, chunksOf, printedBy, WrittenCell } from "@quipu/testkit/fixtures/written-cell";
+import { add, chunksOf, printedBy, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, test, vi } from "vitest";
 import { CreateProgress } from "../src/commands/backup-progress.ts";
 import { runVerify } from "../src/commands/run-backup.ts";
@@ -25,7 +25,7 @@ async function shownByCreate(isTTY: boolean, said: { readonly entries?: number }
   const chunk = builder.take();
   const ranges = [0, 1].map((shard) => [shard, shard, shard] as const);
   const source: BackupSource = {
-    cell: () => Promise.resolve({ cell: "7", map: { epoch: 1, ranges } }),
+    cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges } }),
     openState: () =>
       Promise.resolve({ position: 1, stateHash: "0", logTimeMs: 1, ...said, chunks: chunksOf(chunk, chunk) }),
     readLog: () => chunksOf(),
@@ -58,10 +58,10 @@ test.each([
   ["restore", (from: string) => runRestore({ from, data: path.join(root, "data"), skip: 1, output: "json" })],
 ])("%s counts the backup and the archive", async (name, run) => {
   const from = path.join(root, name);
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("visits", 1));
-  await cell.backUp();
-  for (const second of [1, 2, 3]) await cell.archive(second, add("visits", 1));
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("visits", 1));
+  await cluster.backUp();
+  for (const second of [1, 2, 3]) await cluster.archive(second, add("visits", 1));
   const clock = vi.spyOn(performance, "now").mockImplementation(hastyClock());
   const written = vi.spyOn(process.stderr, "write").mockReturnValue(true);
   try {

@@ -46,7 +46,7 @@ test("`quipu status` explains the clock difference and what to do", () => {
   );
   expect(clockText({ clockOffsetMs: 90_000, clockAheadMs: 90_000, clockBelievedInMs: null })).toBe(
     "this machine's clock is 1 min 30 s ahead of the time by which keys expire: " +
-      "it was set while the server ran, and is followed slowly, in a cell only if most clocks say the same",
+      "it was set while the server ran, and is followed slowly, in a cluster only if most clocks say the same",
   );
 });
 

@@ -5,7 +5,7 @@ import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { QuipuError } from "@quipu/core";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { printedBy } from "@quipu/testkit/fixtures/written-cell";
+import { printedBy } from "@quipu/testkit/fixtures/written-cluster";
 import { ServerArchive } from "quipudb/node/archive-logs";
 import type { QuipuNode } from "quipudb/node/node";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";

@@ -1,16 +1,22 @@
-/** What `quipu status`, `/readyz` and `/metrics` report about a cell that lost nodes: a sentence, a code, an exit code. */
+/** What `quipu status`, `/readyz` and `/metrics` report about a cluster that lost nodes: a sentence, a code, an exit code. */
 import type { Replica } from "@quipu/shard";
 import { testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { Metrics } from "quipudb/metrics/metrics";
 import { healthOf } from "quipudb/status/node-health";
-import type { CellNodeStatus, CellShardStatus, CellStatus, NodeStatus, ShardStatus } from "quipudb/status/node-status";
+import type {
+  ClusterNodeStatus,
+  ClusterShardStatus,
+  ClusterStatus,
+  NodeStatus,
+  ShardStatus,
+} from "quipudb/status/node-status";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { runCommandLine } from "../src/command-line.ts";
 
 const address = { host: "127.0.0.1", port: 1 };
 
-function node(name: string, change: Partial<CellNodeStatus> = {}): CellNodeStatus {
+function node(name: string, change: Partial<ClusterNodeStatus> = {}): ClusterNodeStatus {
   return {
     name,
     node: Number(name.slice(1)),
@@ -33,7 +39,7 @@ function node(name: string, change: Partial<CellNodeStatus> = {}): CellNodeStatu
   };
 }
 
-function shard(number: number, change: Partial<CellShardStatus> = {}): CellShardStatus {
+function shard(number: number, change: Partial<ClusterShardStatus> = {}): ClusterShardStatus {
   const followers = [{ name: "n2", lag: 3 }];
   const rest = {
     slots: [],
@@ -51,7 +57,10 @@ function shard(number: number, change: Partial<CellShardStatus> = {}): CellShard
 
 const away = { isReachable: false, isReady: false } as const;
 
-function cellOf(nodes: readonly CellNodeStatus[], shards: readonly CellShardStatus[] = [shard(0)]): CellStatus {
+function clusterOf(
+  nodes: readonly ClusterNodeStatus[],
+  shards: readonly ClusterShardStatus[] = [shard(0)],
+): ClusterStatus {
   return {
     id: "1",
     name: "n1",
@@ -81,7 +90,7 @@ function statusOf(change: Partial<NodeStatus>): NodeStatus {
     engine: "raft",
     chain: [],
     shards: [],
-    cell: null,
+    cluster: null,
     limits: {},
     ...change,
   };
@@ -89,55 +98,55 @@ function statusOf(change: Partial<NodeStatus>): NodeStatus {
 
 const notReady = { isReady: false, phase: "fetching" } as const;
 
-/** A cell with one log, which was on these engines. */
-function growing(engines: readonly string[], cell: CellStatus): NodeStatus {
+/** A cluster with one log, which was on these engines. */
+function growing(engines: readonly string[], cluster: ClusterStatus): NodeStatus {
   const chain = engines.map((engine, place) => ({ engine, base: String(1 + place * 10), end: null }));
-  return statusOf({ cell, engine: engines.at(-1) ?? "", chain, shards: [{ chain } as unknown as ShardStatus] });
+  return statusOf({ cluster, engine: engines.at(-1) ?? "", chain, shards: [{ chain } as unknown as ShardStatus] });
 }
 
-const lost = statusOf({ ready: false, cell: cellOf([node("n1"), node("n2", away), node("n3", away)]) });
+const lost = statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", away), node("n3", away)]) });
 
 test.each<[string, NodeStatus, boolean, RegExp]>([
   ["a single server", statusOf({ engine: "local" }), true, /^The server is healthy/],
-  ["all nodes", statusOf({ cell: cellOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
+  ["all nodes", statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
   [
     "the second node only follows",
-    statusOf({ cell: cellOf([node("n1"), node("n2", { standing: "learner" })]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { standing: "learner" })]) }),
     true,
     /all 2 nodes are ready\. One copy votes, and n2 follows; add a third node to survive a failure\.$/,
   ],
   [
     "a third node has come, but the second one is drained",
     statusOf({
-      cell: {
-        ...cellOf([node("n1"), node("n2", { standing: "learner" }), node("n3", { standing: "learner" })]),
+      cluster: {
+        ...clusterOf([node("n1"), node("n2", { standing: "learner" }), node("n3", { standing: "learner" })]),
         planning: { isPaused: false, remarks: [], draining: ["n2"], machines: [], autoscale: null },
       },
     }),
     true,
-    /But only n1 votes, .* quipu cell drain n2 --cancel\.$/,
+    /But only n1 votes, .* quipu cluster drain n2 --cancel\.$/,
   ],
   [
     "two nodes are left of three",
-    statusOf({ cell: cellOf([node("n1"), node("n2")]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2")]) }),
     true,
-    /Both copies vote, so the cell needs both; add a third node to survive a failure\.$/,
+    /Both copies vote, so the cluster needs both; add a third node to survive a failure\.$/,
   ],
   [
     "one of three nodes is unreachable",
-    statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3")]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", away), node("n3")]) }),
     true,
-    /accepts changes, but n2 is not reachable\. If one more node fails, the cell cannot accept changes\.$/,
+    /accepts changes, but n2 is not reachable\. If one more node fails, the cluster cannot accept changes\.$/,
   ],
   [
     "one of five nodes is unreachable",
-    statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3"), node("n4"), node("n5")]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", away), node("n3"), node("n4"), node("n5")]) }),
     true,
     /n2 is not reachable\.$/,
   ],
   [
     "two nodes cannot reach each other directly",
-    statusOf({ cell: cellOf([node("n1"), node("n2", { through: "n3" }), node("n3")]) }),
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { through: "n3" }), node("n3")]) }),
     true,
     /accepts changes, but n1 reaches n2 only through n3\. Repair the network/,
   ],
@@ -148,10 +157,10 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     /n1 reaches 1 of 3 voters, but needs 2\. Start n2, n3, or repair/,
   ],
   [
-    "this node was taken out of the cell, so that no other one talks to it",
-    { ...lost, cell: { ...(lost.cell as CellStatus), removal: "n1 was taken out of the cell" } },
+    "this node was taken out of the cluster, so that no other one talks to it",
+    { ...lost, cluster: { ...(lost.cluster as ClusterStatus), removal: "n1 was taken out of the cluster" } },
     false,
-    /^This server serves no clients: n1 was taken out of the cell\. Stop it; to let it join again, start it with an empty/,
+    /^This server serves no clients: n1 was taken out of the cluster\. Stop it; to let it join again, start it with an empty/,
   ],
   [
     "two of three nodes are unreachable, before this node stops serving",
@@ -161,35 +170,35 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
   ],
   [
     "a shard without a leader",
-    statusOf({ cell: cellOf([node("n1")], [shard(0), shard(1, { leader: null })]) }),
+    statusOf({ cluster: clusterOf([node("n1")], [shard(0), shard(1, { leader: null })]) }),
     false,
     /shard 1 has no leader/,
   ],
   [
     "a single server grows: the log is still on its disk",
-    growing(["local"], cellOf([node("n1"), node("n2", notReady), node("n3", away)])),
+    growing(["local"], clusterOf([node("n1"), node("n2", notReady), node("n3", away)])),
     true,
     /until n2, n3 are ready, only n1 has all data on disk\. Start n3, or repair the network\.$/,
   ],
   [
     "the log has moved, but the other nodes still copy the state",
-    growing(["local", "raft"], cellOf([node("n1"), node("n2", notReady), node("n3", notReady)])),
+    growing(["local", "raft"], clusterOf([node("n1"), node("n2", notReady), node("n3", notReady)])),
     true,
     /until n2, n3 are ready, only n1 has all data on disk\.$/,
   ],
   [
     "one of the other nodes has copied the state",
-    growing(["local", "raft"], cellOf([node("n1"), node("n2"), node("n3", notReady)])),
+    growing(["local", "raft"], clusterOf([node("n1"), node("n2"), node("n3", notReady)])),
     true,
     /but n3 is not ready/,
   ],
   [
     "all nodes have copied the state",
-    growing(["local", "raft"], cellOf([node("n1"), node("n2"), node("n3")])),
+    growing(["local", "raft"], clusterOf([node("n1"), node("n2"), node("n3")])),
     true,
-    /^The cell is healthy: all 3 nodes are ready/,
+    /^The cluster is healthy: all 3 nodes are ready/,
   ],
-  ["a cell of one node", growing(["local"], cellOf([node("n1")])), true, /^The server is healthy/],
+  ["a cluster of one node", growing(["local"], clusterOf([node("n1")])), true, /^The server is healthy/],
   ["a full disk", statusOf({ overloaded: true }), false, /rejects changes/],
 ])("%s", (_, status, acceptsChanges, sentence) => {
   expect(healthOf(status)).toMatchObject({ acceptsChanges, sentence: expect.stringMatching(sentence) });
@@ -223,7 +232,7 @@ test.each<[NodeStatus, string, RegExp]>([
 
 test.each<[NodeStatus, number]>([
   [lost, 1],
-  [statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3")]) }), 0],
+  [statusOf({ cluster: clusterOf([node("n1"), node("n2", away), node("n3")]) }), 0],
 ])("quipu status begins with the sentence and ends with %#", async (now, code) => {
   status = now;
   const [printed, complained]: string[][] = [[], []];
@@ -264,9 +273,9 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
   ],
   [
     "an archive that has just got a problem",
-    { settings: withArchive, archive: { ...archived, problem: "the cell was set back" } },
+    { settings: withArchive, archive: { ...archived, problem: "the cluster was set back" } },
     0,
-    /^The server accepts changes, but needs attention\. The archive is 7 s behind, .*: the cell was set back/,
+    /^The server accepts changes, but needs attention\. The archive is 7 s behind, .*: the cluster was set back/,
   ],
   [
     "a first backup in progress",
@@ -287,9 +296,9 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
   ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*there is no --archive/s],
   [
     "another node with other settings",
-    { cell: cellOf([node("n1"), node("n2", { differingSettings: ["login"] }), node("n3")]) },
+    { cluster: clusterOf([node("n1"), node("n2", { differingSettings: ["login"] }), node("n3")]) },
     0,
-    /^The cell accepts changes, but needs attention\. The setting login of the cell does not fit n2/,
+    /^The cluster accepts changes, but needs attention\. The setting login of the cluster does not fit n2/,
   ],
 ])("quipu status with %s", async (_, change, code, text) => {
   status = statusOf(change);
@@ -307,7 +316,7 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
 test("/metrics shows leaders, unreachable nodes, lag and differing states, and drops nodes that left", async () => {
   const metrics = new Metrics();
   const shards = [shard(0, { divergences: 2 }), shard(1, { leader: null, followers: [], disputed: true })];
-  let now = statusOf({ cell: cellOf([node("n1"), node("n2", away), node("n3")], shards) });
+  let now = statusOf({ cluster: clusterOf([node("n1"), node("n2", away), node("n3")], shards) });
   metrics.watch(() => now);
   const text = await metrics.text();
   for (const line of [
@@ -322,13 +331,13 @@ test("/metrics shows leaders, unreachable nodes, lag and differing states, and d
   ]) {
     expect(text.split("\n")).toContain(line);
   }
-  now = statusOf({ cell: cellOf([node("n1"), node("n3")], [shard(0, { followers: [] })]) });
+  now = statusOf({ cluster: clusterOf([node("n1"), node("n3")], [shard(0, { followers: [] })]) });
   expect(await metrics.text()).not.toMatch(/n2|shard="1"/);
 });
 
 test("quipu status and quipu shards name drained nodes, with a command that works as it is printed", async () => {
-  const cell = cellOf([node("n1"), node("n2"), node("n3")]);
-  status = statusOf({ cell: { ...cell, planning: { ...cell.planning, draining: ["n2"] } } });
+  const cluster = clusterOf([node("n1"), node("n2"), node("n3")]);
+  status = statusOf({ cluster: { ...cluster, planning: { ...cluster.planning, draining: ["n2"] } } });
   const { port } = http.application.server.address() as { readonly port: number };
   const endpoint = `http://127.0.0.1:${port}`;
   const written = vi.spyOn(process.stdout, "write").mockReturnValue(true);
@@ -337,7 +346,7 @@ test("quipu status and quipu shards name drained nodes, with a command that work
     for (const command of ["status", "shards"]) {
       written.mockClear();
       expect(await runCommandLine([command, "--endpoint", endpoint], terminal)).toBe(0);
-      const line = `n2 is drained; to undo it: quipu cell drain n2 --cancel --endpoint ${endpoint}`;
+      const line = `n2 is drained; to undo it: quipu cluster drain n2 --cancel --endpoint ${endpoint}`;
       expect(written.mock.calls.join("").split("\n")).toContain(line);
     }
   } finally {

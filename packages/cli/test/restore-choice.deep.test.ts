@@ -54,8 +54,8 @@ beforeEach(() => {
 
 /** Names of the archived pieces, the oldest first. */
 function pieces(): readonly string[] {
-  const [cell = ""] = readdirSync(path.join(from, "log"));
-  const directory = path.join(from, "log", cell, "shard-0");
+  const [cluster = ""] = readdirSync(path.join(from, "log"));
+  const directory = path.join(from, "log", cluster, "shard-0");
   return readdirSync(directory)
     .toSorted()
     .map((name) => path.join(directory, name));

@@ -3,7 +3,7 @@ import path from "node:path";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { add, printedBy, secondMs, WrittenCell } from "@quipu/testkit/fixtures/written-cell";
+import { add, printedBy, secondMs, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
 import { BackupFiles } from "quipudb/backup/backup-files";
 import { DirectoryStore } from "quipudb/backup/directory-store";
 import { RestoreChoice } from "quipudb/backup/restore-choice";
@@ -40,12 +40,12 @@ const ruleIsMissing: unknown = expect.stringContaining("The rule ONLYUP of 1 cou
 
 test("a counter jumps ahead if it and its rule ONLYUP are only in the archive after the moment", async () => {
   const from = path.join(root, "archived rule");
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("visits", 1));
-  await cell.backUp();
-  await cell.archive(10, add("visits", 1));
-  await cell.archive(20, ...onlyUp("invoice:"));
-  await cell.archive(30, add("invoice:1", 40), add("visits", 1));
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("visits", 1));
+  await cluster.backUp();
+  await cluster.archive(10, add("visits", 1));
+  await cluster.archive(20, ...onlyUp("invoice:"));
+  await cluster.archive(30, add("invoice:1", 40), add("visits", 1));
   expect(await restore(from, { at: secondMs(15) })).toMatchObject({
     keys: 2,
     skipped: [{ key: "invoice:1", from: "0", to: "140", hasRule: false }],
@@ -61,13 +61,13 @@ test("a counter jumps ahead if it and its rule ONLYUP are only in the archive af
 
 test("a counter jumps ahead if its rule ONLYUP is only in a later backup", async () => {
   const from = path.join(root, "later rule");
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("invoice:1", 7));
-  const first = await cell.backUp();
-  cell.apply(10, ...onlyUp("invoice:"), add("invoice:1", 3));
-  const second = await cell.backUp();
-  cell.apply(20, ...onlyUp("invoice:", "order:"), add("order:1", 5));
-  await cell.backUp();
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("invoice:1", 7));
+  const first = await cluster.backUp();
+  cluster.apply(10, ...onlyUp("invoice:"), add("invoice:1", 3));
+  const second = await cluster.backUp();
+  cluster.apply(20, ...onlyUp("invoice:", "order:"), add("order:1", 5));
+  await cluster.backUp();
   expect(await restore(from, { backup: first })).toMatchObject({
     skipped: [
       { key: "invoice:1", from: "7", to: "110", hasRule: false },
@@ -87,22 +87,22 @@ test.each(["an old key", "no key"])(
   "%s restores a moment before a change of the key, and the new key one after it",
   async (first) => {
     const from = path.join(root, `first ${first}`);
-    const cell = new WrittenCell(from);
+    const cluster = new WrittenCluster(from);
     const changeKey = (name: string): string => {
       const file = path.join(root, name);
-      cell.key = Buffer.from(name.repeat(8));
-      writeFileSync(file, cell.key, { mode: 0o600 });
+      cluster.key = Buffer.from(name.repeat(8));
+      writeFileSync(file, cluster.key, { mode: 0o600 });
       return file;
     };
     const old = first === "no key" ? {} : { keyFile: changeKey("old-key") };
-    cell.apply(0, add("a", 1));
-    await cell.backUp();
-    await cell.archive(10, add("b", 1));
-    await cell.archive(20, add("c", 1));
+    cluster.apply(0, add("a", 1));
+    await cluster.backUp();
+    await cluster.archive(10, add("b", 1));
+    await cluster.archive(20, add("c", 1));
     const newKey = changeKey("new-key");
-    await cell.archive(30, add("d", 1));
-    const later = await cell.backUp();
-    await cell.archive(40, add("e", 1));
+    await cluster.archive(30, add("d", 1));
+    const later = await cluster.backUp();
+    await cluster.archive(40, add("e", 1));
     expect(await restore(from, { ...old, at: secondMs(15) })).toMatchObject({
       keys: 2,
       notes: [
@@ -116,11 +116,11 @@ test.each(["an old key", "no key"])(
 
 test("a later backup that cannot be loaded does not stop a restore", async () => {
   const from = path.join(root, "wrong hash");
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("visits", 1));
-  const backup = await cell.backUp();
-  cell.apply(10, add("visits", 1));
-  const later = await cell.backUp("0");
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("visits", 1));
+  const backup = await cluster.backUp();
+  cluster.apply(10, add("visits", 1));
+  const later = await cluster.backUp("0");
   expect(await restore(from, { backup })).toMatchObject({
     keys: 1,
     notes: [expect.stringContaining(`Numbers given out until backup ${later} are unknown`)],
@@ -150,11 +150,11 @@ test("a restore names the users that it brings back, and warns of what was taken
   };
   const users = (...all: readonly object[]): Command => set(systemDatabase, "users", JSON.stringify(all));
   const restricted = { write: [], limits: { keys: 10 }, sessionsEndedAtMs: secondMs(20) };
-  const cell = new WrittenCell(from);
-  cell.apply(0, users(user("fired"), user("leaked"), user("same"), user("wide")));
-  const backup = await cell.backUp();
-  await cell.archive(10, add("a", 1));
-  await cell.archive(20, users(user("leaked", { tokenHashes: ["new"] }), user("same"), user("wide", restricted)));
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, users(user("fired"), user("leaked"), user("same"), user("wide")));
+  const backup = await cluster.backUp();
+  await cluster.archive(10, add("a", 1));
+  await cluster.archive(20, users(user("leaked", { tokenHashes: ["new"] }), user("same"), user("wide", restricted)));
   const notes = [
     expect.stringContaining("fired, leaked, same, wide."),
     expect.stringContaining("are back: fired."),
@@ -169,39 +169,45 @@ test("a restore names the users that it brings back, and warns of what was taken
   expect(await restore(from, {})).toMatchObject({ notes: [expect.stringContaining(": leaked, same, wide.")] });
 });
 
-test("numbers of a related cell count whatever its dates say; of any other cell, only under the restored rules", async () => {
+test("numbers of a related cluster count whatever its dates say; of any other cluster, only under the restored rules", async () => {
   const from = path.join(root, "neighbours");
-  const [own, drill, other] = [new WrittenCell(from), new WrittenCell(from, "8", ["7"]), new WrittenCell(from, "9")];
+  const [own, drill, other] = [
+    new WrittenCluster(from),
+    new WrittenCluster(from, "8", ["7"]),
+    new WrittenCluster(from, "9"),
+  ];
   own.apply(100, ...onlyUp("invoice:"), add("invoice:1", 7));
   drill.apply(0, ...onlyUp("order:"), add("order:1", 5));
   other.apply(0, ...onlyUp("invoice:", "ticket:"), add("invoice:1", 50), add("ticket:1", 5));
-  for (const cell of [own, drill, other]) await cell.backUp();
+  for (const cluster of [own, drill, other]) await cluster.backUp();
   const order = { key: "order:1", to: "105" };
-  expect(await restore(from, { cell: "7" })).toMatchObject({
+  expect(await restore(from, { cluster: "7" })).toMatchObject({
     skipped: [{ key: "invoice:1", to: "150" }, order],
-    notes: expect.arrayContaining([expect.stringContaining("--ignore-cell 9")]),
+    notes: expect.arrayContaining([expect.stringContaining("--ignore-cluster 9")]),
   });
-  expect(await restore(from, { cell: "7", ignoreCell: ["9"] })).toMatchObject({ skipped: [{ to: "107" }, order] });
+  expect(await restore(from, { cluster: "7", ignoreCluster: ["9"] })).toMatchObject({
+    skipped: [{ to: "107" }, order],
+  });
 
-  await expect(runRemove([], { from, cell: "9" })).rejects.toThrow("would remove 1 backup");
-  await printedBy(() => runRemove([], { from, cell: "9", yes: true }));
+  await expect(runRemove([], { from, cluster: "9" })).rejects.toThrow("would remove 1 backup");
+  await printedBy(() => runRemove([], { from, cluster: "9", yes: true }));
   expect(readdirSync(path.join(from, "backups"))).toHaveLength(2);
-  expect(await restore(from, { cell: "7" })).toMatchObject({ skipped: [{ to: "107" }, order] });
+  expect(await restore(from, { cluster: "7" })).toMatchObject({ skipped: [{ to: "107" }, order] });
 });
 
 test("a plain backup is not added to encrypted ones, and one that is there does not keep the archive from being restored", async () => {
   const from = path.join(root, "mixed");
   const [keyFile, key] = [path.join(root, "mixed-key"), Buffer.from("k".repeat(32))];
   writeFileSync(keyFile, key, { mode: 0o600 });
-  const cell = new WrittenCell(from);
-  cell.key = key;
-  cell.apply(0, add("a", 1));
-  await cell.backUp();
-  await cell.archive(10, add("b", 1));
-  cell.key = undefined;
-  await cell.backUp();
-  cell.key = key;
-  await cell.archive(20, add("c", 1));
+  const cluster = new WrittenCluster(from);
+  cluster.key = key;
+  cluster.apply(0, add("a", 1));
+  await cluster.backUp();
+  await cluster.archive(10, add("b", 1));
+  cluster.key = undefined;
+  await cluster.backUp();
+  cluster.key = key;
+  await cluster.archive(20, add("c", 1));
   expect(await restore(from, { keyFile })).toMatchObject({ keys: 3 });
   await expect(restore(from, {})).rejects.toThrow("set --key-file");
   await expect(new BackupFiles({ blobs: new DirectoryStore(from), key: undefined }).requireKeyIfUsed()).rejects.toThrow(
@@ -212,23 +218,23 @@ test("a plain backup is not added to encrypted ones, and one that is there does 
 test("a new volume counts as empty, and keeps its lost+found if the restore fails", async () => {
   const [from, data] = [path.join(root, "for a volume"), path.join(root, "volume")];
   mkdirSync(path.join(data, "lost+found"), { recursive: true });
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("a", 1));
-  const [wrong, sound] = [await cell.backUp("0"), await cell.backUp()];
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("a", 1));
+  const [wrong, sound] = [await cluster.backUp("0"), await cluster.backUp()];
   await expect(restore(from, { data, backup: wrong })).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
   expect(readdirSync(data)).toEqual(["lost+found"]);
   expect(await restore(from, { data, backup: sound })).toMatchObject({ keys: 1 });
 });
 
-test("fencing tokens go on above those of a cell that was restored from the same backup before", async () => {
+test("fencing tokens go on above those of a cluster that was restored from the same backup before", async () => {
   const from = path.join(root, "tokens");
-  const [own, first] = [new WrittenCell(from), new WrittenCell(from, "8", ["7"])];
-  for (const cell of [own, first]) cell.apply(0, add("a", 1));
+  const [own, first] = [new WrittenCluster(from), new WrittenCluster(from, "8", ["7"])];
+  for (const cluster of [own, first]) cluster.apply(0, add("a", 1));
   first.machine.forgetLocks(2 ** 45);
-  for (const cell of [own, first]) await cell.backUp();
+  for (const cluster of [own, first]) await cluster.backUp();
   let token = 0;
   const onSystemState = (machine: CounterMachine): void => void (token = machine.highestToken);
-  const choice = new RestoreChoice({ blobs: new DirectoryStore(from), key: undefined }, { from, cell: "7" });
+  const choice = new RestoreChoice({ blobs: new DirectoryStore(from), key: undefined }, { from, cluster: "7" });
   await choice.use(({ backup, later }) =>
     restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later),
   );
@@ -237,16 +243,16 @@ test("fencing tokens go on above those of a cell that was restored from the same
 
 test("changes of the first minute after an outage are not taken for earlier ones", async () => {
   const from = path.join(root, "outage");
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("a", 1));
-  await cell.backUp();
-  await cell.archive(10, add("b", 1));
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("a", 1));
+  await cluster.backUp();
+  await cluster.archive(10, add("b", 1));
   // The server was off for an hour.
-  cell.clockAhead = 3_600;
-  await cell.archive(20, add("c", 1));
-  await cell.archive(30, add("d", 1));
-  cell.clockAhead = 0;
-  await cell.archive(3_700, add("e", 1));
+  cluster.clockAhead = 3_600;
+  await cluster.archive(20, add("c", 1));
+  await cluster.archive(30, add("d", 1));
+  cluster.clockAhead = 0;
+  await cluster.archive(3_700, add("e", 1));
   const before = (second: number): string => `use --at ${new Date(secondMs(second) - 1).toISOString()} --log-time`;
   await expect(restore(from, { at: secondMs(1_800) })).rejects.toThrow(before(20));
   await expect(restore(from, { at: secondMs(3_625) })).rejects.toThrow(before(30));
@@ -256,34 +262,34 @@ test("changes of the first minute after an outage are not taken for earlier ones
 
 test("a clock that was wrong at a start keeps no later moment from being restored", async () => {
   const from = path.join(root, "wrong clock");
-  const cell = new WrittenCell(from);
-  cell.apply(0, add("a", 1));
-  await cell.backUp();
-  cell.clockAhead = 86_400;
-  await cell.archive(10, add("b", 1));
-  cell.clockAhead = 0;
-  await cell.archive(20, add("c", 1));
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("a", 1));
+  await cluster.backUp();
+  cluster.clockAhead = 86_400;
+  await cluster.archive(10, add("b", 1));
+  cluster.clockAhead = 0;
+  await cluster.archive(20, add("c", 1));
   expect(await restore(from, { at: secondMs(20) })).toMatchObject({ keys: 3 });
 });
 
 test("the moment of a backup can be restored, also if nothing is archived after it", async () => {
   const from = path.join(root, "only a backup");
-  const cell = new WrittenCell(from);
-  cell.apply(7, add("a", 1));
-  await cell.backUp();
+  const cluster = new WrittenCluster(from);
+  cluster.apply(7, add("a", 1));
+  await cluster.backUp();
   expect(await restore(from, { at: secondMs(7) })).toMatchObject({ keys: 1 });
 });
 
 test("verify warns like restore of an archive that anybody may have written", async () => {
   const from = path.join(root, "forged");
   const keyFile = path.join(root, "forged-key");
-  const cell = new WrittenCell(from);
-  cell.key = Buffer.from("k".repeat(32));
-  writeFileSync(keyFile, cell.key, { mode: 0o600 });
-  cell.apply(0, add("a", 1));
-  await cell.backUp();
-  cell.key = undefined;
-  await cell.archive(10, add("a", 1_000));
+  const cluster = new WrittenCluster(from);
+  cluster.key = Buffer.from("k".repeat(32));
+  writeFileSync(keyFile, cluster.key, { mode: 0o600 });
+  cluster.apply(0, add("a", 1));
+  await cluster.backUp();
+  cluster.key = undefined;
+  await cluster.archive(10, add("a", 1_000));
   const warning = "2 of the archive's files are not encrypted";
   expect(await restoreText(from, { keyFile })).toContain(warning);
   expect(await printedBy(() => runVerify(undefined, { from, keyFile, output: "table" }))).toContain(warning);

@@ -1,7 +1,7 @@
 /** `quipu backup schedule`: when a backup is due and which ones go, with wrong dates, and with stores that are full or refuse. */
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { chunksOf } from "@quipu/testkit/fixtures/written-cell";
+import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { ArchiveFiles } from "quipudb/backup/archive-files";
 import { BackupFiles } from "quipudb/backup/backup-files";
 import { expect, test } from "vitest";
@@ -10,15 +10,15 @@ import { Schedule } from "../src/commands/run-schedule.ts";
 const hourMs = 3_600_000;
 const yearMs = 365 * 24 * hourMs;
 
-/** A cell with a schedule that makes a backup every hour and keeps three hours, and their place in memory. */
+/** A cluster with a schedule that makes a backup every hour and keeps three hours, and their place in memory. */
 class World {
   readonly contents = new Map<string, Uint8Array>();
   readonly warnings: string[] = [];
   /** The true time. */
   nowMs = Date.parse("2026-12-24T00:00:00Z");
-  /** How wrong the clock of the schedule's machine is, and that of the cell. */
-  ahead = { machineMs: 0, cellMs: 0 };
-  cell = "1";
+  /** How wrong the clock of the schedule's machine is, and that of the cluster. */
+  ahead = { machineMs: 0, clusterMs: 0 };
+  cluster = "1";
   position = 0;
   backupsMax = Infinity;
   refused: Partial<Record<keyof BlobStore, Error>> = {};
@@ -39,7 +39,7 @@ class World {
   readonly schedule = new Schedule({
     place: this.place,
     retention: { everyMs: hourMs, keepMs: 3 * hourMs },
-    cell: () => Promise.resolve(this.cell),
+    cluster: () => Promise.resolve(this.cluster),
     create: () => this.backUp(),
     nowMs: () => this.nowMs + this.ahead.machineMs,
     say: () => undefined,
@@ -54,10 +54,10 @@ class World {
   /** Each backup is ten positions after the one before. */
   async backUp(): Promise<void> {
     const shards = [{ shard: 0, position: this.position + 10, stateHash: "0" }];
-    const [cutMs, map] = [this.nowMs + this.ahead.cellMs, { epoch: 1, ranges: [[0, 0, 16_383] as const] }];
+    const [cutMs, map] = [this.nowMs + this.ahead.clusterMs, { epoch: 1, ranges: [[0, 0, 16_383] as const] }];
     await this.files
       .create("1.0.0", new Date(this.nowMs + this.ahead.machineMs))
-      .finish({ cell: this.cell, cutMs, map, shards });
+      .finish({ cluster: this.cluster, cutMs, map, shards });
     this.position += 10;
   }
 
@@ -69,8 +69,8 @@ class World {
     }
   }
 
-  async positions(cell: string = this.cell): Promise<readonly unknown[]> {
-    return ((await this.files.catalog()).cells.get(cell) ?? []).map(
+  async positions(cluster: string = this.cluster): Promise<readonly unknown[]> {
+    return ((await this.files.catalog()).clusters.get(cluster) ?? []).map(
       ({ description }) => description.shards[0]?.position,
     );
   }
@@ -79,7 +79,7 @@ class World {
 test("old backups go, with the changes that only they need, and with the parts of backups that were killed", async () => {
   const world = new World();
   await world.files.create("1.0.0", new Date(world.nowMs)).write("shard-0/state", chunksOf(Buffer.from("x")));
-  const sink = new ArchiveFiles({ ...world.place, cell: "1" }).sink(1);
+  const sink = new ArchiveFiles({ ...world.place, cluster: "1" }).sink(1);
   for (const after of [10, 20, 30]) await sink.write(0, { after, end: after + 10 }, []);
   await world.runHours(7);
   // A restore to three hours ago needs the backup from before that.
@@ -111,10 +111,10 @@ test.each([yearMs, -yearMs])(
 );
 
 test.each([
-  ["the machine", { machineMs: yearMs, cellMs: 0 }, [10, 20, 30, 40, 50]],
-  ["the cell", { machineMs: 0, cellMs: yearMs }, [10, 20, 30, 40, 50]],
+  ["the machine", { machineMs: yearMs, clusterMs: 0 }, [10, 20, 30, 40, 50]],
+  ["the cluster", { machineMs: 0, clusterMs: yearMs }, [10, 20, 30, 40, 50]],
   // As many stay as three hours need.
-  ["both", { machineMs: yearMs, cellMs: yearMs }, [20, 30, 40, 50]],
+  ["both", { machineMs: yearMs, clusterMs: yearMs }, [20, 30, 40, 50]],
 ])("if the date of %s jumps a year ahead, fresh backups stay", async (_, ahead, kept) => {
   const world = new World();
   await world.runHours(4);
@@ -123,11 +123,11 @@ test.each([
   expect(await world.positions()).toEqual(kept);
 });
 
-test("a cell without a backup gets one at once, and those of the cell before stay however old they are", async () => {
+test("a cluster without a backup gets one at once, and those of the cluster before stay however old they are", async () => {
   const world = new World();
   await world.runHours(2);
   world.nowMs -= hourMs / 2;
-  world.cell = "2";
+  world.cluster = "2";
   await world.runHours(1);
   expect(await world.positions()).toEqual([30]);
   await world.runHours(10);
@@ -170,7 +170,7 @@ test.each([new QuipuError("BACKUP_PLACE_UNUSABLE", "the store does not know the 
   },
 );
 
-test("a cell that was set back to an older copy keeps its fresh backups, and gets them no more often", async () => {
+test("a cluster that was set back to an older copy keeps its fresh backups, and gets them no more often", async () => {
   const world = new World();
   world.position = 1_000;
   await world.runHours(6);

@@ -5,7 +5,7 @@ import { suggestion } from "quipudb/config/suggest";
 import { expect, test } from "vitest";
 import { LatencyHistogram } from "../src/commands/latency-histogram.ts";
 
-test("a table aligns columns, shortens long cells in the middle, and removes control characters", () => {
+test("a table aligns columns, shortens long clusters in the middle, and removes control characters", () => {
   const table = formatTable(
     [{ title: "count", align: "right" }, { title: "path" }],
     [

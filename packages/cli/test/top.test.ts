@@ -14,7 +14,7 @@ const overview: Overview = {
     sentence: "n3 is away.",
     remedies: [{ when: "Now", command: "quipu start", asksNode: false }],
   },
-  cell: {
+  cluster: {
     ...{ name: "n1", version: "0.1.0", engine: "raft", keys: 3, respPort: 7379, respHost: "::", shards: [] },
     nodes: [
       {
@@ -101,8 +101,8 @@ test("a small terminal shows the health first, and something of everything", () 
   const [hold] = overview.holds.oldest;
   const holds = { open: 8, isWhole: true, oldest: Array.from({ length: 8 }, () => hold as OpenHold) };
   const sentence =
-    "The cell cannot accept changes: n1 reaches 1 of 3 voters, but needs 2. Start n2, n3, or repair the network.";
-  const remedies = [{ when: "If it is lost", command: "quipu cell replace n2", asksNode: true }];
+    "The cluster cannot accept changes: n1 reaches 1 of 3 voters, but needs 2. Start n2, n3, or repair the network.";
+  const remedies = [{ when: "If it is lost", command: "quipu cluster replace n2", asksNode: true }];
   const full: Overview = {
     ...overview,
     health: { level: "bad", sentence, remedies },
@@ -115,9 +115,9 @@ test("a small terminal shows the health first, and something of everything", () 
   expect(lines.length).toBeGreaterThan(18);
   expect(Math.max(...lines.map(({ length }) => length))).toBeLessThanOrEqual(79);
   expect(lines.slice(0, 3).join("\n")).toBe(
-    `The cell cannot accept changes: n1 reaches 1 of 3 voters, but needs 2. Start
+    `The cluster cannot accept changes: n1 reaches 1 of 3 voters, but needs 2. Start
 n2, n3, or repair the network.
-  If it is lost: quipu cell replace n2 --endpoint http://10.0.0.5:7380`,
+  If it is lost: quipu cluster replace n2 --endpoint http://10.0.0.5:7380`,
   );
   for (const part of ["> ", "cart:1", "n1"]) expect(lines.some((line) => line.startsWith(part))).toBe(true);
   expect(lines.find((line) => line.startsWith("> "))).toContain("stock:11");

@@ -44,7 +44,7 @@ const searchedKeysMin = 100;
 const searchedKeysMax = 10_000;
 
 /**
- * Connects to `quipu://[:token@]host:port[,host:port…]`, or to several such addresses of one cell; with TLS if the
+ * Connects to `quipu://[:token@]host:port[,host:port…]`, or to several such addresses of one cluster; with TLS if the
  * address begins with `quipus://`. Resolves once a
  * server has accepted the token and opened a session. Retries for `connectTimeoutMs`, or only for `refusedTimeoutMs` if
  * no server listens at any of the addresses.

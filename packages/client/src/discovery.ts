@@ -1,4 +1,4 @@
-/** Learns the other client addresses of a cell from one node: `Q.CELL` returns rows of name, host, port. */
+/** Learns the other client addresses of a cluster from one node: `Q.CLUSTER` returns rows of name, host, port. */
 import { encodeCommand, replyText, type ReplyValue } from "@quipu/protocol";
 import type { Endpoint } from "./endpoints.ts";
 import type { Link } from "./link.ts";
@@ -18,7 +18,7 @@ export function askForDoors(link: Link, learn: (doors: readonly Endpoint[]) => v
     },
     lost: () => undefined,
   });
-  connection.send(encodeCommand(["Q.CELL"]));
+  connection.send(encodeCommand(["Q.CLUSTER"]));
 }
 
 function readDoor(row: ReplyValue): Endpoint | undefined {

@@ -1,12 +1,12 @@
 /**
  * Sends the batches of one session, several in flight, and repeats each until it is answered (RIFL).
  *
- * A batch keeps its session and number in every repetition, on any endpoint, so the cell applies it once. If an attempt
+ * A batch keeps its session and number in every repetition, on any endpoint, so the cluster applies it once. If an attempt
  * ends without an answer, the batch is `inDoubt`: from then on it is never moved to another session, and its outcome is
  * never reported as definite.
  *
  * Order: a link gets batch n + 1 only after batch n, or after n was answered. So whichever link first brings each batch
- * into the cell's log, the first occurrences are in the order of the numbers; later ones are recognized as repetitions.
+ * into the cluster's log, the first occurrences are in the order of the numbers; later ones are recognized as repetitions.
  */
 import { Buffer } from "node:buffer";
 import { type ErrorCode, QuipuError } from "@quipu/core";

@@ -28,7 +28,7 @@ const defaultPort = 7379;
 /** The name that Redis uses if only a password is given. */
 const defaultUser = "default";
 
-/** A client keeps a connection to each endpoint; no cell has that many. */
+/** A client keeps a connection to each endpoint; no cluster has that many. */
 export const endpointsMax = 64;
 
 /** `host:port`, the name of an endpoint in options. */

@@ -63,7 +63,7 @@ export interface ClientOptions {
    */
   readonly hedgeMinMs?: number;
   /**
-   * Whether to ask the cell for its other endpoints. Default: only if several are given, because a single one may be a
+   * Whether to ask the cluster for its other endpoints. Default: only if several are given, because a single one may be a
    * tunnel.
    */
   readonly discover?: boolean;

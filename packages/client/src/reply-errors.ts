@@ -67,7 +67,7 @@ export function isTemporary(code: ErrorCode): boolean {
   return isRefusal(code) || code === "INDOUBT";
 }
 
-/** The same, and certainly nothing was done. A cell that follows another one may take over soon. */
+/** The same, and certainly nothing was done. A cluster that follows another one may take over soon. */
 export function isRefusal(code: ErrorCode | undefined): boolean {
   return code === "OVERLOADED" || code === "NOQUORUM" || code === "READ_ONLY";
 }

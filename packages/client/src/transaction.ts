@@ -1,5 +1,5 @@
 /**
- * Several counters at once, wherever in the cell they live: everything in a transaction is done, or nothing is.
+ * Several counters at once, wherever in the cluster they live: everything in a transaction is done, or nothing is.
  *
  *   const [left] = await client.transaction((t) => {
  *     t.require("stock", { atLeast: 3n });

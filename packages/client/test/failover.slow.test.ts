@@ -3,23 +3,23 @@ import { type Client, type ClientOptions, connect, sessionsMax } from "quipudb-c
 import { SeededRandom } from "@quipu/core";
 import { policyNames, retryBudgetDefaults } from "@quipu/routing";
 import { beforeEach, describe, expect, test } from "vitest";
-import { FakeCell, firstPort } from "./fake-cell.ts";
+import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "./virtual-clock.ts";
 
 let clock: VirtualClock;
-let cell: FakeCell;
+let cluster: FakeCluster;
 
 beforeEach(() => {
   clock = new VirtualClock();
-  cell = new FakeCell(clock, new SeededRandom(1));
+  cluster = new FakeCluster(clock, new SeededRandom(1));
 });
 
-function open(options: ClientOptions = {}, url: string | readonly string[] = cell.url): Promise<Client> {
-  const ports = { clock, random: new SeededRandom(2), connectSocket: cell.connectSocket };
+function open(options: ClientOptions = {}, url: string | readonly string[] = cluster.url): Promise<Client> {
+  const ports = { clock, random: new SeededRandom(2), connectSocket: cluster.connectSocket };
   return clock.until(connect(url, { requestTimeoutMs: 0, ...options, ports }));
 }
 
-const received = (): number[] => cell.doors.map((door) => door.batches);
+const received = (): number[] => cluster.doors.map((door) => door.batches);
 
 /** Adds one after another for `ms`; the longest wait for one of them. */
 async function longestWaitMs(client: Client, ms: number): Promise<number> {
@@ -37,9 +37,9 @@ describe("failover", () => {
   test("a door that crashes costs a round trip, not a pause; it is used again once it is back", async () => {
     const client = await open({ balancer: "round-robin" });
     await longestWaitMs(client, 200);
-    cell.doors[1]?.crash();
+    cluster.doors[1]?.crash();
     expect(await longestWaitMs(client, 2000)).toBeLessThan(10);
-    cell.doors[1]?.heal();
+    cluster.doors[1]?.heal();
     const before = received()[1] ?? 0;
     await longestWaitMs(client, 10_000);
     expect((received()[1] ?? 0) - before).toBeGreaterThan(200);
@@ -49,38 +49,38 @@ describe("failover", () => {
   test("a door that hangs is left within 300 ms, its connection kept; what it does later changes nothing", async () => {
     const client = await open({ balancer: "round-robin" });
     await longestWaitMs(client, 100);
-    cell.doors[1]?.hang();
+    cluster.doors[1]?.hang();
     expect(await longestWaitMs(client, 3000)).toBeLessThan(300);
     // Only the first request met it, once; the rest did not try.
-    expect(cell.store.replayed + cell.store.late).toBe(0);
-    const value = cell.store.values.get("a");
-    cell.doors[1]?.heal();
+    expect(cluster.store.replayed + cluster.store.late).toBe(0);
+    const value = cluster.store.values.get("a");
+    cluster.doors[1]?.heal();
     await clock.pass(1000);
-    expect(cell.store.values.get("a")).toBe(value);
-    expect(cell.store.late).toBe(1);
-    expect(cell.doors.map((door) => door.connections)).toEqual([1, 1, 1]);
+    expect(cluster.store.values.get("a")).toBe(value);
+    expect(cluster.store.late).toBe(1);
+    expect(cluster.doors.map((door) => door.connections)).toEqual([1, 1, 1]);
     await longestWaitMs(client, 100);
     expect(received()[1]).toBeGreaterThan(10);
     await clock.until(client.close());
   });
 
-  test("slow is not hung: a cell of which every door takes 400 ms is soon not hedged any more", async () => {
+  test("slow is not hung: a cluster of which every door takes 400 ms is soon not hedged any more", async () => {
     const client = await open();
-    for (const door of cell.doors) door.latencyMs = 200;
+    for (const door of cluster.doors) door.latencyMs = 200;
     await longestWaitMs(client, 10_000);
-    const before = cell.store.replayed + cell.store.late;
+    const before = cluster.store.replayed + cluster.store.late;
     await longestWaitMs(client, 20_000);
-    expect(cell.store.replayed + cell.store.late).toBe(before);
+    expect(cluster.store.replayed + cluster.store.late).toBe(before);
     await clock.until(client.close());
   });
 
   test("a door that refuses is left at once, without a pause", async () => {
     const client = await open({ backoffFirstMs: 500 });
     for (const refusal of ["OVERLOADED queue full", "NOQUORUM no leader", "INDOUBT gave up", "LOADING not ready"]) {
-      const [door] = cell.doors;
+      const [door] = cluster.doors;
       if (door !== undefined) door.refusal = refusal;
       expect(await longestWaitMs(client, 500)).toBeLessThan(20);
-      cell.heal();
+      cluster.heal();
     }
     await clock.until(client.close());
   });
@@ -126,7 +126,7 @@ describe("spreading", () => {
     };
     expect(await busy(1)).toBeGreaterThan(1);
     expect(await busy(9)).toBe(3);
-    expect(cell.store.breaches).toEqual([]);
+    expect(cluster.store.breaches).toEqual([]);
   });
 });
 
@@ -135,7 +135,7 @@ describe("retry budget", () => {
     "a total outage by %s: few repetitions beyond those paced by backoff",
     async (outage) => {
       const client = await open({ backoffFirstMs: 100, backoffMaxMs: 100 });
-      for (const door of cell.doors) {
+      for (const door of cluster.doors) {
         if (outage === "refusals") door.refusal = "OVERLOADED queue full";
         else door.cutsOnBatch = true;
       }
@@ -155,8 +155,8 @@ describe("retry budget", () => {
       // Lost links rest as well, so a pause is seldom due: without the budget there would be 1,108.
       if (outage === "lost connections") expect(sent).toBeLessThanOrEqual(16 + byBudget + 10 * seconds);
       expect(sent).toBeGreaterThan(16);
-      for (const door of cell.doors) door.cutsOnBatch = false;
-      cell.heal();
+      for (const door of cluster.doors) door.cutsOnBatch = false;
+      cluster.heal();
       const values = await clock.until(Promise.all(adds));
       expect(values.toSorted((x, y) => Number(x - y))).toEqual(values.map((_, index) => BigInt(index + 1)));
       await clock.until(client.close());
@@ -165,10 +165,10 @@ describe("retry budget", () => {
 
   test("a total outage by silence: each batch goes to each door once, then is waited for", async () => {
     const client = await open({ silenceTimeoutMs: 600_000 });
-    for (const door of cell.doors) door.hang();
+    for (const door of cluster.doors) door.hang();
     const add = client.counter("a").add();
     await clock.pass(30_000);
-    cell.heal();
+    cluster.heal();
     expect(await clock.until(add)).toBe(1n);
     await clock.pass(1000);
     expect(received()).toEqual([1, 1, 1]);
@@ -184,10 +184,10 @@ describe("addresses", () => {
       hosts.map((host) => `redis://:t@${host}/0`),
       [`quipu://:t@${hosts.join(",")}`, "quipu://:t@door:7001"],
     ]) {
-      const before = cell.doors.map((door) => door.connections);
+      const before = cluster.doors.map((door) => door.connections);
       const client = await open({}, url);
       await clock.pass(10);
-      expect(cell.doors.map((door, index) => door.connections - (before[index] ?? 0))).toEqual([1, 1, 1]);
+      expect(cluster.doors.map((door, index) => door.connections - (before[index] ?? 0))).toEqual([1, 1, 1]);
       await clock.until(client.close());
     }
   });
@@ -209,30 +209,30 @@ describe("addresses", () => {
       { balancer: "best" as "random" },
       { weights: { "door:7001": 0 } },
     ]) {
-      await expect(connect(cell.url, options)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
+      await expect(connect(cluster.url, options)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
     }
   });
 
   test("a refused token: fails once every endpoint says so, not before", async () => {
     const wrong = "WRONGPASS invalid username-password pair or user is disabled.";
-    for (const door of cell.doors.slice(1)) door.refuseGreeting = wrong;
+    for (const door of cluster.doors.slice(1)) door.refuseGreeting = wrong;
     const client = await open();
     expect(await clock.until(client.counter("a").add())).toBe(1n);
     await clock.until(client.close());
-    for (const door of cell.doors) door.refuseGreeting = wrong;
+    for (const door of cluster.doors) door.refuseGreeting = wrong;
     await expect(open()).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
     expect(clock.monotonicMs()).toBeLessThan(1000);
   });
 
-  test("the cell's other doors are learned where the server tells them", async () => {
-    cell.rows = [0, 1, 2].map((index) => [`n${index}`, "door", firstPort + index] as const);
+  test("the cluster's other doors are learned where the server tells them", async () => {
+    cluster.rows = [0, 1, 2].map((index) => [`n${index}`, "door", firstPort + index] as const);
     const client = await open({ discover: true, balancer: "round-robin" }, `quipu://door:${firstPort}`);
     await longestWaitMs(client, 100);
     for (const count of received()) expect(count).toBeGreaterThan(5);
     await clock.until(client.close());
     const single = await open({}, `quipu://door:${firstPort}`);
     await clock.pass(10);
-    expect(cell.doors[1]?.connections).toBe(1);
+    expect(cluster.doors[1]?.connections).toBe(1);
     await clock.until(single.close());
   });
 });

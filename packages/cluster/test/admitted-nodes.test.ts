@@ -4,7 +4,7 @@ import { term } from "@quipu/consensus";
 import { expect, test } from "vitest";
 import { AdmittedNodes } from "../src/mod.ts";
 
-class Cell {
+class Cluster {
   leadership: ConsensusGroup["leadership"] = { role: "leader", term: term(1), leader: undefined };
   /** What this node knows, and what is so. */
   known: readonly number[] = [1, 2, 3];
@@ -37,40 +37,40 @@ class Cell {
 }
 
 test("a new leader lets no node in before it has read the list, and then none that was removed", async () => {
-  const cell = new Cell();
-  cell.present = [1, 2];
-  expect(cell.admitted.admits(2)).toBe(false);
-  expect(cell.admitted.admits(3)).toBe(false);
-  expect(cell.readsOpen).toBe(1);
-  await cell.answer();
-  expect(cell.admitted.admits(2)).toBe(true);
-  expect(cell.admitted.admits(3)).toBe(false);
-  expect(cell.readsOpen).toBe(0);
+  const cluster = new Cluster();
+  cluster.present = [1, 2];
+  expect(cluster.admitted.admits(2)).toBe(false);
+  expect(cluster.admitted.admits(3)).toBe(false);
+  expect(cluster.readsOpen).toBe(1);
+  await cluster.answer();
+  expect(cluster.admitted.admits(2)).toBe(true);
+  expect(cluster.admitted.admits(3)).toBe(false);
+  expect(cluster.readsOpen).toBe(0);
 });
 
 test("it reads the list again in its next term; an answer from before does not count", async () => {
-  const cell = new Cell();
-  cell.admitted.follow();
-  cell.lead(5);
-  expect(cell.admitted.admits(3)).toBe(false);
-  expect(cell.readsOpen).toBe(2);
-  await cell.answer();
-  expect(cell.admitted.admits(3)).toBe(false);
-  cell.present = [1, 2];
-  await cell.answer();
-  expect(cell.admitted.admits(2)).toBe(true);
-  expect(cell.admitted.admits(3)).toBe(false);
+  const cluster = new Cluster();
+  cluster.admitted.follow();
+  cluster.lead(5);
+  expect(cluster.admitted.admits(3)).toBe(false);
+  expect(cluster.readsOpen).toBe(2);
+  await cluster.answer();
+  expect(cluster.admitted.admits(3)).toBe(false);
+  cluster.present = [1, 2];
+  await cluster.answer();
+  expect(cluster.admitted.admits(2)).toBe(true);
+  expect(cluster.admitted.admits(3)).toBe(false);
 });
 
 test("after a failure it tries again; a follower reads nothing", async () => {
-  const cell = new Cell();
-  cell.admitted.follow();
-  await cell.fail();
-  cell.leadership = { role: "follower", term: term(1), leader: undefined };
-  cell.admitted.follow();
-  expect(cell.readsOpen).toBe(0);
-  cell.lead(1);
-  expect(cell.admitted.admits(3)).toBe(false);
-  await cell.answer();
-  expect(cell.admitted.admits(3)).toBe(true);
+  const cluster = new Cluster();
+  cluster.admitted.follow();
+  await cluster.fail();
+  cluster.leadership = { role: "follower", term: term(1), leader: undefined };
+  cluster.admitted.follow();
+  expect(cluster.readsOpen).toBe(0);
+  cluster.lead(1);
+  expect(cluster.admitted.admits(3)).toBe(false);
+  await cluster.answer();
+  expect(cluster.admitted.admits(3)).toBe(true);
 });

@@ -1,5 +1,5 @@
 /**
- * A node that is started alone is a cell of one node. It survives power failures at any moment, and accepts other nodes when
+ * A node that is started alone is a cluster of one node. It survives power failures at any moment, and accepts other nodes when
  * it is started with a list of them.
  */
 import { SeededRandom } from "@quipu/core";
@@ -8,7 +8,7 @@ import { stride } from "@quipu/processes/testing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
 import { storeFront } from "../src/backends/service-directory.ts";
-import { CellNode, prepareAlone } from "../src/mod.ts";
+import { ClusterNode, prepareAlone } from "../src/mod.ts";
 import { type FoundingHost, FoundingWorld } from "./founding-world.ts";
 
 /** Small files, because a simulated disk copies them at each power failure. */
@@ -20,11 +20,11 @@ const never = (error: unknown): void => {
 };
 
 /** Starts a node as packages/server does. Resolves when it serves. */
-async function start(world: FoundingWorld, { name, disk, store }: FoundingHost, shards?: number): Promise<CellNode> {
+async function start(world: FoundingWorld, { name, disk, store }: FoundingHost, shards?: number): Promise<ClusterNode> {
   const random = new SeededRandom(name.charCodeAt(name.length - 1));
-  const { cell, node: number, bootstrap } = await prepareAlone({ disk, store, random, onFatal: never });
-  const node = new CellNode({
-    ...{ disk, store, clock: world.clock, random, cell, node: number, bootstrap },
+  const { cluster, node: number, bootstrap } = await prepareAlone({ disk, store, random, onFatal: never });
+  const node = new ClusterNode({
+    ...{ disk, store, clock: world.clock, random, cluster, node: number, bootstrap },
     ...(shards === undefined ? {} : { shards }),
     initialEngine: "local",
     settings: { wal, raft },
@@ -37,7 +37,7 @@ async function start(world: FoundingWorld, { name, disk, store }: FoundingHost, 
   return node;
 }
 
-async function add(world: FoundingWorld, node: CellNode, key: string): Promise<string> {
+async function add(world: FoundingWorld, node: ClusterNode, key: string): Promise<string> {
   const caller = new RecordingCaller();
   const [database, start, end, delta] = [0, 0, key.length, 1];
   node.door.submit(caller, 1, { type: "add", database, bytes: bytes(key), start, end, delta });
@@ -58,7 +58,7 @@ describe("a single node", () => {
     const startedMs = world.clock.monotonicMs();
     const node = await start(world, world.host("n1"));
     expect(world.clock.monotonicMs() - startedMs).toBeLessThanOrEqual(100);
-    expect(node.view).toMatchObject({ role: "leader", cellLeader: node.member });
+    expect(node.view).toMatchObject({ role: "leader", clusterLeader: node.member });
     expect(node.log.chain().segments).toMatchObject([{ engine: "local", base: 1 }]);
   });
 
@@ -119,7 +119,7 @@ describe("a single node", () => {
 });
 
 describe("a single node that is restarted with others", () => {
-  test("accepts them into its cell, under any name and without waiting for them", async () => {
+  test("accepts them into its cluster, under any name and without waiting for them", async () => {
     const world = new FoundingWorld({ seed: 4, names: ["a", "b", "c"] });
     const [a, b, c] = ["a", "b", "c"].map((name) => world.host(name)) as [FoundingHost, FoundingHost, FoundingHost];
     await countedAlone(world, b);
@@ -130,10 +130,10 @@ describe("a single node that is restarted with others", () => {
     world.start(c);
     await world.until(() => a.membership !== undefined && c.membership !== undefined);
     for (const { membership } of [a, c]) {
-      expect(membership).toMatchObject({ cell: b.membership?.cell, bootstrap: { type: "join" } });
+      expect(membership).toMatchObject({ cluster: b.membership?.cluster, bootstrap: { type: "join" } });
     }
-    // From now on it belongs to a cell of several nodes, and cannot be started alone by mistake.
-    await expect(start(world, b)).rejects.toThrow("Start it with the --cell-secret-file of that cell");
+    // From now on it belongs to a cluster of several nodes, and cannot be started alone by mistake.
+    await expect(start(world, b)).rejects.toThrow("Start it with the --cluster-secret-file of that cluster");
   });
 
   test("another node reports that it waits to be admitted", async () => {
@@ -142,11 +142,11 @@ describe("a single node that is restarted with others", () => {
     await countedAlone(world, b);
     world.start(b);
     world.start(a);
-    await world.until(() => a.waiting === "b to let this node into its cell");
+    await world.until(() => a.waiting === "b to let this node into its cluster");
     await world.until(() => a.membership !== undefined);
   });
 
-  test("two nodes with data are two cells: one or both are refused", async () => {
+  test("two nodes with data are two clusters: one or both are refused", async () => {
     for (const isSecondLater of [false, true]) {
       const world = new FoundingWorld({ seed: 5, names: ["n1", "n2"] });
       const [one, two] = [world.host("n1"), world.host("n2")];

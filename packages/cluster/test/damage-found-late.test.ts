@@ -3,9 +3,9 @@ import { SeededRandom } from "@quipu/core";
 import { type GroupWrite, WriteAheadLog } from "@quipu/log";
 import { groupStateBytesMax } from "@quipu/protocol";
 import { putLogStart } from "@quipu/shard";
-import { TestCell, type TestHost } from "@quipu/simulator/testing";
+import { TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { cellWalDirectory } from "../src/mod.ts";
+import { clusterWalDirectory } from "../src/mod.ts";
 
 const limits = {
   segmentBytes: 256 * 1024,
@@ -15,11 +15,11 @@ const limits = {
 };
 
 /** Writes bytes with correct checksums, so that the write-ahead log accepts them. */
-async function write(cell: TestCell, host: TestHost, content: GroupWrite): Promise<void> {
+async function write(cluster: TestCluster, host: TestHost, content: GroupWrite): Promise<void> {
   const wal = await WriteAheadLog.open({
     disk: host.disk,
-    directory: cellWalDirectory,
-    clock: cell.clock,
+    directory: clusterWalDirectory,
+    clock: cluster.clock,
     random: new SeededRandom(1),
     limits,
     onFatal: (error) => host.fatal.push(error),
@@ -27,7 +27,7 @@ async function write(cell: TestCell, host: TestHost, content: GroupWrite): Promi
   const [group] = wal.groups();
   let isDone = false;
   wal.write(group ?? 0, content, () => (isDone = true));
-  await cell.until(() => isDone);
+  await cluster.until(() => isDone);
   await wal.close();
 }
 
@@ -37,49 +37,49 @@ test.each([
 ] as const)(
   "a log whose %s does not decode is set aside, and its node rejoins as another member",
   async (_, content) => {
-    const cell = new TestCell(3);
-    await cell.startAll();
-    for (let i = 0; i < 5; i++) await cell.add(1, `key ${i}`);
-    const host = cell.host(3);
+    const cluster = new TestCluster(3);
+    await cluster.startAll();
+    for (let i = 0; i < 5; i++) await cluster.add(1, `key ${i}`);
+    const host = cluster.host(3);
     const { member } = host.up;
-    cell.crash(3);
-    await write(cell, host, content);
-    void cell.start(3);
-    await cell.until(() => host.up.isServing);
+    cluster.crash(3);
+    await write(cluster, host, content);
+    void cluster.start(3);
+    await cluster.until(() => host.up.isServing);
     expect(host.up.member).not.toBe(member);
     expect(host.up.status.damage).toMatch(/does not decode/);
     expect((await host.disk.list(".")).filter((name) => name.includes("damaged"))).toHaveLength(1);
-    expect(await cell.add(3, "key 1")).toBe("1:2");
-    expect(new Set(await cell.hashes()).size).toBe(1);
+    expect(await cluster.add(3, "key 1")).toBe("1:2");
+    expect(new Set(await cluster.hashes()).size).toBe(1);
     // It keeps its identity.
     const another = host.up.member;
-    cell.crash(3);
-    void cell.start(3);
-    await cell.until(() => host.up.isServing);
+    cluster.crash(3);
+    void cluster.start(3);
+    await cluster.until(() => host.up.isServing);
     expect(host.up.member).toBe(another);
-    expect(cell.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
+    expect(cluster.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
   },
 );
 
 test("a store with an undecodable log start is replaced from another node", async () => {
-  const cell = new TestCell(3);
-  await cell.startAll();
-  for (let i = 0; i < 5; i++) await cell.add(1, `key ${i}`);
-  for (const { up } of cell.hosts) {
+  const cluster = new TestCluster(3);
+  await cluster.startAll();
+  for (let i = 0; i < 5; i++) await cluster.add(1, `key ${i}`);
+  for (const { up } of cluster.hosts) {
     let isWritten = false;
     void up.checkpoint().then(() => (isWritten = true));
-    await cell.until(() => isWritten);
+    await cluster.until(() => isWritten);
   }
-  const host = cell.host(3);
+  const host = cluster.host(3);
   const { member } = host.up;
-  cell.crash(3);
+  cluster.crash(3);
   const batch = host.store.batch();
   putLogStart(batch, member, Uint8Array.of(255, 255));
   await batch.write({ sync: true });
-  void cell.start(3);
-  await cell.until(() => host.up.isServing);
+  void cluster.start(3);
+  await cluster.until(() => host.up.isServing);
   expect(host.up.shard.status.storesRejected).toBe(1);
-  expect(await cell.add(3, "key 1")).toBe("1:2");
-  expect(new Set(await cell.hashes()).size).toBe(1);
-  expect(cell.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
+  expect(await cluster.add(3, "key 1")).toBe("1:2");
+  expect(new Set(await cluster.hashes()).size).toBe(1);
+  expect(cluster.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
 });

@@ -1,17 +1,17 @@
-/** Logs in an external service or on one node only: what happens to the cell if something is wrong with them. */
+/** Logs in an external service or on one node only: what happens to the cluster if something is wrong with them. */
 import { QuipuError } from "@quipu/core";
 import { type LogletEngine, memoryEngine } from "@quipu/log";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 
-const isAside = (cell: TestCell, number: number): boolean =>
-  cell
+const isAside = (cluster: TestCluster, number: number): boolean =>
+  cluster
     .host(number)
     .disk.paths()
     .some((path) => path.startsWith("wal.damaged-"));
 
-function damageLog(cell: TestCell, number: number): void {
-  const { disk } = cell.host(number);
+function damageLog(cluster: TestCluster, number: number): void {
+  const { disk } = cluster.host(number);
   const path = disk.paths().find((name) => name.startsWith("wal/") && disk.bytes(name).some((byte) => byte !== 0));
   disk.flipBit(path as string, 8 * 200);
 }
@@ -34,43 +34,43 @@ function service(): { readonly engine: LogletEngine; isDamaged: boolean } {
 
 test("a damaged log in a service is not treated as damage of this node's own log", async () => {
   const outside = service();
-  const cell = new TestCell(3, { engines: { outside: outside.engine } });
-  await cell.startAll();
-  await cell.add(1, "a");
-  await cell.until(() => cell.leader > 0);
+  const cluster = new TestCluster(3, { engines: { outside: outside.engine } });
+  await cluster.startAll();
+  await cluster.add(1, "a");
+  await cluster.until(() => cluster.leader > 0);
   let isSwitched = false;
-  void cell
-    .host(cell.leader)
+  void cluster
+    .host(cluster.leader)
     .up.log.reconfigure("outside")
     .then(() => (isSwitched = true));
-  await cell.until(() => isSwitched);
-  await cell.add(1, "a");
-  await cell.run(3000);
-  for (const { number } of cell.hosts) cell.crash(number);
+  await cluster.until(() => isSwitched);
+  await cluster.add(1, "a");
+  await cluster.run(3000);
+  for (const { number } of cluster.hosts) cluster.crash(number);
   outside.isDamaged = true;
   const failures: unknown[] = [];
-  for (const { number } of cell.hosts) cell.start(number).catch((error: unknown) => failures.push(error));
-  await cell.run(5000);
-  expect(cell.hosts.map(({ number }) => isAside(cell, number))).toEqual([false, false, false]);
-  expect(failures).toEqual(cell.hosts.map(() => expect.objectContaining({ code: "LOG_CORRUPT" }) as unknown));
+  for (const { number } of cluster.hosts) cluster.start(number).catch((error: unknown) => failures.push(error));
+  await cluster.run(5000);
+  expect(cluster.hosts.map(({ number }) => isAside(cluster, number))).toEqual([false, false, false]);
+  expect(failures).toEqual(cluster.hosts.map(() => expect.objectContaining({ code: "LOG_CORRUPT" }) as unknown));
 });
 
 describe("a log on one node's disk", () => {
   test("stays in place when damaged, although other nodes have joined", async () => {
-    const cell = new TestCell(3, { initialEngine: "local" }, 1);
-    void cell.start(1);
-    await cell.until(() => cell.host(1).node?.isServing === true);
-    await cell.add(1, "a");
-    for (const joiner of [2, 3]) void cell.start(joiner, true);
-    await cell.until(() => cell.host(1).up.metadataGroup?.inspect().configuration.voters.length === 3);
-    await cell.add(1, "a");
-    await cell.run(100);
-    for (const { number } of cell.hosts) cell.crash(number);
-    damageLog(cell, 1);
+    const cluster = new TestCluster(3, { initialEngine: "local" }, 1);
+    void cluster.start(1);
+    await cluster.until(() => cluster.host(1).node?.isServing === true);
+    await cluster.add(1, "a");
+    for (const joiner of [2, 3]) void cluster.start(joiner, true);
+    await cluster.until(() => cluster.host(1).up.metadataGroup?.inspect().configuration.voters.length === 3);
+    await cluster.add(1, "a");
+    await cluster.run(100);
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    damageLog(cluster, 1);
     let failure: unknown;
-    cell.start(1).catch((error: unknown) => (failure = error));
-    await cell.until(() => failure !== undefined || isAside(cell, 1));
-    expect(isAside(cell, 1)).toBe(false);
+    cluster.start(1).catch((error: unknown) => (failure = error));
+    await cluster.until(() => failure !== undefined || isAside(cluster, 1));
+    expect(isAside(cluster, 1)).toBe(false);
     expect(failure).toMatchObject({
       code: "LOG_CORRUPT",
       message: expect.stringContaining("No other node has everything") as unknown,

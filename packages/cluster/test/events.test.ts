@@ -3,21 +3,21 @@ import { SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import { type EventReader, KeyEvents, parsePositions, type WatchedShards } from "@quipu/shard";
-import { PlacedCell } from "@quipu/simulator/testing";
+import { PlacedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { requestSplit } from "../src/admin/shard-splits.ts";
-import { type CellNode, watchedShards } from "../src/mod.ts";
+import { type ClusterNode, watchedShards } from "../src/mod.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-const ofNodes = new WeakMap<CellNode, KeyEvents>();
+const ofNodes = new WeakMap<ClusterNode, KeyEvents>();
 
-function eventsOf(cell: PlacedCell, number: number): KeyEvents {
-  const node = cell.host(number).up;
+function eventsOf(cluster: PlacedCluster, number: number): KeyEvents {
+  const node = cluster.host(number).up;
   const present = ofNodes.get(node);
   if (present !== undefined) return present;
   const shards = (): WatchedShards | undefined => node.openShards && watchedShards(node.openShards);
-  const events = new KeyEvents({ shards, clock: cell.clock });
+  const events = new KeyEvents({ shards, clock: cluster.clock });
   ofNodes.set(node, events);
   return events;
 }
@@ -30,18 +30,18 @@ class Watching {
   #reader: EventReader | undefined;
   #position: string | undefined;
   readonly #last = new Map<number, number>();
-  readonly #cell: PlacedCell;
+  readonly #cluster: PlacedCluster;
   readonly #key: string;
   readonly #isPrefix: boolean;
 
-  constructor(cell: PlacedCell, key: string, isPrefix = true) {
-    this.#cell = cell;
+  constructor(cluster: PlacedCluster, key: string, isPrefix = true) {
+    this.#cluster = cluster;
     this.#key = key;
     this.#isPrefix = isPrefix;
   }
 
   open(number: number): void {
-    const events = eventsOf(this.#cell, number);
+    const events = eventsOf(this.#cluster, number);
     const after = this.#position === undefined ? undefined : parsePositions(this.#position);
     this.#reader = events.open({ database: 0, key: bytesOf(this.#key), isPrefix: this.#isPrefix }, after);
   }
@@ -76,14 +76,14 @@ class Watching {
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1);
 
 test("a reader gets each change of its keys once and in order, and only of those", async () => {
-  const cell = new PlacedCell(3);
-  await cell.startAll();
-  const all = new Watching(cell, "key ");
-  const one = new Watching(cell, "key 1", false);
-  const none = new Watching(cell, "other");
+  const cluster = new PlacedCluster(3);
+  await cluster.startAll();
+  const all = new Watching(cluster, "key ");
+  const one = new Watching(cluster, "key 1", false);
+  const none = new Watching(cluster, "other");
   for (const [index, client] of [all, one, none].entries()) client.open(index + 1);
-  for (let round = 0; round < 3; round++) for (let key = 0; key < 5; key++) await cell.count(1, `key ${key}`);
-  await cell.run(100);
+  for (let round = 0; round < 3; round++) for (let key = 0; key < 5; key++) await cluster.count(1, `key ${key}`);
+  await cluster.run(100);
   for (const client of [all, one, none]) client.read();
   expect(Object.fromEntries(all.values)).toEqual(Object.fromEntries(upTo(5).map((key) => [`key ${key - 1}`, upTo(3)])));
   // First the present value.
@@ -94,30 +94,30 @@ test("a reader gets each change of its keys once and in order, and only of those
 describe("a reader that goes on at another node", () => {
   test.each(sample([1, 2, 3, 4]))("misses no key and repeats nothing, whenever nodes crash: seed %i", async (seed) => {
     const random = new SeededRandom(seed);
-    const cell = new PlacedCell(3);
-    await cell.startAll();
-    const client = new Watching(cell, "key ");
+    const cluster = new PlacedCluster(3);
+    await cluster.startAll();
+    const client = new Watching(cluster, "key ");
     let at = 1;
     client.open(at);
     const expected = new Map<string, number>();
     for (let round = 0; round < 60; round++) {
       const key = `key ${random.below(12)}`;
       const through = (at % 3) + 1;
-      const reply = await cell.count(through, key);
+      const reply = await cluster.count(through, key);
       expect(reply).toMatch(/^1:\d+$/);
       expected.set(key, Number(reply.slice(2)));
       if (random.below(3) === 0) client.read(1 + random.below(8));
       if (random.below(10) === 0) client.notePosition();
       if (random.below(15) !== 0) continue;
-      cell.crash(at);
+      cluster.crash(at);
       const crashed = at;
       at = through;
-      await cell.run(2_000);
+      await cluster.run(2_000);
       client.open(at);
-      void cell.start(crashed);
-      await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
+      void cluster.start(crashed);
+      await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
     }
-    await cell.run(500);
+    await cluster.run(500);
     for (let turn = 0; turn < 20; turn++) client.read();
     expect(client.lastValues).toEqual(Object.fromEntries(expected));
     // A value that is repeated, or older than the one before, would break this.
@@ -127,26 +127,26 @@ describe("a reader that goes on at another node", () => {
 });
 
 test("a split is not noticed by readers, nor by one that was away meanwhile", async () => {
-  const cell = new PlacedCell(3, { shards: 1 });
-  await cell.startAll();
-  const present = new Watching(cell, "key ");
-  const away = new Watching(cell, "key ");
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const present = new Watching(cluster, "key ");
+  const away = new Watching(cluster, "key ");
   for (const client of [present, away]) client.open(1);
   const countAll = async (): Promise<void> => {
-    for (let key = 0; key < 8; key++) await cell.count(1, `key ${key}`);
+    for (let key = 0; key < 8; key++) await cluster.count(1, `key ${key}`);
   };
   await countAll();
-  await cell.run(100);
+  await cluster.run(100);
   away.read();
   let isSplit = false;
-  void requestSplit(cell.host(1).up, 0, SlotSet.of([[0, 8_191]])).then(() => (isSplit = true));
-  await cell.until(() => isSplit && cell.hosts.every(({ node }) => node?.shards.map.shards.length === 2));
-  await cell.run(500);
+  void requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])).then(() => (isSplit = true));
+  await cluster.until(() => isSplit && cluster.hosts.every(({ node }) => node?.shards.map.shards.length === 2));
+  await cluster.run(500);
   await countAll();
   await countAll();
-  await cell.run(500);
+  await cluster.run(500);
   away.open(2);
-  await cell.run(500);
+  await cluster.run(500);
   for (const client of [present, away]) client.read();
   expect(Object.fromEntries(present.values)).toEqual(
     Object.fromEntries(upTo(8).map((key) => [`key ${key - 1}`, upTo(3)])),
@@ -156,10 +156,10 @@ test("a split is not noticed by readers, nor by one that was away meanwhile", as
 });
 
 test("a reader whose replica moves away is told to go to another node", async () => {
-  const cell = new PlacedCell(4);
-  await cell.startAll();
-  await cell.place(2, [1, 2, 3]);
-  await cell.untilMoved(2, [1, 2, 3]);
-  const client = new Watching(cell, "key ");
+  const cluster = new PlacedCluster(4);
+  await cluster.startAll();
+  await cluster.place(2, [1, 2, 3]);
+  await cluster.untilMoved(2, [1, 2, 3]);
+  const client = new Watching(cluster, "key ");
   expect(() => client.open(4)).toThrowError(/no replica of shard 2/);
 });

@@ -1,12 +1,12 @@
 /**
- * Nodes that found or join a cell: simulated disks, a clock that the test controls, and a control channel that loses, repeats
+ * Nodes that found or join a cluster: simulated disks, a clock that the test controls, and a control channel that loses, repeats
  * and delays messages.
  */
 import { type Clock, type Random, SeededRandom } from "@quipu/core";
 import type { FoundingMutation } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
-import { type CellMembership, type FoundingLink, FoundingResponder, prepareCell } from "../src/mod.ts";
+import { type ClusterMembership, type FoundingLink, FoundingResponder, prepareCluster } from "../src/mod.ts";
 
 const complete = (action: () => void): void => queueMicrotask(action);
 
@@ -22,7 +22,7 @@ export class FoundingHost {
   /** Number of disks that this host lost before. */
   wipes = 0;
   life: Life | undefined;
-  membership: CellMembership | undefined;
+  membership: ClusterMembership | undefined;
   error: unknown;
   waiting = "";
 
@@ -72,7 +72,7 @@ export class FoundingWorld {
     host.error = undefined;
     const link = this.#link(host, life, names);
     const { mutation } = this.#options;
-    void prepareCell({
+    void prepareCluster({
       disk: host.disk,
       store: host.store,
       clock: livingClock(this.clock, life),
@@ -89,8 +89,8 @@ export class FoundingWorld {
           const place = this.#options.names.indexOf(name);
           return place < 0 ? undefined : place + 1;
         };
-        // A joining node has nothing of the cell on its disk until it has started.
-        if (membership.origin !== "joined") new FoundingResponder({ link, cell: membership.cell, numberOf });
+        // A joining node has nothing of the cluster on its disk until it has started.
+        if (membership.origin !== "joined") new FoundingResponder({ link, cluster: membership.cluster, numberOf });
       },
       (error: unknown) => {
         if (life.isAlive) host.error = error;

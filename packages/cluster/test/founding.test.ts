@@ -12,21 +12,21 @@ interface Chaos {
   readonly mutation?: FoundingMutation;
 }
 
-/** Returns which disks have become founders of which cell. Throws if two disks have the same vote, or one disk has two. */
+/** Returns which disks have become founders of which cluster. Throws if two disks have the same vote, or one disk has two. */
 class Votes {
   readonly #diskOf: Map<string, string> = new Map();
-  readonly #cellOf: Map<string, number> = new Map();
+  readonly #clusterOf: Map<string, number> = new Map();
 
   look(world: FoundingWorld): void {
     for (const { membership, name, wipes } of world.hosts) {
       if (membership?.bootstrap.type !== "found") continue;
       const disk = `${name}/${wipes}`;
-      const vote = `node ${membership.node} of ${membership.cell}`;
-      const [voter, cell] = [this.#diskOf.get(vote) ?? disk, this.#cellOf.get(disk) ?? membership.cell];
+      const vote = `node ${membership.node} of ${membership.cluster}`;
+      const [voter, cluster] = [this.#diskOf.get(vote) ?? disk, this.#clusterOf.get(disk) ?? membership.cluster];
       if (voter !== disk) throw new Error(`${vote} is ${voter} and ${disk}`);
-      if (cell !== membership.cell) throw new Error(`${disk} founded ${cell} and ${membership.cell}`);
+      if (cluster !== membership.cluster) throw new Error(`${disk} founded ${cluster} and ${membership.cluster}`);
       this.#diskOf.set(vote, disk);
-      this.#cellOf.set(disk, membership.cell);
+      this.#clusterOf.set(disk, membership.cluster);
     }
   }
 }
@@ -54,14 +54,14 @@ async function chaos({ seed, wipes, mutation }: Chaos): Promise<FoundingWorld> {
     return world.hosts.every(({ membership }) => membership !== undefined);
   });
   for (const { error } of world.hosts) expect(error).toBeUndefined();
-  expect(new Set(world.hosts.map(({ membership }) => membership?.cell)).size).toBe(1);
+  expect(new Set(world.hosts.map(({ membership }) => membership?.cluster)).size).toBe(1);
   expect(world.hosts.map(({ membership }) => membership?.node)).toEqual([1, 2, 3]);
-  // Every node that kept its disk must be a founder, otherwise the cell would start without a majority.
+  // Every node that kept its disk must be a founder, otherwise the cluster would start without a majority.
   for (const host of world.hosts) if (host.wipes === 0 && !wipes) expect(host.membership?.bootstrap.type).toBe("found");
   return world;
 }
 
-describe("three nodes found one cell", () => {
+describe("three nodes found one cluster", () => {
   test("despite crashes at any moment and a network that loses, repeats and delays messages", async () => {
     for (let seed = 1; seed <= 40; seed++) await chaos({ seed, wipes: false });
   });
@@ -83,7 +83,7 @@ describe("three nodes found one cell", () => {
   }
 });
 
-test("no cell is founded while a listed node is down, and that node is named", async () => {
+test("no cluster is founded while a listed node is down, and that node is named", async () => {
   const world = new FoundingWorld({ seed: 1, names: three });
   for (const name of ["n1", "n2"]) world.start(world.host(name));
   await world.run(10_000);
@@ -97,13 +97,13 @@ test("a founder that lost its disk joins with any settings; one that kept it is 
   const world = new FoundingWorld({ seed: 2, names: three });
   for (const host of world.hosts) world.start(host);
   await world.until(() => world.hosts.every(({ membership }) => membership !== undefined));
-  const cell = world.host("n2").membership?.cell;
+  const cluster = world.host("n2").membership?.cluster;
   world.wipe(world.host("n1"));
   world.crash(world.host("n3"));
   for (const name of ["n1", "n3"]) world.start(world.host(name));
   await world.until(() => world.hosts.every(({ membership }) => membership !== undefined));
-  expect(world.host("n1").membership).toEqual({ cell, node: 1, bootstrap: { type: "join" }, origin: "joined" });
-  expect(world.host("n3").membership).toMatchObject({ cell, node: 3, origin: "member" });
+  expect(world.host("n1").membership).toEqual({ cluster, node: 1, bootstrap: { type: "join" }, origin: "joined" });
+  expect(world.host("n3").membership).toMatchObject({ cluster, node: 3, origin: "member" });
 });
 
 test("a node that is not in the roster gets instructions how to add it", async () => {
@@ -112,7 +112,7 @@ test("a node that is not in the roster gets instructions how to add it", async (
   await world.until(() => world.host("n1").membership !== undefined);
   const both = new FoundingWorld({ seed: 3, names: ["n1", "n9"] });
   Object.assign(both.host("n1"), { disk: world.host("n1").disk, store: world.host("n1").store });
-  // The cell only knows the names with which it was founded.
+  // The cluster only knows the names with which it was founded.
   both.start(both.host("n1"));
   await both.until(() => both.host("n1").membership !== undefined);
   const { handler } = both.host("n1").life as { handler: unknown };
@@ -129,7 +129,7 @@ test("a node that is not in the roster gets instructions how to add it", async (
       both.host(to).life?.handler?.("n1", message);
     },
   };
-  new FoundingResponder({ link, cell: 5, numberOf: () => undefined });
+  new FoundingResponder({ link, cluster: 5, numberOf: () => undefined });
   both.start(both.host("n9"));
   await both.until(() => both.host("n9").error !== undefined);
   expect(both.host("n9").error).toMatchObject({
@@ -138,7 +138,7 @@ test("a node that is not in the roster gets instructions how to add it", async (
   });
 });
 
-test("if the nodes have different lists, these are reported and no cell is founded", async () => {
+test("if the nodes have different lists, these are reported and no cluster is founded", async () => {
   const world = new FoundingWorld({ seed: 4, names: three });
   world.start(world.host("n1"));
   world.start(world.host("n2"), ["n1", "n2"]);
@@ -152,7 +152,7 @@ test("no message of another node causes an exception", () => {
   const sound = {
     type: "propose",
     expects: 0,
-    proposal: { cell: 1, coordinator: "a", names: ["a", "b"] },
+    proposal: { cluster: 1, coordinator: "a", names: ["a", "b"] },
   };
   expect(parseFoundingMessage(sound)).toEqual(sound);
   const bad: unknown[] = [
@@ -163,12 +163,12 @@ test("no message of another node causes an exception", () => {
     {},
     { type: "ask" },
     { type: "ask", question: -1 },
-    { type: "accepted", cell: 0 },
+    { type: "accepted", cluster: 0 },
   ];
   bad.push({ ...sound, proposal: { ...sound.proposal, names: ["b", "a"] } });
   bad.push({ ...sound, proposal: { ...sound.proposal, coordinator: "c" } });
   bad.push({ ...sound, expects: 2 ** 48 });
-  bad.push({ type: "answer", question: 1, names: ["a"], standing: { state: "member", cell: 1, number: 0 } });
+  bad.push({ type: "answer", question: 1, names: ["a"], standing: { state: "member", cluster: 1, number: 0 } });
   bad.push({
     type: "answer",
     question: 1,

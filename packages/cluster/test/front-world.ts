@@ -3,9 +3,9 @@ import { type Clock, type Int64, type QuipuError, SeededRandom } from "@quipu/co
 import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import type { Caller } from "@quipu/shard";
 import { text } from "@quipu/shard/testing";
-import { ModelCluster, SimulatedKeyValueStore } from "@quipu/simulator";
+import { ModelEnsemble, SimulatedKeyValueStore } from "@quipu/simulator";
 import type { OutcomeValue } from "@quipu/state";
-import { CellNode, type CellNodeSettings } from "../src/mod.ts";
+import { ClusterNode, type ClusterNodeSettings } from "../src/mod.ts";
 
 export class TimerClock implements Clock {
   #nowMs = 1_000;
@@ -59,11 +59,11 @@ export class FrontDisk {
 
 export class FrontWorld {
   readonly clock: TimerClock = new TimerClock();
-  readonly cluster: ModelCluster;
+  readonly cluster: ModelEnsemble;
   readonly fatal: unknown[] = [];
   readonly waiting: string[] = [];
-  readonly nodes: CellNode[] = [];
-  settings: CellNodeSettings = {
+  readonly nodes: ClusterNode[] = [];
+  settings: ClusterNodeSettings = {
     checkpoints: { intervalMs: 200 },
     publisher: { logRecordsMin: 20, lookMs: 100 },
   };
@@ -71,18 +71,18 @@ export class FrontWorld {
 
   /** `bytesMax`: of the log; more the service does not take. */
   constructor(bytesMax: number = Number.POSITIVE_INFINITY) {
-    this.cluster = new ModelCluster({ clock: this.clock, random: this.#random(), bytesMax });
+    this.cluster = new ModelEnsemble({ clock: this.clock, random: this.#random(), bytesMax });
   }
 
   disk(): FrontDisk {
     return new FrontDisk(this.#seed++);
   }
 
-  make(disk: FrontDisk): CellNode {
+  make(disk: FrontDisk): ClusterNode {
     const { clock, cluster } = this;
     const random = this.#random();
     const service = cluster.connect();
-    const node = new CellNode({
+    const node = new ClusterNode({
       home: { engine: "model", prefix: "/quipu", service, metadata: disk.metadata },
       engines: {
         model: externalEngine({ service, clock, random }),
@@ -99,7 +99,7 @@ export class FrontWorld {
     return node;
   }
 
-  async start(disk: FrontDisk): Promise<CellNode> {
+  async start(disk: FrontDisk): Promise<ClusterNode> {
     const node = this.make(disk);
     await node.start();
     return node;
@@ -152,7 +152,7 @@ class Once implements Caller {
 }
 
 /** The new value, or the error. */
-export function add(node: CellNode, key: string): Promise<unknown> {
+export function add(node: ClusterNode, key: string): Promise<unknown> {
   const caller = new Once();
   const bytes = text(key);
   node.openShard?.door.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
@@ -160,7 +160,7 @@ export function add(node: CellNode, key: string): Promise<unknown> {
 }
 
 /** The present value, linearizable, or the error. */
-export function read(node: CellNode, key: string): Promise<unknown> {
+export function read(node: ClusterNode, key: string): Promise<unknown> {
   const caller = new Once();
   node.openShard?.door.submit(caller, 0, { type: "read", operation: { type: "get", database: 0, key: text(key) } });
   return caller.reply;

@@ -1,7 +1,7 @@
 /** Nodes in front of a service: they share a log, a chain, numbers and snapshots, and know nothing of each other. */
 import { QuipuError } from "@quipu/core";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { loadFront, type CellNode, requireFront } from "../src/mod.ts";
+import { loadFront, type ClusterNode, requireFront } from "../src/mod.ts";
 import { add, FrontWorld, read } from "./front-world.ts";
 
 let world: FrontWorld;
@@ -15,13 +15,13 @@ afterEach(async () => {
   expect(world.fatal).toEqual([]);
 });
 
-async function addMany(node: CellNode, key: string, count: number): Promise<unknown> {
+async function addMany(node: ClusterNode, key: string, count: number): Promise<unknown> {
   let last: unknown;
   for (let i = 0; i < count; i++) last = await add(node, key);
   return last;
 }
 
-async function eventuallyAdded(node: CellNode): Promise<unknown> {
+async function eventuallyAdded(node: ClusterNode): Promise<unknown> {
   for (let attempt = 0; attempt < 1_000; attempt++) {
     const reply = await add(node, "x");
     if (!(reply instanceof QuipuError)) return reply;

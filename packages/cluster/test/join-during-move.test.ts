@@ -1,6 +1,6 @@
 /** A node that joins waits for the data of every shard. A shard that is placed elsewhere meanwhile must not hold it up for ever. */
 import { decodePeerFrame } from "@quipu/protocol";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { place } from "../src/placement/placement.ts";
 
@@ -17,16 +17,16 @@ test.each([
   ["a new place has to copy the data, and cannot yet", [1, 5]],
 ])("it serves: %s", async (_, nodes) => {
   const settings = { raft: { followerPinBytesMax: 0 }, checkpoints: { intervalMs: 500 } };
-  const cell = new TestCell(5, { shards: 2, settings }, 3);
-  for (const number of [1, 2, 3]) void cell.start(number);
-  await cell.until(() => [1, 2, 3].every((number) => cell.host(number).node?.isServing === true));
-  cell.passes = (from, to, frame) => (from !== 4 && to !== 4) || !isOfShardOne(frame);
-  void cell.start(4, true);
-  await cell.until(() => cell.host(4).node?.openShards !== undefined);
-  const request = { nodes, cellNodes: [1, 2, 3, 4], reason: "a test", nowMs: 1 };
-  void cell.host(1).up.placements?.change(1, (present) => place(present, request));
-  await cell.run(3_000);
-  cell.passes = () => true;
-  await cell.until(() => cell.host(4).node?.isServing === true);
-  for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);
+  const cluster = new TestCluster(5, { shards: 2, settings }, 3);
+  for (const number of [1, 2, 3]) void cluster.start(number);
+  await cluster.until(() => [1, 2, 3].every((number) => cluster.host(number).node?.isServing === true));
+  cluster.passes = (from, to, frame) => (from !== 4 && to !== 4) || !isOfShardOne(frame);
+  void cluster.start(4, true);
+  await cluster.until(() => cluster.host(4).node?.openShards !== undefined);
+  const request = { nodes, clusterNodes: [1, 2, 3, 4], reason: "a test", nowMs: 1 };
+  void cluster.host(1).up.placements?.change(1, (present) => place(present, request));
+  await cluster.run(3_000);
+  cluster.passes = () => true;
+  await cluster.until(() => cluster.host(4).node?.isServing === true);
+  for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
 });

@@ -1,5 +1,5 @@
 /**
- * Nodes join a cell through the address of one of its nodes, while messages are lost, repeated and late, and the power of the new nodes
+ * Nodes join a cluster through the address of one of its nodes, while messages are lost, repeated and late, and the power of the new nodes
  * fails at any moment. Each gets one number, and the roster has no node too many.
  */
 import { SeededRandom } from "@quipu/core";
@@ -7,11 +7,11 @@ import { ManualClock } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
 import {
   FoundingResponder,
-  joinCell,
+  joinCluster,
   type JoiningLink,
   type JoinReply,
   type JoinRequest,
-  type KnownCell,
+  type KnownCluster,
   readKnownDirectory,
 } from "../src/mod.ts";
 import { FoundingHost } from "./founding-world.ts";
@@ -23,12 +23,12 @@ interface WorldOptions {
   readonly joiners: number;
   /** In a hundred. */
   readonly lost?: number;
-  /** A cell that does not recognize a node that asks again. */
+  /** A cluster that does not recognize a node that asks again. */
   readonly isForgetful?: boolean;
 }
 
 class JoiningHost extends FoundingHost {
-  known: KnownCell | undefined;
+  known: KnownCluster | undefined;
   node = 0;
   isAlive = { value: false };
 }
@@ -52,7 +52,7 @@ class World {
     for (const member of ["a:1", "b:1"]) this.addMember(member, 5);
   }
 
-  addMember(name: string, cell: number): void {
+  addMember(name: string, cluster: number): void {
     const link = {
       name,
       names: [name],
@@ -61,17 +61,17 @@ class World {
     };
     new FoundingResponder({
       link,
-      cell,
+      cluster,
       numberOf: () => undefined,
-      join: (_from, request) => this.#admit(cell, request),
+      join: (_from, request) => this.#admit(cluster, request),
     });
   }
 
-  async #admit(cell: number, { port }: JoinRequest): Promise<JoinReply> {
+  async #admit(cluster: number, { port }: JoinRequest): Promise<JoinReply> {
     await new Promise<void>((resolve) => void this.clock.setTimer(this.random.below(400), resolve));
     const place = this.#options.isForgetful === true ? -1 : this.roster.indexOf(port);
     const node = place < 0 ? this.roster.push(port) : place + 1;
-    return { type: "joined", cell, node, name: `n${node}`, nodes: [{ name: `n${node}`, node, host: "h", port }] };
+    return { type: "joined", cluster, node, name: `n${node}`, nodes: [{ name: `n${node}`, node, host: "h", port }] };
   }
 
   start(host: JoiningHost, seeds: readonly string[] = ["a:1", "b:1"]): void {
@@ -85,7 +85,7 @@ class World {
       problemOf: (seed) => (this.#handlers.has(seed) ? undefined : { text: "connect ECONNREFUSED", isRefusal: false }),
     };
     const port = 100 + this.hosts.indexOf(host);
-    joinCell({
+    joinCluster({
       disk: host.disk,
       store: host.store,
       clock: this.clock,
@@ -161,12 +161,12 @@ async function chaos(seed: number, isForgetful = false): Promise<void> {
   }
 }
 
-describe("nodes join a cell", () => {
+describe("nodes join a cluster", () => {
   test("and get one number each, whatever is lost, repeated or late, and whenever their power fails", async () => {
     for (let seed = 1; seed <= 30; seed++) await chaos(seed);
   });
 
-  test("these checks see a cell that gives a node that asks again another number", async () => {
+  test("these checks see a cluster that gives a node that asks again another number", async () => {
     const failed: number[] = [];
     for (let seed = 1; seed <= 10 && failed.length === 0; seed++)
       await chaos(seed, true).catch(() => failed.push(seed));
@@ -178,17 +178,17 @@ describe("nodes join a cell", () => {
     const [host] = world.hosts as [JoiningHost];
     world.start(host, ["later:1"]);
     await world.run(5_000);
-    expect(host.waiting).toBe("a node of the cell that this one joins: later:1 (connect ECONNREFUSED)");
+    expect(host.waiting).toBe("a node of the cluster that this one joins: later:1 (connect ECONNREFUSED)");
     world.addMember("later:1", 5);
     await world.until(() => host.node === 2);
   });
 
-  test("a node does not choose between two cells", async () => {
+  test("a node does not choose between two clusters", async () => {
     const world = new World({ seed: 1, joiners: 1 });
     const [host] = world.hosts as [JoiningHost];
     world.addMember("other:1", 6);
     world.start(host, ["a:1", "other:1"]);
     await world.until(() => host.error !== undefined);
-    expect(String(host.error)).toContain("a:1 and other:1 belong to different cells");
+    expect(String(host.error)).toContain("a:1 and other:1 belong to different clusters");
   });
 });

@@ -1,4 +1,4 @@
-/** The messages of an idle cell grow with its nodes, not with the pairs of them. */
+/** The messages of an idle cluster grow with its nodes, not with the pairs of them. */
 import { expect, test } from "vitest";
 import { idleTraffic } from "./many-nodes.ts";
 

@@ -1,6 +1,6 @@
-/** The errors that clients get while a cell has no majority: NOQUORUM, and whether the change may have been made. */
+/** The errors that clients get while a cluster has no majority: NOQUORUM, and whether the change may have been made. */
 import { RecordingCaller } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 
 const key = new TextEncoder().encode("key");
@@ -8,32 +8,32 @@ const add = { type: "add", database: 0, bytes: key, start: 0, end: key.length, d
 
 test("without a majority, writes and reads get NOQUORUM, also those that wait for others", async () => {
   // Only one record is in progress at a time, so later commands never reach the log.
-  const cell = new TestCell(3, { settings: { replica: { recordsInFlightMax: 1 } } });
-  await cell.startAll();
-  await cell.add(1, "key");
-  const left = cell.leader === 3 ? 2 : 3;
-  for (const { number } of cell.hosts) if (number !== left) cell.crash(number);
+  const cluster = new TestCluster(3, { settings: { replica: { recordsInFlightMax: 1 } } });
+  await cluster.startAll();
+  await cluster.add(1, "key");
+  const left = cluster.leader === 3 ? 2 : 3;
+  for (const { number } of cluster.hosts) if (number !== left) cluster.crash(number);
   // The nodes have forgotten their leader.
-  await cell.until(() => cell.host(left).up.logGroup?.leadership.leader === undefined);
-  const { door } = cell.host(left).up;
+  await cluster.until(() => cluster.host(left).up.logGroup?.leadership.leader === undefined);
+  const { door } = cluster.host(left).up;
   const writer = new RecordingCaller();
   const reader = new RecordingCaller();
   door.submit(writer, 1, add);
-  await cell.run(100);
+  await cluster.run(100);
   door.submit(writer, 2, add);
   door.submit(reader, 3, { type: "read", operation: { type: "get", database: 0, key } });
-  await cell.until(() => writer.replies.length === 2 && reader.replies.length === 1);
+  await cluster.until(() => writer.replies.length === 2 && reader.replies.length === 1);
   expect(writer.replies).toEqual(["1:!NOQUORUM/definite", "2:!NOQUORUM/definite"]);
   expect(reader.replies).toEqual(["3:!NOQUORUM/definite"]);
 });
 
 test("changes that a leader accepted before it lost its majority get INDOUBT", async () => {
-  const cell = new TestCell(3);
-  await cell.startAll();
-  const { leader } = cell;
-  for (const { number } of cell.hosts) if (number !== leader) cell.crash(number);
+  const cluster = new TestCluster(3);
+  await cluster.startAll();
+  const { leader } = cluster;
+  for (const { number } of cluster.hosts) if (number !== leader) cluster.crash(number);
   const writer = new RecordingCaller();
-  cell.host(leader).up.door.submit(writer, 1, add);
-  await cell.until(() => writer.replies.length === 1);
+  cluster.host(leader).up.door.submit(writer, 1, add);
+  await cluster.until(() => writer.replies.length === 1);
   expect(writer.replies).toEqual(["1:!INDOUBT/unknown"]);
 });

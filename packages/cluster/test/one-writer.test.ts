@@ -1,4 +1,4 @@
-/** In a cell whose log is in an external service, the leader writes for all nodes; how the others learn the results. */
+/** In a cluster whose log is in an external service, the leader writes for all nodes; how the others learn the results. */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { lsn, SeededRandom } from "@quipu/core";
 import { type Loglet, memoryEngine, type PeerHub } from "@quipu/log";
@@ -57,7 +57,7 @@ class World {
       handle: (type, handler) => void this.#handlers.set(`${member} ${type}`, handler as Handler),
       isLinkedWithAll: () => true,
       tick: () => undefined,
-      statistics: () => ({ passedOn: 0, damaged: 0, otherCell: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 }),
+      statistics: () => ({ passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 }),
     };
   }
 }

@@ -4,17 +4,17 @@
  */
 import { type Clock, SeededRandom } from "@quipu/core";
 import { RecordingCaller, text } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import type { CellMutations } from "../src/mod.ts";
+import type { ClusterMutations } from "../src/mod.ts";
 
 const hourMs = 3_600_000;
 
 const snapshots = { chunkBytes: 512, windowChunks: 4, chunkTimeoutMs: 100, peerPatienceMs: 1_000, idleMs: 1_500 };
 
-const allFine = (cell: TestCell): void => {
-  for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);
+const allFine = (cluster: TestCluster): void => {
+  for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
 };
 
 /** The clock of one node, independent of the others. While it is stopped, no timer of the node fires. */
@@ -74,24 +74,24 @@ class OwnClock implements Clock {
 
 /** Three nodes with separate clocks; "a" is 1, and the leader has answered a read. */
 class Pausing {
-  readonly cell: TestCell;
+  readonly cluster: TestCluster;
   readonly clocks: readonly OwnClock[];
   readonly #frames: (() => void)[] = [];
   /** The leader, which runs on the clock that can be stopped. */
   old = 0;
 
-  constructor(mutations: CellMutations = {}) {
-    this.cell = new TestCell(3, { mutations });
-    this.clocks = this.cell.hosts.map(() => new OwnClock(this.cell.clock));
+  constructor(mutations: ClusterMutations = {}) {
+    this.cluster = new TestCluster(3, { mutations });
+    this.clocks = this.cluster.hosts.map(() => new OwnClock(this.cluster.clock));
   }
 
   async start(): Promise<void> {
-    const { cell } = this;
-    for (const { number } of cell.hosts) void cell.start(number, false, { clock: this.clock(number) });
-    await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true) && cell.leader > 0);
-    this.old = cell.leader;
-    expect(await cell.add(this.old, "a")).toBe("1:1");
-    expect(await cell.read(this.old, "a")).toBe("1:1");
+    const { cluster } = this;
+    for (const { number } of cluster.hosts) void cluster.start(number, false, { clock: this.clock(number) });
+    await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true) && cluster.leader > 0);
+    this.old = cluster.leader;
+    expect(await cluster.add(this.old, "a")).toBe("1:1");
+    expect(await cluster.read(this.old, "a")).toBe("1:1");
   }
 
   clock(number: number): OwnClock {
@@ -100,33 +100,33 @@ class Pausing {
 
   /** Pauses the leader while frames for it queue up. The others continue without it, and "a" becomes 2. */
   async pause(): Promise<void> {
-    const { cell, old } = this;
-    const host = cell.host(old);
+    const { cluster, old } = this;
+    const host = cluster.host(old);
     const clock = this.clock(old);
     const { onFrame } = host;
     host.onFrame = (from, frame) => {
       if (clock.isPaused) this.#frames.push(() => onFrame?.(from, frame));
       else onFrame?.(from, frame);
     };
-    cell.passes = (from) => from !== old || !clock.isPaused;
+    cluster.passes = (from) => from !== old || !clock.isPaused;
     clock.isPaused = true;
     clock.stand();
     await this.others();
-    expect(cell.host(old).up.logGroup?.inspect().role).toBe("leader");
+    expect(cluster.host(old).up.logGroup?.inspect().role).toBe("leader");
   }
 
   async others(): Promise<void> {
-    const { cell, old } = this;
-    const leads = (number: number): boolean => cell.host(number).up.logGroup?.inspect().role === "leader";
+    const { cluster, old } = this;
+    const leads = (number: number): boolean => cluster.host(number).up.logGroup?.inspect().role === "leader";
     const others = [1, 2, 3].filter((number) => number !== old);
-    await cell.until(() => others.some(leads));
-    expect(await cell.add(others.find(leads) as number, "a")).toBe("1:2");
+    await cluster.until(() => others.some(leads));
+    expect(await cluster.add(others.find(leads) as number, "a")).toBe("1:2");
   }
 
   /** Sends a read to the old leader, and returns the answer if it arrives in time. */
   ask(): RecordingCaller {
     const caller = new RecordingCaller();
-    this.cell
+    this.cluster
       .host(this.old)
       .up.door.submit(caller, 1, { type: "read", operation: { type: "get", database: 0, key: text("a") } });
     return caller;
@@ -143,7 +143,7 @@ class Pausing {
 const presentOrNone = ["1:2", "1:!OVERLOADED/definite"];
 
 describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a leader returns no stale reads", () => {
-  async function firstAnswer(aheadMs: number, wallAheadMs: number, mutations: CellMutations = {}): Promise<string> {
+  async function firstAnswer(aheadMs: number, wallAheadMs: number, mutations: ClusterMutations = {}): Promise<string> {
     const world = new Pausing(mutations);
     await world.start();
     await world.pause();
@@ -152,12 +152,12 @@ describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a le
     clock.wallAheadMs = wallAheadMs;
     const { replies } = world.ask();
     // Its own promises and turns run first, before any timer or frame shows that something has happened.
-    await world.cell.clock.settle();
+    await world.cluster.clock.settle();
     world.catchUp();
-    await world.cell.until(() => replies.length > 0);
-    await world.cell.until(() => world.cell.leader > 0);
-    if (Object.keys(mutations).length === 0) expect(await world.cell.read(world.old, "a")).toBe("1:2");
-    allFine(world.cell);
+    await world.cluster.until(() => replies.length > 0);
+    await world.cluster.until(() => world.cluster.leader > 0);
+    if (Object.keys(mutations).length === 0) expect(await world.cluster.read(world.old, "a")).toBe("1:2");
+    allFine(world.cluster);
     return replies[0] as string;
   }
 
@@ -173,26 +173,26 @@ describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a le
   test("a running leader with a stopped clock answers no reads while it is disconnected", async () => {
     const world = new Pausing();
     await world.start();
-    const { cell, old } = world;
+    const { cluster, old } = world;
     world.clock(old).stand();
-    cell.host(old).isCut = true;
+    cluster.host(old).isCut = true;
     await world.others();
     // It gets no ticks, so it would believe forever that it leads.
-    expect(cell.host(old).up.logGroup?.inspect().role).toBe("leader");
+    expect(cluster.host(old).up.logGroup?.inspect().role).toBe("leader");
     const { replies } = world.ask();
-    await cell.run(10_000);
+    await cluster.run(10_000);
     expect(replies).toEqual([]);
-    cell.host(old).isCut = false;
-    await cell.run(1_000);
+    cluster.host(old).isCut = false;
+    await cluster.run(1_000);
     world.clock(old).goOn(0);
     world.catchUp();
-    await cell.until(() => replies.length > 0);
+    await cluster.until(() => replies.length > 0);
     expect(presentOrNone).toContain(replies[0]);
-    expect(await cell.read(old, "a")).toBe("1:2");
-    allFine(cell);
+    expect(await cluster.read(old, "a")).toBe("1:2");
+    allFine(cluster);
   });
 
-  test.each<CellMutations>([{ engine: "barrier-answer-cached" }, { replica: "read-ignores-tail" }])(
+  test.each<ClusterMutations>([{ engine: "barrier-answer-cached" }, { replica: "read-ignores-tail" }])(
     "with %o it would answer from the past",
     async (mutations) => {
       expect(await firstAnswer(0, 0, mutations)).toBe("1:1");
@@ -200,10 +200,10 @@ describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a le
   );
 });
 
-async function write(cell: TestCell, number: number, command: Command): Promise<string> {
+async function write(cluster: TestCluster, number: number, command: Command): Promise<string> {
   const caller = new RecordingCaller();
-  cell.host(number).up.door.submit(caller, 1, { type: "write", command });
-  await cell.until(() => caller.replies.length > 0);
+  cluster.host(number).up.door.submit(caller, 1, { type: "write", command });
+  await cluster.until(() => caller.replies.length > 0);
   return caller.replies[0] as string;
 }
 
@@ -211,63 +211,63 @@ describe("P16 tigerbeetle on_client_eviction: an expired session must not be tre
   const lifetimeMs = 12_000;
 
   test("on every node, a retry is answered from the snapshot, and refused forever after the session has expired", async () => {
-    const cell = new TestCell(3, { settings: { raft: { followerPinBytesMax: 0 }, snapshots } });
-    await cell.startAll();
-    const expiresAtMs = cell.host(1).up.door.stampNowMs() + lifetimeMs;
+    const cluster = new TestCluster(3, { settings: { raft: { followerPinBytesMax: 0 }, snapshots } });
+    await cluster.startAll();
+    const expiresAtMs = cluster.host(1).up.door.stampNowMs() + lifetimeMs;
     const add = { type: "add", database: 0, key: text("a"), delta: 1 } as const;
     const batch = (number: number): Command => {
       return { type: "session", session: text("s"), expiresAtMs, number, lowestOpen: 1, operations: [add] };
     };
     /** Another node has lost its disk and gets everything from a snapshot. */
     const replace = async (number: number): Promise<void> => {
-      cell.crash(number);
-      cell.host(number).wipe();
+      cluster.crash(number);
+      cluster.host(number).wipe();
       const others = [1, 2, 3].filter((other) => other !== number);
-      await cell.add(others[0] as number, "b");
-      for (const other of others) await cell.host(other).up.checkpoint();
-      await cell.run(2_000);
-      void cell.start(number, true);
-      await cell.until(() => cell.host(number).node?.isServing === true);
-      expect(cell.host(number).up.shard.status.snapshotsInstalled).toBe(1);
+      await cluster.add(others[0] as number, "b");
+      for (const other of others) await cluster.host(other).up.checkpoint();
+      await cluster.run(2_000);
+      void cluster.start(number, true);
+      await cluster.until(() => cluster.host(number).node?.isServing === true);
+      expect(cluster.host(number).up.shard.status.snapshotsInstalled).toBe(1);
     };
 
-    expect(await write(cell, 1, batch(1))).toContain("0 [1]");
+    expect(await write(cluster, 1, batch(1))).toContain("0 [1]");
     await replace(3);
-    expect(await write(cell, 3, batch(1))).toContain("1 [1]");
-    expect(await write(cell, 3, batch(2))).toContain("0 [2]");
-    await cell.run(lifetimeMs);
-    for (const number of [1, 2, 3]) expect(await write(cell, number, batch(1))).toBe("1:!SESSION_EXPIRED");
-    expect(cell.host(1).up.machine.statistics.sessions).toBe(0);
+    expect(await write(cluster, 3, batch(1))).toContain("1 [1]");
+    expect(await write(cluster, 3, batch(2))).toContain("0 [2]");
+    await cluster.run(lifetimeMs);
+    for (const number of [1, 2, 3]) expect(await write(cluster, number, batch(1))).toBe("1:!SESSION_EXPIRED");
+    expect(cluster.host(1).up.machine.statistics.sessions).toBe(0);
     // The snapshot no longer contains the session, but nodes that start from it still refuse its requests.
     await replace(2);
     for (const number of [1, 2, 3]) {
-      for (const old of [1, 2, 3]) expect(await write(cell, number, batch(old))).toBe("1:!SESSION_EXPIRED");
-      expect(await cell.read(number, "a")).toBe("1:2");
+      for (const old of [1, 2, 3]) expect(await write(cluster, number, batch(old))).toBe("1:!SESSION_EXPIRED");
+      expect(await cluster.read(number, "a")).toBe("1:2");
     }
-    expect(new Set(await cell.hashes()).size).toBe(1);
-    allFine(cell);
+    expect(new Set(await cluster.hashes()).size).toBe(1);
+    allFine(cluster);
   });
 });
 
-/** A cell under load that waits for no member; measures how much log the members keep at most. */
+/** A cluster under load that waits for no member; measures how much log the members keep at most. */
 class Load {
-  readonly cell: TestCell;
+  readonly cluster: TestCluster;
   readonly caller: RecordingCaller = new RecordingCaller();
   isOn = true;
   #tag = 0;
   /** Log entries in the memory of a reachable member. */
   retainedMax = 0;
 
-  constructor(cell: TestCell) {
-    this.cell = cell;
+  constructor(cluster: TestCluster) {
+    this.cluster = cluster;
   }
 
   /** Writes one record every 10 ms, to 50 keys in turn. */
   async until(holds: () => boolean, through: number, withinMs?: number): Promise<void> {
-    const { cell } = this;
-    await cell.until(() => {
+    const { cluster } = this;
+    await cluster.until(() => {
       const key = text(`key ${++this.#tag % 50}`);
-      cell.host(through).up.door.submit(this.caller, this.#tag, {
+      cluster.host(through).up.door.submit(this.caller, this.#tag, {
         type: "add",
         database: 0,
         bytes: key,
@@ -275,7 +275,7 @@ class Load {
         end: key.length,
         delta: 1,
       });
-      for (const { node } of cell.hosts) {
+      for (const { node } of cluster.hosts) {
         const view = node?.logGroup?.inspect();
         if (view !== undefined) this.retainedMax = Math.max(this.retainedMax, view.last - view.start.index);
       }
@@ -293,35 +293,35 @@ describe("P17 tigerbeetle, June 2025: a member that lags under sustained load ne
   const kibibyte = 1024;
   const checkpoints = { intervalMs: 300 };
 
-  /** A cell under load. One member receives only some of every hundred frames for a while. */
+  /** A cluster under load. One member receives only some of every hundred frames for a while. */
   async function lagging(
     raft: { readonly followerPinBytesMax: number },
     percent: number,
     records: number,
   ): Promise<{ load: Load; behind: number; snapshotsInstalled: number }> {
-    const cell = new TestCell(3, {
+    const cluster = new TestCluster(3, {
       settings: { raft, checkpoints, snapshots: { ...snapshots, heldLogBytesMax: 16 * kibibyte } },
     });
-    await cell.startAll();
-    await cell.until(() => cell.leader > 0);
-    const behind = cell.leader === 3 ? 2 : 3;
+    await cluster.startAll();
+    await cluster.until(() => cluster.leader > 0);
+    const behind = cluster.leader === 3 ? 2 : 3;
     const through = [1, 2, 3].find((number) => number !== behind) as number;
-    const load = new Load(cell);
+    const load = new Load(cluster);
     await load.forRecords(100, through);
     const random = new SeededRandom(17);
-    cell.passes = (_, to) => to !== behind || random.chance(percent, 100);
+    cluster.passes = (_, to) => to !== behind || random.chance(percent, 100);
     await load.forRecords(records, through);
-    cell.passes = () => true;
+    cluster.passes = () => true;
     // The load continues during this time.
-    const lag = (): number => cell.host(through).up.machine.appliedLsn - cell.host(behind).up.machine.appliedLsn;
-    await load.until(() => cell.host(behind).up.isServing && lag() <= 5, through, 20_000);
+    const lag = (): number => cluster.host(through).up.machine.appliedLsn - cluster.host(behind).up.machine.appliedLsn;
+    await load.until(() => cluster.host(behind).up.isServing && lag() <= 5, through, 20_000);
     await load.forRecords(100, through);
     expect(lag()).toBeLessThanOrEqual(5);
-    await cell.run(1_000);
-    expect(new Set(await cell.hashes()).size).toBe(1);
+    await cluster.run(1_000);
+    expect(new Set(await cluster.hashes()).size).toBe(1);
     expect(load.caller.replies.filter((reply) => reply.includes("!"))).toEqual([]);
-    allFine(cell);
-    return { load, behind, snapshotsInstalled: cell.host(behind).up.shard.status.snapshotsInstalled };
+    allFine(cluster);
+    return { load, behind, snapshotsInstalled: cluster.host(behind).up.shard.status.snapshotsInstalled };
   }
 
   test.each([0, 5])(
@@ -343,9 +343,9 @@ describe("P17 tigerbeetle, June 2025: a member that lags under sustained load ne
 
   test("if nothing can be trimmed, callers get definite errors before memory is full, and are served when there is space", async () => {
     const raft = { followerPinBytesMax: 8 * kibibyte, core: { retainedBytesMax: 32 * kibibyte } };
-    const cell = new TestCell(3, { settings: { raft, checkpoints: { intervalMs: 10_000_000 }, snapshots } });
-    await cell.startAll();
-    const load = new Load(cell);
+    const cluster = new TestCluster(3, { settings: { raft, checkpoints: { intervalMs: 10_000_000 }, snapshots } });
+    await cluster.startAll();
+    const load = new Load(cluster);
     await load.until(() => load.caller.replies.some((reply) => reply.includes("!")), 1);
     const { retainedMax } = load;
     // 32 KiB, at about 80 bytes for each record.
@@ -355,10 +355,10 @@ describe("P17 tigerbeetle, June 2025: a member that lags under sustained load ne
     const refusals = load.caller.replies.filter((reply) => reply.includes("!"));
     expect(refusals.length).toBeGreaterThan(100);
     for (const refusal of refusals) expect(refusal).toContain("!OVERLOADED/definite");
-    for (const { number } of cell.hosts) await cell.host(number).up.checkpoint();
-    await cell.run(2_000);
-    expect(await cell.add(1, "after")).toBe("1:1");
-    expect(new Set(await cell.hashes()).size).toBe(1);
-    allFine(cell);
+    for (const { number } of cluster.hosts) await cluster.host(number).up.checkpoint();
+    await cluster.run(2_000);
+    expect(await cluster.add(1, "after")).toBe("1:1");
+    expect(new Set(await cluster.hashes()).size).toBe(1);
+    allFine(cluster);
   });
 });

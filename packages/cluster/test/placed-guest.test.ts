@@ -1,35 +1,35 @@
-/** Nodes of a real cell serve keys of shards whose replicas are on other nodes, also while replicas come and go. */
+/** Nodes of a real cluster serve keys of shards whose replicas are on other nodes, also while replicas come and go. */
 import { RecordingCaller } from "@quipu/shard/testing";
-import { PlacedCell } from "@quipu/simulator/testing";
+import { PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 
-async function fourNodes(): Promise<PlacedCell> {
-  const cell = new PlacedCell(4);
-  await cell.startAll();
-  return cell;
+async function fourNodes(): Promise<PlacedCluster> {
+  const cluster = new PlacedCluster(4);
+  await cluster.startAll();
+  return cluster;
 }
 
 test("a node without a replica of a shard serves its keys", async () => {
-  const cell = await fourNodes();
-  const key = cell.keyOf(1);
-  expect(await cell.count(4, key)).toBe("1:1");
-  await cell.place(1, [1, 2, 3]);
-  await cell.untilMoved(1, [1, 2, 3]);
-  expect(await cell.count(4, key)).toBe("1:2");
-  expect(await cell.count(2, key)).toBe("1:3");
-  expect(await cell.count(4, key)).toBe("1:4");
-  cell.allFine();
+  const cluster = await fourNodes();
+  const key = cluster.keyOf(1);
+  expect(await cluster.count(4, key)).toBe("1:1");
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  expect(await cluster.count(4, key)).toBe("1:2");
+  expect(await cluster.count(2, key)).toBe("1:3");
+  expect(await cluster.count(4, key)).toBe("1:4");
+  cluster.allFine();
 });
 
 test("while a replica leaves a node and comes back, its callers' commands are done once and in their order", async () => {
-  const cell = await fourNodes();
-  const key = new TextEncoder().encode(cell.keyOf(1));
+  const cluster = await fourNodes();
+  const key = new TextEncoder().encode(cluster.keyOf(1));
   const caller = new RecordingCaller();
   let tag = 0;
   const submit = (): void => {
     // As a client that sends commands without waiting for replies: half of them with the doors just before a change.
     if (tag - caller.replies.length > 20) return;
-    const { shards } = cell.host(4).up;
+    const { shards } = cluster.host(4).up;
     shards.door(1).submit(caller, tag++, { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 });
   };
   for (const nodes of [
@@ -38,14 +38,14 @@ test("while a replica leaves a node and comes back, its callers' commands are do
     [1, 2, 3],
     [1, 3, 4],
   ]) {
-    await cell.place(1, nodes);
-    await cell.until(() => {
+    await cluster.place(1, nodes);
+    await cluster.until(() => {
       submit();
-      return cell.serving(1).join() === nodes.join();
+      return cluster.serving(1).join() === nodes.join();
     });
   }
-  await cell.until(() => caller.replies.length === tag);
+  await cluster.until(() => caller.replies.length === tag);
   const expected = Array.from({ length: tag }, (_, number) => `${number}:${number + 1}`);
   expect(caller.replies.toSorted((a, b) => parseInt(a) - parseInt(b))).toEqual(expected);
-  cell.allFine();
+  cluster.allFine();
 });

@@ -14,7 +14,7 @@ import {
   type Placement,
 } from "../src/placement/placement.ts";
 
-const request = { cellNodes: [1, 2, 3], reason: "a test", nowMs: 7 };
+const request = { clusterNodes: [1, 2, 3], reason: "a test", nowMs: 7 };
 const nodes = fc.uniqueArray(fc.integer({ min: 1, max: 1_023 }), { minLength: 1, maxLength: 7 });
 const count = fc.nat();
 const placements: fc.Arbitrary<Placement> = fc.record({
@@ -72,17 +72,17 @@ test("a node that does not know who keeps the log names no founder that is about
     drained: [1, 3, 4],
     isCopied: true,
   };
-  const cell = { voters: [1, 2, 3, 4, 5] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
-  const unknown = { cell, placement, keepers: undefined, serves: () => false };
+  const cluster = { voters: [1, 2, 3, 4, 5] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
+  const unknown = { cluster, placement, keepers: undefined, serves: () => false };
   expect(nextFounders({ ...unknown, areFixed: false })).toEqual([2, 5]);
   expect(nextFounders({ ...unknown, areFixed: true })).toEqual([2, 5]);
 });
 
 test("a node that was let go does not found the next group, though it still votes in the present one", () => {
   const placement = { ...place(undefined, { ...request, nodes: [1, 3] }), leaving: [], drained: [] };
-  const cell = { voters: [1, 2, 3] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
+  const cluster = { voters: [1, 2, 3] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
   const members = [1, 2] as MemberId[];
-  const options = { cell, placement, keepers: { voters: members, members }, serves: (member: number) => member < 3 };
+  const options = { cluster, placement, keepers: { voters: members, members }, serves: (member: number) => member < 3 };
   expect(nextFounders({ ...options, areFixed: false })).toEqual([1]);
   expect(nextFounders({ ...options, areFixed: true })).toEqual([1, 3]);
 });
@@ -113,12 +113,12 @@ describe("a node that is emptied", () => {
   });
 });
 
-test("a node that keeps the log, and had left the cell when the shard was placed, is waited for", () => {
+test("a node that keeps the log, and had left the cluster when the shard was placed, is waited for", () => {
   const placement = place(undefined, { ...request, nodes: [1, 2] });
   expect(placement.leaving).toEqual([3]);
   const members = [1, 2, 4] as MemberId[];
   const log = {
-    ...{ cell: [1, 2, 3] as MemberId[], at: { group: 9, index: 5 }, isWhole: true },
+    ...{ cluster: [1, 2, 3] as MemberId[], at: { group: 9, index: 5 }, isWhole: true },
     ...{ serves: () => true, isGone: () => false },
   };
   const copied = nextPlacement(placement, { ...log, keepers: { voters: members, members, isSettled: true } });

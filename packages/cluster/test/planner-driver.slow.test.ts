@@ -1,14 +1,14 @@
-/** The planner at work in a cell of real nodes: each node would carry its steps out, and the one that leads the cell does. */
+/** The planner at work in a cluster of real nodes: each node would carry its steps out, and the one that leads the cluster does. */
 import { SeededRandom } from "@quipu/core";
-import { PlacedCell } from "@quipu/simulator/testing";
+import { PlacedCluster } from "@quipu/simulator/testing";
 import { afterEach, describe, expect, test } from "vitest";
-import { PlannerDriver, type SeenCell } from "../src/controllers/planner-driver.ts";
+import { PlannerDriver, type SeenCluster } from "../src/controllers/planner-driver.ts";
 import { defaultPlannerSettings } from "../src/planner/planner-settings.ts";
 import type { PlannerStep } from "../src/planner/steps.ts";
 
 const lostMs = 20_000;
 
-class PlannedCell extends PlacedCell {
+class PlannedCluster extends PlacedCluster {
   readonly steps: (PlannerStep & { readonly by: number })[] = [];
   readonly failures: string[] = [];
   readonly draining: Set<number> = new Set();
@@ -27,7 +27,7 @@ class PlannedCell extends PlacedCell {
     super.crash(number);
   }
 
-  get cellLeader(): number {
+  get clusterLeader(): number {
     return this.hosts.find(({ node }) => node?.metadataGroup?.inspect().role === "leader")?.number ?? 0;
   }
 
@@ -58,7 +58,7 @@ class PlannedCell extends PlacedCell {
     });
   }
 
-  #look(): SeenCell {
+  #look(): SeenCluster {
     const nowMs = this.clock.monotonicMs();
     const nodes = this.hosts.map(({ number, node }) => ({
       node: number,
@@ -70,7 +70,7 @@ class PlannedCell extends PlacedCell {
       cpuShare: 0,
       bytesMax: undefined,
     }));
-    const seen = (shard: number): SeenCell["shards"] extends ReadonlyMap<number, infer Seen> ? Seen : never => ({
+    const seen = (shard: number): SeenCluster["shards"] extends ReadonlyMap<number, infer Seen> ? Seen : never => ({
       // Large enough to be split, if these nodes could do that.
       ...{ bytes: 2 ** 40, commandsPerSecond: 0, busiestSlots: [], isBusy: false },
       serving: this.serving(shard),
@@ -80,73 +80,73 @@ class PlannedCell extends PlacedCell {
   }
 }
 
-describe("the planner in a cell of five", () => {
-  let cell: PlannedCell;
-  afterEach(() => cell.close());
+describe("the planner in a cluster of five", () => {
+  let cluster: PlannedCluster;
+  afterEach(() => cluster.close());
 
-  const nodesOf = (shard: number): readonly number[] => cell.placement(shard, cell.cellLeader)?.nodes ?? [];
-  const areOnThree = (): boolean => [1, 2].every((shard) => cell.remains(shard).length === 3);
+  const nodesOf = (shard: number): readonly number[] => cluster.placement(shard, cluster.clusterLeader)?.nodes ?? [];
+  const areOnThree = (): boolean => [1, 2].every((shard) => cluster.remains(shard).length === 3);
 
   test("leaves each shard on three nodes, replaces a node that is lost, and empties one", async () => {
-    cell = new PlannedCell(5);
-    await cell.begin();
-    const key = cell.keyOf(1);
-    await cell.until(areOnThree);
-    expect(cell.steps.map(({ type }) => type)).toEqual(["place", "place"]);
-    const [lost, emptied] = nodesOf(1).filter((node) => node !== cell.cellLeader) as [number, number];
-    cell.crash(lost);
-    await cell.run(lostMs / 2);
+    cluster = new PlannedCluster(5);
+    await cluster.begin();
+    const key = cluster.keyOf(1);
+    await cluster.until(areOnThree);
+    expect(cluster.steps.map(({ type }) => type)).toEqual(["place", "place"]);
+    const [lost, emptied] = nodesOf(1).filter((node) => node !== cluster.clusterLeader) as [number, number];
+    cluster.crash(lost);
+    await cluster.run(lostMs / 2);
     expect(nodesOf(1)).toContain(lost);
-    await cell.until(() => !nodesOf(1).includes(lost) && areOnThree());
-    expect(cell.placement(1, cell.cellLeader)?.reason).toMatch(/is lost; n\d gets a replica$/);
-    cell.draining.add(emptied);
-    await cell.until(() => ![1, 2].some((shard) => cell.remains(shard).includes(emptied)) && areOnThree());
-    expect(await cell.count(nodesOf(1)[0] as number, key)).toBe("1:1");
-    expect(cell.failures).toEqual([]);
-    cell.allFine();
+    await cluster.until(() => !nodesOf(1).includes(lost) && areOnThree());
+    expect(cluster.placement(1, cluster.clusterLeader)?.reason).toMatch(/is lost; n\d gets a replica$/);
+    cluster.draining.add(emptied);
+    await cluster.until(() => ![1, 2].some((shard) => cluster.remains(shard).includes(emptied)) && areOnThree());
+    expect(await cluster.count(nodesOf(1)[0] as number, key)).toBe("1:1");
+    expect(cluster.failures).toEqual([]);
+    cluster.allFine();
   });
 
   test("follows another number of replicas, up and down", async () => {
-    cell = new PlannedCell(5);
-    await cell.begin();
-    await cell.until(areOnThree);
-    const { placements } = cell.host(cell.cellLeader).up;
+    cluster = new PlannedCluster(5);
+    await cluster.begin();
+    await cluster.until(areOnThree);
+    const { placements } = cluster.host(cluster.clusterLeader).up;
     await expect(placements?.setReplicas(4)).rejects.toThrow("a shard has 1, 3, 5, 7 replicas, not 4");
     for (const replicas of [5, 3]) {
       void placements?.setReplicas(replicas);
-      await cell.until(() => [1, 2].every((shard) => cell.remains(shard).length === replicas));
+      await cluster.until(() => [1, 2].every((shard) => cluster.remains(shard).length === replicas));
     }
-    cell.allFine();
+    cluster.allFine();
   });
 
-  test("goes on when the node that leads the cell dies in the middle", async () => {
-    cell = new PlannedCell(5);
-    await cell.begin();
-    await cell.until(() => cell.steps.length > 0);
-    const first = cell.cellLeader;
-    cell.crash(first);
-    await cell.until(() => cell.cellLeader !== 0 && cell.cellLeader !== first);
-    await cell.until(() => [1, 2].every((shard) => nodesOf(shard).length === 3 && !nodesOf(shard).includes(first)));
-    await cell.until(areOnThree);
-    expect(new Set(cell.steps.map(({ by }) => by)).size).toBeGreaterThan(1);
-    cell.allFine();
+  test("goes on when the node that leads the cluster dies in the middle", async () => {
+    cluster = new PlannedCluster(5);
+    await cluster.begin();
+    await cluster.until(() => cluster.steps.length > 0);
+    const first = cluster.clusterLeader;
+    cluster.crash(first);
+    await cluster.until(() => cluster.clusterLeader !== 0 && cluster.clusterLeader !== first);
+    await cluster.until(() => [1, 2].every((shard) => nodesOf(shard).length === 3 && !nodesOf(shard).includes(first)));
+    await cluster.until(areOnThree);
+    expect(new Set(cluster.steps.map(({ by }) => by)).size).toBeGreaterThan(1);
+    cluster.allFine();
   });
 
   test("does nothing while it is paused", async () => {
-    cell = new PlannedCell(5);
-    cell.isPaused = true;
-    await cell.begin();
-    await cell.run(20_000);
+    cluster = new PlannedCluster(5);
+    cluster.isPaused = true;
+    await cluster.begin();
+    await cluster.run(20_000);
     expect([nodesOf(1), nodesOf(2)]).toEqual([[], []]);
-    cell.isPaused = false;
-    await cell.until(areOnThree);
+    cluster.isPaused = false;
+    await cluster.until(areOnThree);
   });
 });
 
-test("in a cell of three, nothing is written down", async () => {
-  const cell = new PlannedCell(3);
-  await cell.begin();
-  await cell.run(20_000);
-  expect([cell.steps, cell.placement(1), cell.remarks(cell.cellLeader)]).toEqual([[], undefined, []]);
-  cell.close();
+test("in a cluster of three, nothing is written down", async () => {
+  const cluster = new PlannedCluster(3);
+  await cluster.begin();
+  await cluster.run(20_000);
+  expect([cluster.steps, cluster.placement(1), cluster.remarks(cluster.clusterLeader)]).toEqual([[], undefined, []]);
+  cluster.close();
 });

@@ -1,8 +1,8 @@
-/** What the tests of power failures share: a cell whose logs are trimmed at once, and a node whose power fails when the test says so. */
+/** What the tests of power failures share: a cluster whose logs are trimmed at once, and a node whose power fails when the test says so. */
 import type { Clock, KeyValueBatch, KeyValueStore } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { loadMachine } from "@quipu/shard";
-import type { TestCell, TestHost } from "@quipu/simulator/testing";
+import type { TestCluster, TestHost } from "@quipu/simulator/testing";
 import { CounterMachine } from "@quipu/state";
 import { expect } from "vitest";
 
@@ -13,18 +13,18 @@ export const settings = {
   checkpoints: { intervalMs: 10_000_000 },
 };
 
-export const allFine = (cell: TestCell): void => {
-  for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);
+export const allFine = (cluster: TestCluster): void => {
+  for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
 };
 
-export const addMany = async (cell: TestCell, number: number, count: number): Promise<void> => {
-  for (let i = 0; i < count; i++) await cell.add(number, `key ${i}`);
+export const addMany = async (cluster: TestCluster, number: number, count: number): Promise<void> => {
+  for (let i = 0; i < count; i++) await cluster.add(number, `key ${i}`);
 };
 
 /** Waits until everything that a majority has in its state stores is trimmed from all logs. */
-export const trimAll = async (cell: TestCell, numbers: readonly number[]): Promise<void> => {
-  for (const number of numbers) await cell.host(number).up.checkpoint();
-  await cell.run(2_500);
+export const trimAll = async (cluster: TestCluster, numbers: readonly number[]): Promise<void> => {
+  for (const number of numbers) await cluster.host(number).up.checkpoint();
+  await cluster.run(2_500);
 };
 
 const storeMs = 20;
@@ -37,9 +37,9 @@ export class Power {
   isOn = true;
   #left: number;
 
-  constructor(cell: TestCell, number: number, keeps: "all" | "none", operations: number) {
-    this.#clock = cell.clock;
-    this.#host = cell.host(number);
+  constructor(cluster: TestCluster, number: number, keeps: "all" | "none", operations: number) {
+    this.#clock = cluster.clock;
+    this.#host = cluster.host(number);
     this.#keeps = keeps;
     this.#left = operations;
   }
@@ -95,19 +95,19 @@ export class Power {
 }
 
 /** Of the state that the next start would find. */
-export const storedPosition = async (cell: TestCell, number: number): Promise<number> => {
+export const storedPosition = async (cluster: TestCluster, number: number): Promise<number> => {
   const machine = new CounterMachine();
-  await loadMachine(cell.host(number).store.clone(), machine, { endOfTurn: queueMicrotask });
+  await loadMachine(cluster.host(number).store.clone(), machine, { endOfTurn: queueMicrotask });
   return machine.appliedLsn;
 };
 
 /** Restarts node 3. Resolves to the start of its log when it serves. */
-export async function startAgain(cell: TestCell): Promise<number> {
+export async function startAgain(cluster: TestCluster): Promise<number> {
   let found: number | undefined;
   const observeGroup = (group: number, raft: ConsensusGroup): void => {
     if (group > 1) found ??= raft.inspect().start.index;
   };
-  void cell.start(3, false, { observeGroup });
-  await cell.until(() => cell.host(3).node?.isServing === true);
+  void cluster.start(3, false, { observeGroup });
+  await cluster.until(() => cluster.host(3).node?.isServing === true);
   return found ?? Number.NaN;
 }

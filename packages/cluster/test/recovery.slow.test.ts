@@ -1,5 +1,5 @@
 /**
- * A majority is lost for good: the data of one remaining node becomes a new cell, even if the power fails during the
+ * A majority is lost for good: the data of one remaining node becomes a new cluster, even if the power fails during the
  * recovery.
  */
 import { memberOf } from "@quipu/consensus";
@@ -9,9 +9,9 @@ import { isFullEffort, stride } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import type { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
-import { type CellNode, type LeftShard, prepareCell, recoverCell, type RecoveryReport } from "../src/mod.ts";
+import { type ClusterNode, type LeftShard, prepareCluster, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 
 const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -26,7 +26,7 @@ function copyOf({ disk, store }: Left): Left {
   return { disk: disk.clone(), store: store.crash("all") };
 }
 
-function once(caller: RecordingCaller, door: CellNode["door"]): void {
+function once(caller: RecordingCaller, door: ClusterNode["door"]): void {
   const id = bytes("order 17");
   door.submit(caller, 1, {
     type: "onceAdd",
@@ -42,27 +42,27 @@ function once(caller: RecordingCaller, door: CellNode["door"]): void {
  * and did not acknowledge. Then the power of all nodes fails.
  */
 async function lostQuorum(): Promise<{ readonly number: number; readonly left: Left; readonly stored: number }> {
-  const cell = new TestCell(3);
-  await cell.startAll();
-  await cell.until(() => cell.leader > 0);
-  const number = cell.leader;
-  for (let i = 0; i < 10; i++) await cell.add(number, `key ${i % 3}`);
+  const cluster = new TestCluster(3);
+  await cluster.startAll();
+  await cluster.until(() => cluster.leader > 0);
+  const number = cluster.leader;
+  for (let i = 0; i < 10; i++) await cluster.add(number, `key ${i % 3}`);
   const caller = new RecordingCaller();
-  once(caller, cell.host(number).up.door);
-  await cell.until(() => caller.replies.length > 0);
+  once(caller, cluster.host(number).up.door);
+  await cluster.until(() => caller.replies.length > 0);
   expect(caller.replies).toEqual(["1:-3"]);
-  await cell.host(number).up.checkpoint();
-  const stored = cell.host(number).up.machine.appliedLsn;
-  for (let i = 0; i < 4; i++) await cell.add(number, "key 0");
-  for (const host of cell.hosts) host.isCut = host.number !== number;
+  await cluster.host(number).up.checkpoint();
+  const stored = cluster.host(number).up.machine.appliedLsn;
+  for (let i = 0; i < 4; i++) await cluster.add(number, "key 0");
+  for (const host of cluster.hosts) host.isCut = host.number !== number;
   const unheard = new RecordingCaller();
-  cell
+  cluster
     .host(number)
     .up.door.submit(unheard, 1, { type: "add", database: 0, bytes: bytes("key 1"), start: 0, end: 5, delta: 1 });
-  await cell.run(100);
+  await cluster.run(100);
   expect(unheard.replies).toEqual([]);
-  cell.crash(number);
-  const { disk, store } = cell.host(number);
+  cluster.crash(number);
+  const { disk, store } = cluster.host(number);
   return { number, left: { disk, store }, stored };
 }
 
@@ -71,7 +71,7 @@ type Report = RecoveryReport & LeftShard;
 
 /** Runs until the action has ended, or hangs because the power failed. */
 async function recover(
-  cell: TestCell,
+  cluster: TestCluster,
   { disk, store }: Left,
   isMeant = true,
   limits: typeof wal = wal,
@@ -80,87 +80,88 @@ async function recover(
   let failure: unknown;
   const fatal: unknown[] = [];
   const onFatal = (error: unknown): void => void fatal.push(error);
-  const options = { disk, store, clock: cell.clock, random: new SeededRandom(77), wal: limits, isMeant, onFatal };
-  recoverCell(options).then(
+  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(77), wal: limits, isMeant, onFatal };
+  recoverCluster(options).then(
     (result) => (report = { ...result, ...(result.shards[0] as LeftShard) }),
     (error: unknown) => (failure = error),
   );
-  for (let ms = 0; ms < 200 && report === undefined && failure === undefined; ms += 10) await cell.run(10);
+  for (let ms = 0; ms < 200 && report === undefined && failure === undefined; ms += 10) await cluster.run(10);
   expect(fatal).toEqual([]);
   if (failure !== undefined) throw failure as Error;
   return report;
 }
 
 /** Returns the result of a start of the node. */
-async function prepared(cell: TestCell, { disk, store }: Left): Promise<unknown> {
+async function prepared(cluster: TestCluster, { disk, store }: Left): Promise<unknown> {
   let outcome: unknown;
   const link = { name: "n", names: ["n", "o", "p"], send: () => undefined, onMessage: () => undefined };
-  const options = { disk, store, clock: cell.clock, random: new SeededRandom(5), wal, onFatal: () => undefined };
-  prepareCell({ ...options, link }).then(
+  const options = { disk, store, clock: cluster.clock, random: new SeededRandom(5), wal, onFatal: () => undefined };
+  prepareCluster({ ...options, link }).then(
     (membership) => (outcome = membership),
     (error: unknown) => (outcome = error),
   );
-  await cell.until(() => outcome !== undefined, 5_000);
+  await cluster.until(() => outcome !== undefined, 5_000);
   return outcome;
 }
 
-/** The recovered node and two empty ones form a complete cell with every counter. */
-async function goesOn(number: number, left: Left, newCell: number, initialEngine = "raft"): Promise<void> {
-  const cell = new TestCell(3);
-  Object.assign(cell.host(number), left);
-  void cell.start(number, false, { cell: newCell, initialEngine });
-  await cell.until(() => cell.host(number).node?.isServing === true);
-  const { identity, member } = cell.host(number).up.status;
-  expect(identity).toMatchObject({ cell: newCell, state: "member", founders: [number] });
+/** The recovered node and two empty ones form a complete cluster with every counter. */
+async function goesOn(number: number, left: Left, newCluster: number, initialEngine = "raft"): Promise<void> {
+  const cluster = new TestCluster(3);
+  Object.assign(cluster.host(number), left);
+  void cluster.start(number, false, { cluster: newCluster, initialEngine });
+  await cluster.until(() => cluster.host(number).node?.isServing === true);
+  const { identity, member } = cluster.host(number).up.status;
+  expect(identity).toMatchObject({ cluster: newCluster, state: "member", founders: [number] });
   expect(member).not.toBe(memberOf(number, 0));
-  for (const other of cell.hosts) if (other.number !== number) void cell.start(other.number, true, { cell: newCell });
-  await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
-  await cell.until(() => cell.host(number).up.logGroup?.inspect().configuration.voters.length === 3);
-  const asked = cell.host((number % 3) + 1);
+  for (const other of cluster.hosts)
+    if (other.number !== number) void cluster.start(other.number, true, { cluster: newCluster });
+  await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+  await cluster.until(() => cluster.host(number).up.logGroup?.inspect().configuration.voters.length === 3);
+  const asked = cluster.host((number % 3) + 1);
   const caller = new RecordingCaller();
   once(caller, asked.up.door);
-  await cell.until(() => caller.replies.length > 0);
+  await cluster.until(() => caller.replies.length > 0);
   // A retry gets its first reply.
   expect(caller.replies).toEqual(["1:-3"]);
-  expect(await cell.read(asked.number, "stock")).toBe("1:-3");
-  expect(await cell.add(asked.number, "key 0")).toBe("1:9");
+  expect(await cluster.read(asked.number, "stock")).toBe("1:-3");
+  expect(await cluster.add(asked.number, "key 0")).toBe("1:9");
   // Includes the unacknowledged change.
-  expect(await cell.add(number, "key 1")).toBe("1:5");
-  expect(await cell.add(number, "key 2")).toBe("1:4");
-  expect(new Set(await cell.hashes()).size).toBe(1);
-  for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);
+  expect(await cluster.add(number, "key 1")).toBe("1:5");
+  expect(await cluster.add(number, "key 2")).toBe("1:4");
+  expect(new Set(await cluster.hashes()).size).toBe(1);
+  for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
 }
 
 describe("recovery", () => {
-  test("changes nothing without confirmation; with it, the node founds a new cell that empty nodes can join", async () => {
+  test("changes nothing without confirmation; with it, the node founds a new cluster that empty nodes can join", async () => {
     const { number, left, stored } = await lostQuorum();
-    const world = new TestCell(3);
+    const world = new TestCluster(3);
     const would = await recover(world, left, false);
-    expect(would).toMatchObject({ outcome: "would", toCell: undefined, storedPosition: stored, keptRecords: 5 });
+    expect(would).toMatchObject({ outcome: "would", toCluster: undefined, storedPosition: stored, keptRecords: 5 });
     expect(would?.oldVoters).toHaveLength(3);
-    expect(await prepared(world, left)).toMatchObject({ cell: 7, node: number, origin: "member" });
+    expect(await prepared(world, left)).toMatchObject({ cluster: 7, node: number, origin: "member" });
     const report = await recover(world, left);
-    expect(report).toMatchObject({ outcome: "recovered", fromCell: 7, node: number, keptRecords: 5 });
+    expect(report).toMatchObject({ outcome: "recovered", fromCluster: 7, node: number, keptRecords: 5 });
     expect(report?.position).toBeGreaterThan(stored);
-    const toCell = report?.toCell as number;
-    expect(toCell).not.toBe(7);
+    const toCluster = report?.toCluster as number;
+    expect(toCluster).not.toBe(7);
     // A repetition reports the same and changes nothing.
     expect(await recover(world, left)).toMatchObject({
       outcome: "already",
-      fromCell: 7,
-      toCell,
+      fromCluster: 7,
+      toCluster,
       position: report?.position,
     });
-    expect(await prepared(world, left)).toMatchObject({ cell: toCell, node: number });
+    expect(await prepared(world, left)).toMatchObject({ cluster: toCluster, node: number });
     expect(left.disk.paths().some((path) => path.startsWith("wal.damaged-"))).toBe(true);
-    await goesOn(number, left, toCell);
+    await goesOn(number, left, toCluster);
   });
 
   test("if the power fails at any operation, a repetition completes the recovery", async () => {
     const { number, left: base } = await lostQuorum();
     const seen = { before: 0, pending: 0, after: 0 };
     for (let survives = 0, isOver = false; !isOver; survives += stride()) {
-      const world = new TestCell(3);
+      const world = new TestCluster(3);
       let { disk, store } = copyOf(base);
       const first = { disk, store };
       let remaining = survives;
@@ -179,73 +180,73 @@ describe("recovery", () => {
       } else {
         const started = await prepared(world, { disk: disk.clone(), store });
         if ((started as Error).message?.includes("is not through") === true) seen.pending += 1;
-        else if ((started as { readonly cell?: number }).cell === 7) seen.before += 1;
+        else if ((started as { readonly cluster?: number }).cluster === 7) seen.before += 1;
         else seen.after += 1;
       }
       const left = { disk, store };
       const again = isOver ? report : await recover(world, left);
-      expect(again?.toCell).not.toBe(7);
-      // Simulating the whole cell is slow, so do it only at the steps between which something becomes durable, and at some
+      expect(again?.toCluster).not.toBe(7);
+      // Simulating the whole cluster is slow, so do it only at the steps between which something becomes durable, and at some
       // others.
-      if (isOver || survives % 9 === 0) await goesOn(number, left, again?.toCell as number);
+      if (isOver || survives % 9 === 0) await goesOn(number, left, again?.toCluster as number);
       else expect(again?.machine.read({ type: "get", database: 0, key: bytes("key 1") })).toMatchObject({ value: 4 });
     }
     if (isFullEffort()) for (const count of Object.values(seen)) expect(count).toBeGreaterThan(0);
   });
 
   test("if the service with the log is lost for good, a node's state is recovered", async () => {
-    const cell = new TestCell(3, { engines: { service: memoryEngine() } });
-    await cell.startAll();
-    await cell.until(() => cell.leader > 0);
-    for (let i = 0; i < 8; i++) await cell.add(1, `key ${i % 3}`);
+    const cluster = new TestCluster(3, { engines: { service: memoryEngine() } });
+    await cluster.startAll();
+    await cluster.until(() => cluster.leader > 0);
+    for (let i = 0; i < 8; i++) await cluster.add(1, `key ${i % 3}`);
     let isThere = false;
-    void cell
+    void cluster
       .host(1)
       .up.log.reconfigure("service")
       .then(() => (isThere = true));
-    await cell.until(() => isThere);
+    await cluster.until(() => isThere);
     const caller = new RecordingCaller();
-    once(caller, cell.host(1).up.door);
-    await cell.until(() => caller.replies.length > 0);
-    for (const key of ["key 2", "key 0", "key 0", "key 0", "key 0", "key 0", "key 1"]) await cell.add(1, key);
-    const { appliedLsn } = cell.host(1).up.machine;
+    once(caller, cluster.host(1).up.door);
+    await cluster.until(() => caller.replies.length > 0);
+    for (const key of ["key 2", "key 0", "key 0", "key 0", "key 0", "key 0", "key 1"]) await cluster.add(1, key);
+    const { appliedLsn } = cluster.host(1).up.machine;
     // Stop it gracefully, so that it stores its state; the other node has the latest writes.
-    await cell.stop(1);
-    cell.crash(2);
-    const world = new TestCell(3);
-    const behind = await recover(world, cell.host(2), false);
+    await cluster.stop(1);
+    cluster.crash(2);
+    const world = new TestCluster(3);
+    const behind = await recover(world, cluster.host(2), false);
     expect(behind).toMatchObject({ outcome: "would", missing: { engine: "service", end: undefined } });
     expect(behind?.position).toBeLessThan(appliedLsn);
-    const left = cell.host(1);
+    const left = cluster.host(1);
     const report = await recover(world, left);
     expect(report).toMatchObject({ outcome: "recovered", missing: { engine: "service" }, position: appliedLsn });
     // Start it again like a single server.
-    await goesOn(1, { disk: left.disk, store: left.store }, report?.toCell as number, "local");
+    await goesOn(1, { disk: left.disk, store: left.store }, report?.toCluster as number, "local");
   });
 
   test("a log on one node's disk can be recovered only from that node", async () => {
-    const cell = new TestCell(3, { initialEngine: "local" }, 1);
-    void cell.start(1);
-    await cell.until(() => cell.host(1).node?.isServing === true);
-    for (const joining of [2, 3]) void cell.start(joining, true);
-    const votersOf = (): number => cell.host(1).up.metadataGroup?.inspect().configuration.voters.length ?? 0;
+    const cluster = new TestCluster(3, { initialEngine: "local" }, 1);
+    void cluster.start(1);
+    await cluster.until(() => cluster.host(1).node?.isServing === true);
+    for (const joining of [2, 3]) void cluster.start(joining, true);
+    const votersOf = (): number => cluster.host(1).up.metadataGroup?.inspect().configuration.voters.length ?? 0;
     // The other nodes have no log to write to before the switch.
-    await cell.until(() => votersOf() === 3);
-    for (let i = 0; i < 5; i++) await cell.add(1, "alone");
-    const { appliedLsn } = cell.host(1).up.machine;
-    for (const { number } of cell.hosts) cell.crash(number);
-    const world = new TestCell(3);
-    const alone = await recover(world, cell.host(1), false);
+    await cluster.until(() => votersOf() === 3);
+    for (let i = 0; i < 5; i++) await cluster.add(1, "alone");
+    const { appliedLsn } = cluster.host(1).up.machine;
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    const world = new TestCluster(3);
+    const alone = await recover(world, cluster.host(1), false);
     expect(alone).toMatchObject({ missing: undefined, position: appliedLsn });
     expect(alone?.keptRecords).toBeGreaterThanOrEqual(5);
     expect(alone?.machine.read({ type: "get", database: 0, key: bytes("alone") })).toMatchObject({ value: 5 });
-    await expect(recover(world, cell.host(2), false)).rejects.toMatchObject({
+    await expect(recover(world, cluster.host(2), false)).rejects.toMatchObject({
       message: expect.stringContaining("holds no record") as unknown,
     });
   });
 
-  test("refuses directories that belong to no cell, have not lost their majority, or are damaged", async () => {
-    const empty = new TestCell(1);
+  test("refuses directories that belong to no cluster, have not lost their majority, or are damaged", async () => {
+    const empty = new TestCluster(1);
     const refused = {
       code: "INVALID_CONFIGURATION",
       message: expect.stringContaining("nothing to recover") as unknown,
@@ -255,19 +256,19 @@ describe("recovery", () => {
     await disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(disk, "metadata");
     await metadata.compareAndSet("front", 0, bytes("{}"));
-    const noCell = { ...refused, message: expect.stringContaining("no cell") as unknown };
-    await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCell);
+    const noCluster = { ...refused, message: expect.stringContaining("no cluster") as unknown };
+    await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCluster);
 
-    const alone = new TestCell(1);
+    const alone = new TestCluster(1);
     await alone.startAll();
     await alone.add(1, "a");
     alone.crash(1);
     const only = { ...refused, message: expect.stringContaining("only voter") as unknown };
     await expect(recover(alone, alone.host(1))).rejects.toMatchObject(only);
 
-    // The directory after a start that moved a damaged log aside: a new member that does not know its cell.
+    // The directory after a start that moved a damaged log aside: a new member that does not know its cluster.
     const { number, left } = await lostQuorum();
-    const apart = new TestCell(3);
+    const apart = new TestCluster(3);
     Object.assign(apart.host(number), copyOf(left));
     flipInLog(apart.host(number).disk);
     void apart.start(number);
@@ -292,8 +293,14 @@ describe("recovery of several shards", () => {
   const [shardCount, settings] = [3, { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } }];
   const keys = Array.from({ length: 12 }, (_, index) => `key ${index}`);
 
-  async function addAll({ cell, number }: { readonly cell: TestCell; readonly number: number }): Promise<string[]> {
-    const { shards } = cell.host(number).up;
+  async function addAll({
+    cluster,
+    number,
+  }: {
+    readonly cluster: TestCluster;
+    readonly number: number;
+  }): Promise<string[]> {
+    const { shards } = cluster.host(number).up;
     const callers = keys.map((text) => {
       const [key, caller] = [bytes(text), new RecordingCaller()];
       shards
@@ -301,25 +308,25 @@ describe("recovery of several shards", () => {
         .submit(caller, 1, { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 });
       return caller;
     });
-    await cell.until(() => callers.every(({ replies }) => replies.length > 0));
+    await cluster.until(() => callers.every(({ replies }) => replies.length > 0));
     return callers.map(({ replies }) => replies[0] as string);
   }
 
   /** All nodes have all records; one has half of them in its store. */
   async function lost(): Promise<Left> {
-    const cell = new TestCell(3, { shards: shardCount, settings });
-    await cell.startAll();
-    await addAll({ cell, number: 1 });
-    await cell.host(2).up.checkpoint();
-    await addAll({ cell, number: 2 });
-    cell.crash(2);
-    const { disk, store } = cell.host(2);
+    const cluster = new TestCluster(3, { shards: shardCount, settings });
+    await cluster.startAll();
+    await addAll({ cluster, number: 1 });
+    await cluster.host(2).up.checkpoint();
+    await addAll({ cluster, number: 2 });
+    cluster.crash(2);
+    const { disk, store } = cluster.host(2);
     return { disk, store };
   }
 
   test("each shard continues from the node's data, even if the power fails during the recovery", async () => {
     const base = await lost();
-    const would = await recover(new TestCell(3), copyOf(base), false, settings.wal);
+    const would = await recover(new TestCluster(3), copyOf(base), false, settings.wal);
     expect(would?.shards.map(({ shard, missing }) => [shard, missing])).toEqual([
       [0, undefined],
       [1, undefined],
@@ -335,21 +342,21 @@ describe("recovery of several shards", () => {
         if (remaining-- === 0) left = { disk: first.disk.crash("random"), store: first.store.crash("random") };
       };
       first.disk.fault = fault;
-      await recover(new TestCell(3), { disk: first.disk, store: faulty(first.store, fault) }, true, settings.wal);
+      await recover(new TestCluster(3), { disk: first.disk, store: faulty(first.store, fault) }, true, settings.wal);
       isOver = remaining >= 0;
       left.disk.fault = undefined;
-      const report = await recover(new TestCell(3), left, true, settings.wal);
+      const report = await recover(new TestCluster(3), left, true, settings.wal);
       expect(report?.shards.map(({ position }) => position)).toEqual(positions);
       if (!isOver && survives % 30 !== 0) continue;
-      const cell = new TestCell(3, { shards: shardCount, settings, cell: report?.toCell as number });
-      Object.assign(cell.host(2), left);
-      void cell.start(2, false, { bootstrap: { type: "found", founders: [2] } });
-      await cell.until(() => cell.host(2).node?.isServing === true);
-      expect(await addAll({ cell, number: 2 })).toEqual(keys.map(() => "1:3"));
-      for (const number of [1, 3]) void cell.start(number, true);
-      await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
-      expect(await addAll({ cell, number: 3 })).toEqual(keys.map(() => "1:4"));
-      for (const { fatal } of cell.hosts) expect(fatal).toEqual([]);
+      const cluster = new TestCluster(3, { shards: shardCount, settings, cluster: report?.toCluster as number });
+      Object.assign(cluster.host(2), left);
+      void cluster.start(2, false, { bootstrap: { type: "found", founders: [2] } });
+      await cluster.until(() => cluster.host(2).node?.isServing === true);
+      expect(await addAll({ cluster, number: 2 })).toEqual(keys.map(() => "1:3"));
+      for (const number of [1, 3]) void cluster.start(number, true);
+      await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+      expect(await addAll({ cluster, number: 3 })).toEqual(keys.map(() => "1:4"));
+      for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
     }
   });
 });

@@ -2,10 +2,10 @@
 import { SeededRandom } from "@quipu/core";
 import type { CounterDoor, DoorRequest } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
-import { CellDoor } from "../src/mod.ts";
+import { ClusterDoor } from "../src/mod.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string) => ({ type: "add", database: 0, key: bytes(key), delta: 1 }) as const;
@@ -16,16 +16,21 @@ const badOnce = (command: Extract<Command, { type: "once" }>["command"]): DoorRe
   write({ type: "once", id: bytes("id"), retentionMs: 1_000, bornAtMs: -1, command });
 
 async function open(shards: number): Promise<(...requests: DoorRequest[]) => Promise<readonly string[]>> {
-  const cell = new TestCell(1, { shards });
-  await cell.startAll();
-  await cell.run(100);
-  const options = { node: cell.host(1).up, clock: cell.clock, random: new SeededRandom(1), protocol: "two" } as const;
-  const door: CounterDoor = new CellDoor(options).door;
+  const cluster = new TestCluster(1, { shards });
+  await cluster.startAll();
+  await cluster.run(100);
+  const options = {
+    node: cluster.host(1).up,
+    clock: cluster.clock,
+    random: new SeededRandom(1),
+    protocol: "two",
+  } as const;
+  const door: CounterDoor = new ClusterDoor(options).door;
   const caller = new RecordingCaller();
   return async (...requests) => {
     for (const [tag, request] of requests.entries()) door.submit(caller, tag, request);
-    await cell.until(() => caller.replies.length === requests.length);
-    expect(cell.host(1).fatal).toEqual([]);
+    await cluster.until(() => caller.replies.length === requests.length);
+    expect(cluster.host(1).fatal).toEqual([]);
     return caller.replies.splice(0);
   };
 }

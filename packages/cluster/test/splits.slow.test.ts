@@ -1,14 +1,14 @@
-/** Shards of a cell are split while clients write. */
+/** Shards of a cluster are split while clients write. */
 import { lsn, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
 import type { CounterDoor } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { PlacedCell } from "@quipu/simulator/testing";
+import { PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { requestSplit } from "../src/admin/shard-splits.ts";
-import { CellDoor, recoverCell, type RecoveryReport } from "../src/mod.ts";
+import { ClusterDoor, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -28,13 +28,13 @@ class Counting {
     return this.#door;
   }
 
-  constructor(cell: PlacedCell, number: number, own: string) {
+  constructor(cluster: PlacedCluster, number: number, own: string) {
     this.keys = keys.map((key) => `{${key}}${own}`);
     const onDoor = (door: CounterDoor): void => void (this.#door = door);
     const random = new SeededRandom(number);
-    this.#door = new CellDoor({
-      node: cell.host(number).up,
-      clock: cell.clock,
+    this.#door = new ClusterDoor({
+      node: cluster.host(number).up,
+      clock: cluster.clock,
       random,
       protocol: "two",
       onDoor,
@@ -73,108 +73,108 @@ class Counting {
 
 /** Asks for a split, and has the clients count until all nodes have the map, and a while longer. */
 async function splitUnder(
-  cell: PlacedCell,
+  cluster: PlacedCluster,
   shard: number,
   leaving: SlotSet,
   clients: readonly Counting[],
 ): Promise<void> {
   const failures: unknown[] = [];
-  const [first] = cell.hosts.filter(({ node }) => node !== undefined);
+  const [first] = cluster.hosts.filter(({ node }) => node !== undefined);
   const before = first?.up.shards.map.shards.length ?? 0;
   requestSplit(first?.up as never, shard, leaving).catch((error: unknown) => failures.push(error));
   const isDivided = (): boolean =>
-    cell.hosts.every(({ node }) => node === undefined || node.shards.map.shards.length === before + 1);
-  await cell.until(() => {
+    cluster.hosts.every(({ node }) => node === undefined || node.shards.map.shards.length === before + 1);
+  await cluster.until(() => {
     for (const client of clients) client.go();
     return failures.length > 0 || isDivided();
   });
   for (let turn = 0; turn < 60; turn++) {
     for (const client of clients) client.go();
-    await cell.run(5);
+    await cluster.run(5);
   }
-  await cell.until(() => clients.every((client) => client.isWhole));
+  await cluster.until(() => clients.every((client) => client.isWhole));
   expect(failures).toEqual([]);
 }
 
 /** One hash for each shard: all replicas have the same state. */
-async function expectOneState(cell: PlacedCell): Promise<void> {
-  const nodes = cell.hosts.flatMap(({ node }) => node ?? []);
+async function expectOneState(cluster: PlacedCluster): Promise<void> {
+  const nodes = cluster.hosts.flatMap(({ node }) => node ?? []);
   for (const shard of nodes[0]?.shards.map.shards ?? []) {
     // A replica that fetches the state gets another machine.
     const machines = (): readonly CounterMachine[] =>
       nodes.flatMap((node) => node.openShards?.find(shard)?.machine ?? []);
-    await cell.until(() => new Set(machines().map(({ appliedLsn }) => appliedLsn)).size === 1);
+    await cluster.until(() => new Set(machines().map(({ appliedLsn }) => appliedLsn)).size === 1);
     expect(new Set(machines().map((machine) => machine.stateHash())).size).toBe(1);
   }
 }
 
-async function alone(): Promise<PlacedCell> {
-  const cell = new PlacedCell(1, { shards: 1, initialEngine: "local" });
-  cell.isAlone = true;
-  await cell.startAll();
-  return cell;
+async function alone(): Promise<PlacedCluster> {
+  const cluster = new PlacedCluster(1, { shards: 1, initialEngine: "local" });
+  cluster.isAlone = true;
+  await cluster.startAll();
+  return cluster;
 }
 
 describe("a server that is alone", () => {
   test("splits its only shard, and clients notice nothing", async () => {
-    const cell = await alone();
-    const client = new Counting(cell, 1, "");
-    await splitUnder(cell, 0, half, [client]);
+    const cluster = await alone();
+    const client = new Counting(cluster, 1, "");
+    await splitUnder(cluster, 0, half, [client]);
     client.check();
-    await splitUnder(cell, 1, SlotSet.of([[0, 99]]), [client]);
+    await splitUnder(cluster, 1, SlotSet.of([[0, 99]]), [client]);
     client.check();
-    cell.allFine();
+    cluster.allFine();
   });
 
   test.each(sample([640, 0, 40, 80, 300, 600, 680, 720, 800]))(
     "has everything if its power fails %i ms later",
     async (ms) => {
-      const cell = await alone();
-      const client = new Counting(cell, 1, "");
+      const cluster = await alone();
+      const client = new Counting(cluster, 1, "");
       for (let turn = 0; turn < 20; turn++) {
         client.go();
-        await cell.run(5);
+        await cluster.run(5);
       }
-      await cell.until(() => client.isWhole);
+      await cluster.until(() => client.isWhole);
       let isStored = false;
-      void cell
+      void cluster
         .host(1)
         .up.checkpoint()
         .then(() => (isStored = true));
-      await cell.until(() => isStored);
-      void requestSplit(cell.host(1).up, 0, half).catch(() => undefined);
-      await cell.run(ms);
+      await cluster.until(() => isStored);
+      void requestSplit(cluster.host(1).up, 0, half).catch(() => undefined);
+      await cluster.run(ms);
       const { rounds } = client;
-      cell.crash(1);
-      await cell.startAll();
-      const again = new Counting(cell, 1, "");
-      await cell.until(() => {
+      cluster.crash(1);
+      await cluster.startAll();
+      const again = new Counting(cluster, 1, "");
+      await cluster.until(() => {
         again.go();
-        return ms === 0 || cell.host(1).up.shards.map.shards.length === 2;
+        return ms === 0 || cluster.host(1).up.shards.map.shards.length === 2;
       });
-      await cell.until(() => again.isAnswered);
+      await cluster.until(() => again.isAnswered);
       expect(again.caller.replies[0]).toBe(`0:${rounds + 1}`);
-      cell.allFine();
+      cluster.allFine();
     },
   );
 
   /** The replica of the new shard is opened so late. */
   async function splitWithLateReplica(lateMs: number): Promise<Counting> {
-    const cell = await alone();
-    const client = new Counting(cell, 1, "");
-    const shards = cell.host(1).up.openShards as NodeShards;
+    const cluster = await alone();
+    const client = new Counting(cluster, 1, "");
+    const shards = cluster.host(1).up.openShards as NodeShards;
     const expectNow = shards.expect.bind(shards);
-    shards.expect = (shard, log): void => void cell.clock.setTimer(lateMs, () => expectNow(shard, log));
-    void requestSplit(cell.host(1).up, 0, half).catch(() => undefined);
-    await cell.until(() => {
+    shards.expect = (shard, log): void => void cluster.clock.setTimer(lateMs, () => expectNow(shard, log));
+    void requestSplit(cluster.host(1).up, 0, half).catch(() => undefined);
+    await cluster.until(() => {
       client.go();
       return shards.map.shards.length === 2;
     });
     for (let count = 0; count < keys.length; count++) client.go();
-    await cell.until(() => shards.find(1)?.isServing === true && client.isAnswered);
+    await cluster.until(() => shards.find(1)?.isServing === true && client.isAnswered);
     for (let count = 0; count < keys.length; count++) client.go();
-    await cell.until(() => client.isWhole);
-    cell.allFine();
+    await cluster.until(() => client.isWhole);
+    cluster.allFine();
     return client;
   }
 
@@ -191,31 +191,31 @@ describe("a server that is alone", () => {
   });
 });
 
-describe.each(["raft", "multi-paxos"])("a cell of three nodes on %s", (initialEngine) => {
+describe.each(["raft", "multi-paxos"])("a cluster of three nodes on %s", (initialEngine) => {
   test("splits its only shard, with clients on every node, and keeps everything", async () => {
-    const cell = new PlacedCell(3, { shards: 1, initialEngine });
-    await cell.startAll();
-    const clients = [1, 2, 3].map((number) => new Counting(cell, number, `of ${number}`));
-    await splitUnder(cell, 0, half, clients);
+    const cluster = new PlacedCluster(3, { shards: 1, initialEngine });
+    await cluster.startAll();
+    const clients = [1, 2, 3].map((number) => new Counting(cluster, number, `of ${number}`));
+    await splitUnder(cluster, 0, half, clients);
     for (const client of clients) client.check();
-    await expectOneState(cell);
-    for (const { number } of cell.hosts) cell.crash(number);
-    await cell.startAll();
-    const after = new Counting(cell, 2, "of 1");
+    await expectOneState(cluster);
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    await cluster.startAll();
+    const after = new Counting(cluster, 2, "of 1");
     for (let count = 0; count < keys.length; count++) after.go();
-    await cell.until(() => after.isAnswered);
+    await cluster.until(() => after.isAnswered);
     after.check(clients[0]?.rounds);
-    await expectOneState(cell);
-    cell.allFine();
+    await expectOneState(cluster);
+    cluster.allFine();
   });
 });
 
 test("each replica copies the counters before the split, so that little is left for the pause", async () => {
-  const cell = new PlacedCell(3, { shards: 1 });
-  await cell.startAll();
-  const client = new Counting(cell, 1, "");
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const client = new Counting(cluster, 1, "");
   const caughtUp = new Set<number>();
-  for (const { number, up } of cell.hosts) {
+  for (const { number, up } of cluster.hosts) {
     const machine = up.openShards?.find(0)?.machine as CounterMachine;
     const { epoch } = machine;
     const prepare = machine.prepareSplit.bind(machine);
@@ -225,86 +225,86 @@ test("each replica copies the counters before the split, so that little is left 
       return isMore;
     };
   }
-  await splitUnder(cell, 0, half, [client]);
+  await splitUnder(cluster, 0, half, [client]);
   expect(caughtUp).toEqual(new Set([1, 2, 3]));
 });
 
 test("clients of nodes without a replica notice nothing either", async () => {
-  const cell = new PlacedCell(5, { shards: 2 });
-  await cell.startAll();
-  await cell.place(1, [1, 2, 3]);
-  await cell.untilMoved(1, [1, 2, 3]);
-  const clients = [1, 4, 5].map((number) => new Counting(cell, number, `of ${number}`));
-  await splitUnder(cell, 1, SlotSet.of([[12_000, 16_383]]), clients);
+  const cluster = new PlacedCluster(5, { shards: 2 });
+  await cluster.startAll();
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  const clients = [1, 4, 5].map((number) => new Counting(cluster, number, `of ${number}`));
+  await splitUnder(cluster, 1, SlotSet.of([[12_000, 16_383]]), clients);
   for (const client of clients) client.check();
-  expect(cell.placement(2)?.nodes).toEqual([1, 2, 3]);
-  await cell.until(() => cell.placement(1)?.isPinned === false);
-  await cell.place(2, [3, 4, 5]);
-  await cell.untilMoved(2, [3, 4, 5]);
-  cell.allFine();
+  expect(cluster.placement(2)?.nodes).toEqual([1, 2, 3]);
+  await cluster.until(() => cluster.placement(1)?.isPinned === false);
+  await cluster.place(2, [3, 4, 5]);
+  await cluster.untilMoved(2, [3, 4, 5]);
+  cluster.allFine();
 });
 
 test("a client that has written to a new shard finds that at a node that has not heard of it", async () => {
-  const cell = new PlacedCell(3, { shards: 2 });
-  await cell.startAll();
-  const [one, three] = [new Counting(cell, 1, ""), new Counting(cell, 3, "")];
-  cell.host(3).isCut = true;
-  const asked = [1, 2].find((number) => cell.host(number).up.metadataGroup?.inspect().role === "leader") ?? 1;
-  await cell.run(3_000);
-  void requestSplit(cell.host(asked).up, 0, SlotSet.of([[0, 4_095]])).catch(() => undefined);
-  await cell.until(() => cell.host(1).up.shards.map.shards.length === 3);
+  const cluster = new PlacedCluster(3, { shards: 2 });
+  await cluster.startAll();
+  const [one, three] = [new Counting(cluster, 1, ""), new Counting(cluster, 3, "")];
+  cluster.host(3).isCut = true;
+  const asked = [1, 2].find((number) => cluster.host(number).up.metadataGroup?.inspect().role === "leader") ?? 1;
+  await cluster.run(3_000);
+  void requestSplit(cluster.host(asked).up, 0, SlotSet.of([[0, 4_095]])).catch(() => undefined);
+  await cluster.until(() => cluster.host(1).up.shards.map.shards.length === 3);
   for (let count = 0; count < keys.length; count++) one.go();
-  await cell.until(() => one.isAnswered);
+  await cluster.until(() => one.isAnswered);
   // What it has seen there, as a session knows it.
-  const position = new Map([[2, cell.host(1).up.shards.door(2).machine?.appliedLsn ?? lsn(0)]]);
-  const key = one.keys.find((each) => cell.shardOf(each) === 2) as string;
-  expect(cell.host(3).up.shards.map.shards.length).toBe(2);
+  const position = new Map([[2, cluster.host(1).up.shards.door(2).machine?.appliedLsn ?? lsn(0)]]);
+  const key = one.keys.find((each) => cluster.shardOf(each) === 2) as string;
+  expect(cluster.host(3).up.shards.map.shards.length).toBe(2);
   const caller = new RecordingCaller();
   const operation = { type: "get", database: 0, key: bytesOf(key) } as const;
   three.door.submit(caller, 1, { type: "readAfter", position, operation });
-  cell.host(3).isCut = false;
-  await cell.until(() => caller.replies.length > 0);
+  cluster.host(3).isCut = false;
+  await cluster.until(() => caller.replies.length > 0);
   expect(caller.replies).toEqual(["1:1"]);
-  cell.allFine();
+  cluster.allFine();
 });
 
 describe("a node that is away during a split", () => {
   const cut = async (isTrimmed: boolean): Promise<void> => {
-    const cell = new PlacedCell(3, { shards: 1 });
-    await cell.startAll();
-    const clients = [1, 2].map((number) => new Counting(cell, number, `of ${number}`));
-    const late = new Counting(cell, 3, "of 3");
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    const clients = [1, 2].map((number) => new Counting(cluster, number, `of ${number}`));
+    const late = new Counting(cluster, 3, "of 3");
     for (let turn = 0; turn < 21; turn++) late.go();
-    await cell.until(() => late.isAnswered);
-    cell.host(3).isCut = true;
-    const isDivided = (number: number): boolean => cell.host(number).up.shards.map.shards.length === 2;
-    const asked = cell.leader === 3 ? 1 : cell.leader;
+    await cluster.until(() => late.isAnswered);
+    cluster.host(3).isCut = true;
+    const isDivided = (number: number): boolean => cluster.host(number).up.shards.map.shards.length === 2;
+    const asked = cluster.leader === 3 ? 1 : cluster.leader;
     let isAsked = false;
     while (!isAsked) {
-      requestSplit(cell.host(asked).up, 0, half).then(
+      requestSplit(cluster.host(asked).up, 0, half).then(
         () => (isAsked = true),
         () => undefined,
       );
-      await cell.run(500);
+      await cluster.run(500);
     }
-    await cell.until(() => {
+    await cluster.until(() => {
       for (const client of clients) client.go();
       return isDivided(1) && isDivided(2);
     });
-    await cell.until(() => clients.every((client) => client.isWhole));
+    await cluster.until(() => clients.every((client) => client.isWhole));
     if (isTrimmed) {
-      for (const number of [1, 2]) void cell.host(number).up.checkpoint();
-      await cell.run(8_000);
+      for (const number of [1, 2]) void cluster.host(number).up.checkpoint();
+      await cluster.run(8_000);
     }
     // A command that is under way when the state is fetched stays in doubt.
     if (!isTrimmed) late.go();
-    cell.host(3).isCut = false;
-    await cell.until(() => isDivided(3));
-    await cell.until(() => late.isWhole);
+    cluster.host(3).isCut = false;
+    await cluster.until(() => isDivided(3));
+    await cluster.until(() => late.isWhole);
     expect(late.caller.replies.filter((reply) => reply.includes("!"))).toEqual([]);
     for (const client of clients) client.check();
-    await expectOneState(cell);
-    cell.allFine();
+    await expectOneState(cluster);
+    cluster.allFine();
   };
 
   test("applies it later, and its clients notice nothing", () => cut(false));
@@ -312,28 +312,28 @@ describe("a node that is away during a split", () => {
 });
 
 test("one node that is left has both shards, also if no checkpoint has seen the split", async () => {
-  const cell = new PlacedCell(3, { shards: 1 });
-  await cell.startAll();
-  const client = new Counting(cell, 1, "");
-  await splitUnder(cell, 0, half, [client]);
-  const { disk, store } = cell.host(cell.leader === 0 ? 1 : cell.leader);
+  const cluster = new PlacedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  const client = new Counting(cluster, 1, "");
+  await splitUnder(cluster, 0, half, [client]);
+  const { disk, store } = cluster.host(cluster.leader === 0 ? 1 : cluster.leader);
   const left = { disk: disk.crash("all"), store: store.crash("all") };
   const random = new SeededRandom(7);
   const reports: RecoveryReport[] = [];
   const fatal: unknown[] = [];
   const wal = { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 };
   const onFatal = (error: unknown): void => void fatal.push(error);
-  recoverCell({ ...left, clock: cell.clock, random, wal, isMeant: true, onFatal }).then(
+  recoverCluster({ ...left, clock: cluster.clock, random, wal, isMeant: true, onFatal }).then(
     (report) => reports.push(report),
     onFatal,
   );
-  await cell.until(() => reports.length + fatal.length > 0);
+  await cluster.until(() => reports.length + fatal.length > 0);
   expect(fatal).toEqual([]);
   expect(reports[0]?.shards.map(({ shard }) => shard)).toEqual([0, 1]);
-  const next = new PlacedCell(3, { shards: 1 });
+  const next = new PlacedCluster(3, { shards: 1 });
   const { node } = reports[0] as RecoveryReport;
   Object.assign(next.host(node), left);
-  void next.start(node, false, { cell: reports[0]?.toCell ?? 0 });
+  void next.start(node, false, { cluster: reports[0]?.toCluster ?? 0 });
   await next.until(() => next.host(node).node?.isServing === true);
   const after = new Counting(next, node, "");
   for (let count = 0; count < keys.length; count++) after.go();

@@ -1,6 +1,6 @@
 /** A graceful stop ends within seconds, whatever the other nodes do, also if no node answers. */
 import { RecordingCaller } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 
 /** Requests in progress have 5 s; the rest is for this node's own disk. */
@@ -12,15 +12,15 @@ const settings = {
   raft: { followerPinBytesMax: 0 },
 };
 
-async function stopMs(cell: TestCell, number: number): Promise<number> {
-  const startMs = cell.clock.monotonicMs();
-  await cell.stop(number);
-  return cell.clock.monotonicMs() - startMs;
+async function stopMs(cluster: TestCluster, number: number): Promise<number> {
+  const startMs = cluster.clock.monotonicMs();
+  await cluster.stop(number);
+  return cluster.clock.monotonicMs() - startMs;
 }
 
-function write(cell: TestCell, number: number, shard: number): void {
+function write(cluster: TestCluster, number: number, shard: number): void {
   const bytes = new TextEncoder().encode("a");
-  cell
+  cluster
     .host(number)
     .up.shards.door(shard)
     .submit(new RecordingCaller(), 1, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
@@ -29,58 +29,58 @@ function write(cell: TestCell, number: number, shard: number): void {
 for (const initialEngine of ["raft", "multi-paxos"]) {
   for (const aloneMs of [0, 300, 2_000, 12_000]) {
     test(`${initialEngine}: alone for ${aloneMs} ms, with changes under way`, async () => {
-      const cell = new TestCell(3, { shards: 2, settings, initialEngine });
-      await cell.startAll();
-      for (const shard of [0, 1]) write(cell, 1, shard);
-      await cell.run(500);
-      cell.passes = (from, to) => from !== 1 && to !== 1;
-      for (const shard of [0, 1]) write(cell, 1, shard);
-      await cell.run(aloneMs);
-      for (const shard of [0, 1]) write(cell, 1, shard);
-      expect(await stopMs(cell, 1)).toBeLessThan(stopMsMax);
+      const cluster = new TestCluster(3, { shards: 2, settings, initialEngine });
+      await cluster.startAll();
+      for (const shard of [0, 1]) write(cluster, 1, shard);
+      await cluster.run(500);
+      cluster.passes = (from, to) => from !== 1 && to !== 1;
+      for (const shard of [0, 1]) write(cluster, 1, shard);
+      await cluster.run(aloneMs);
+      for (const shard of [0, 1]) write(cluster, 1, shard);
+      expect(await stopMs(cluster, 1)).toBeLessThan(stopMsMax);
     });
   }
 }
 
 test("alone during an engine switch", async () => {
-  const cell = new TestCell(3, { settings });
-  await cell.startAll();
+  const cluster = new TestCluster(3, { settings });
+  await cluster.startAll();
   for (const afterMs of [0, 2, 5, 10, 20, 40]) {
-    const { log } = cell.host(1).up;
-    cell.passes = () => true;
-    await cell.run(1_000);
+    const { log } = cluster.host(1).up;
+    cluster.passes = () => true;
+    await cluster.run(1_000);
     log.reconfigure("multi-paxos").catch(() => undefined);
-    await cell.run(afterMs);
-    cell.passes = (from, to) => from !== 1 && to !== 1;
-    await cell.run(1_000);
-    expect(await stopMs(cell, 1), `cut off after ${afterMs} ms`).toBeLessThan(stopMsMax);
-    cell.passes = () => true;
-    void cell.start(1);
-    await cell.until(() => cell.host(1).node?.isServing === true);
+    await cluster.run(afterMs);
+    cluster.passes = (from, to) => from !== 1 && to !== 1;
+    await cluster.run(1_000);
+    expect(await stopMs(cluster, 1), `cut off after ${afterMs} ms`).toBeLessThan(stopMsMax);
+    cluster.passes = () => true;
+    void cluster.start(1);
+    await cluster.until(() => cluster.host(1).node?.isServing === true);
   }
 });
 
 test("during its start, before it has reached another node; and while the node from which it fetches its state stops answering", async () => {
-  const cell = new TestCell(3, { shards: 2, settings });
-  await cell.startAll();
-  cell.crash(1);
-  cell.passes = (from, to) => from !== 1 && to !== 1;
+  const cluster = new TestCluster(3, { shards: 2, settings });
+  await cluster.startAll();
+  cluster.crash(1);
+  cluster.passes = (from, to) => from !== 1 && to !== 1;
   for (let i = 0; i < 30; i++) {
-    write(cell, 2, i % 2);
-    await cell.run(100);
+    write(cluster, 2, i % 2);
+    await cluster.run(100);
   }
-  void cell.start(1);
-  await cell.run(3_000);
-  expect(cell.host(1).up.isServing).toBe(false);
-  expect(await stopMs(cell, 1)).toBeLessThan(stopMsMax);
+  void cluster.start(1);
+  await cluster.run(3_000);
+  expect(cluster.host(1).up.isServing).toBe(false);
+  expect(await stopMs(cluster, 1)).toBeLessThan(stopMsMax);
   let chunks = 0;
-  cell.passes = (from, to, frame) => {
+  cluster.passes = (from, to, frame) => {
     if (from !== 1 && to !== 1) return true;
     if (frame[26] === 39) chunks++;
     return chunks === 0;
   };
-  void cell.start(1);
-  await cell.until(() => chunks > 0);
-  await cell.run(2_000);
-  expect(await stopMs(cell, 1)).toBeLessThan(stopMsMax);
+  void cluster.start(1);
+  await cluster.until(() => chunks > 0);
+  await cluster.run(2_000);
+  expect(await stopMs(cluster, 1)).toBeLessThan(stopMsMax);
 });

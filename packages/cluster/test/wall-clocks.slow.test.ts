@@ -1,9 +1,9 @@
-/** Clocks that stay wrong on some nodes of a cell: log time follows most of the voters, and runs at the normal speed. */
+/** Clocks that stay wrong on some nodes of a cluster: log time follows most of the voters, and runs at the normal speed. */
 import { foundingConfiguration, type MemberId, memberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
 import { LogClock } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { WallClocks } from "../src/controllers/wall-clocks.ts";
 
@@ -20,7 +20,7 @@ interface Setting {
   readonly old?: readonly number[];
 }
 
-/** The clocks of a cell's nodes, and the log for which they stamp records. All have run for two minutes. */
+/** The clocks of a cluster's nodes, and the log for which they stamp records. All have run for two minutes. */
 class Clocks {
   readonly clock = new ManualClock();
   /** Error of each wall clock. */
@@ -53,7 +53,7 @@ class Clocks {
       const onTold = (): void => void this.#nodes[i]?.nowMs();
       const voters = old.includes(i)
         ? undefined
-        : new WallClocks({ hub, clock: own, cell: () => configuration, onTold });
+        : new WallClocks({ hub, clock: own, cluster: () => configuration, onTold });
       this.#nodes.push(new LogClock(own, 0, minuteMs, voters));
     }
     this.run(2 * minuteMs);
@@ -87,7 +87,7 @@ class Clocks {
   }
 }
 
-describe("in a running cell, for an hour", () => {
+describe("in a running cluster, for an hour", () => {
   /** Error of each node's clock in days. */
   test.each([
     ["one of two clocks is ahead", [2, 0]],
@@ -149,27 +149,27 @@ describe("the majority of the clocks is right", () => {
 
 test("nodes exchange their clocks: one that is set two days ahead, on the leader or not, has no effect", async () => {
   for (const isLeader of [true, false]) {
-    const cell = new TestCell(3, { settings: { replica: { clockProbationMs: 1_000 } } });
+    const cluster = new TestCluster(3, { settings: { replica: { clockProbationMs: 1_000 } } });
     const wrongMs = [0, 0, 0];
-    for (const { number } of cell.hosts) {
-      const { clock } = cell;
+    for (const { number } of cluster.hosts) {
+      const { clock } = cluster;
       const own = {
         monotonicMs: () => clock.monotonicMs(),
         wallMs: () => clock.wallMs() + (wrongMs[number - 1] as number),
         setTimer: (delayMs: number, callback: () => void) => clock.setTimer(delayMs, callback),
         endOfTurn: (callback: () => void) => clock.endOfTurn(callback),
       };
-      void cell.start(number, false, { clock: own });
+      void cluster.start(number, false, { clock: own });
     }
-    await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
-    await cell.run(3_000);
-    const wrong = isLeader ? cell.leader : (cell.leader % 3) + 1;
+    await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+    await cluster.run(3_000);
+    const wrong = isLeader ? cluster.leader : (cluster.leader % 3) + 1;
     wrongMs[wrong - 1] = 2 * dayMs;
     for (let second = 0; second < 30; second++) {
-      await cell.run(secondMs);
-      await cell.add(wrong, "key");
+      await cluster.run(secondMs);
+      await cluster.add(wrong, "key");
     }
     // If log time followed this clock by a tenth of the elapsed time, it would be three seconds ahead.
-    expect(Math.abs(cell.host(wrong).up.machine.logTimeMs - cell.clock.wallMs())).toBeLessThan(600);
+    expect(Math.abs(cluster.host(wrong).up.machine.logTimeMs - cluster.clock.wallMs())).toBeLessThan(600);
   }
 });

@@ -1,29 +1,29 @@
-/** After another cell has taken over, clients change nothing here, on whatever way. */
+/** After another cluster has taken over, clients change nothing here, on whatever way. */
 import { QuipuError, SeededRandom } from "@quipu/core";
 import { WriteGate } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { TestCell } from "@quipu/simulator/testing";
+import { TestCluster } from "@quipu/simulator/testing";
 import { type Command, type Operation, systemDatabase } from "@quipu/state";
 import { expect, test } from "vitest";
-import { CellDoor } from "../src/mod.ts";
+import { ClusterDoor } from "../src/mod.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string, database = 0): Operation => ({ type: "add", database, key: bytes(key), delta: 1 });
 
 test.each([1, 4])("a closed gate refuses what changes counters, and nothing else (%i shards)", async (shards) => {
-  const cell = new TestCell(1, {
+  const cluster = new TestCluster(1, {
     shards,
     settings: { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } },
   });
   const gate = new WriteGate();
-  void cell.start(1, false, { gate });
-  await cell.until(() => cell.host(1).node?.isServing === true);
-  const node = cell.host(1).up;
-  const { door } = new CellDoor({ node, clock: cell.clock, random: new SeededRandom(1), protocol: "two", gate });
+  void cluster.start(1, false, { gate });
+  await cluster.until(() => cluster.host(1).node?.isServing === true);
+  const node = cluster.host(1).up;
+  const { door } = new ClusterDoor({ node, clock: cluster.clock, random: new SeededRandom(1), protocol: "two", gate });
   const ask = async (command: Command): Promise<string> => {
     const caller = new RecordingCaller();
     door.submit(caller, 1, { type: "write", command });
-    await cell.until(() => caller.replies.length > 0);
+    await cluster.until(() => caller.replies.length > 0);
     return (caller.replies[0] as string).slice(2);
   };
   const all: Command = {
@@ -32,7 +32,7 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
   };
   expect(await ask(add("a"))).toBe("1");
   expect(await ask(all)).toBe("[2 1 1 1 1]");
-  gate.replaced = new QuipuError("READ_ONLY", "another cell has taken over");
+  gate.replaced = new QuipuError("READ_ONLY", "another cluster has taken over");
   expect(await ask(add("a"))).toBe("!READ_ONLY/definite");
   expect(await ask(all)).toBe("!READ_ONLY/definite");
   expect(await ask({ type: "get", database: 0, key: bytes("a") } as Command)).toMatch(/2/);
@@ -42,15 +42,21 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
 });
 
 test.each([1, 4])("a closed gate knows when what has passed it is answered (%i shards)", async (shards) => {
-  const cell = new TestCell(3, {
+  const cluster = new TestCluster(3, {
     shards,
     settings: { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } },
   });
   const gate = new WriteGate();
-  for (const number of [1, 2, 3]) void cell.start(number, false, number === 1 ? { gate } : {});
-  await cell.until(() => cell.hosts.every(({ node }) => node?.isServing === true));
-  const { clock } = cell;
-  const { door } = new CellDoor({ node: cell.host(1).up, clock, random: new SeededRandom(1), protocol: "two", gate });
+  for (const number of [1, 2, 3]) void cluster.start(number, false, number === 1 ? { gate } : {});
+  await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+  const { clock } = cluster;
+  const { door } = new ClusterDoor({
+    node: cluster.host(1).up,
+    clock,
+    random: new SeededRandom(1),
+    protocol: "two",
+    gate,
+  });
   const all: Command = {
     ...({ type: "transaction", watches: [], conditions: [], atomicity: "all" } as const),
     operations: ["a", "b", "c", "d", "e"].map((key) => add(key)),
@@ -59,12 +65,12 @@ test.each([1, 4])("a closed gate knows when what has passed it is answered (%i s
     gate.replaced = undefined;
     const caller = new RecordingCaller();
     door.submit(caller, 1, { type: "write", command });
-    gate.replaced = new QuipuError("READ_ONLY", "another cell has taken over");
+    gate.replaced = new QuipuError("READ_ONLY", "another cluster has taken over");
     const closedMs = clock.monotonicMs();
     expect(gate.hasAnsweredUntil(closedMs)).toBe(false);
-    await cell.until(() => gate.hasAnsweredUntil(closedMs));
+    await cluster.until(() => gate.hasAnsweredUntil(closedMs));
     expect(caller.replies).toEqual([expect.not.stringContaining("!")]);
   }
-  await cell.run(10_000);
+  await cluster.run(10_000);
   expect(gate.admitted.size).toBe(0);
 });

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import { type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { ChangesTable } from "../src/changes/changes-table.ts";
@@ -89,7 +89,7 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
     await untilEqual({ "stock:c": "4" });
   });
 
-  test("with another cell, whose log is shorter, the table gets the counters of that one", async () => {
+  test("with another cluster, whose log is shorter, the table gets the counters of that one", async () => {
     for (let i = 0; i < 50; i++) await client.counter("stock:c").add(1n);
     await start();
     await untilEqual({ "stock:c": "54" });

@@ -13,7 +13,7 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect, type Lock } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { openFirst, type RespLink } from "../src/links/resp-link.ts";

@@ -43,7 +43,7 @@ async function listening(server: Server): Promise<number> {
   return typeof address === "object" && address !== null ? address.port : 0;
 }
 
-async function fakeCell(...names: readonly string[]): Promise<readonly FakeNode[]> {
+async function fakeCluster(...names: readonly string[]): Promise<readonly FakeNode[]> {
   const nodes: FakeNode[] = [];
   for (const name of names) {
     const resp = createServer({ allowHalfOpen: true }, (socket) => {
@@ -80,7 +80,7 @@ function statusOf(self: string, nodes: readonly FakeNode[]): object {
   const at = (port: number): object => ({ host: "127.0.0.1", port });
   return {
     endpoints: { resp: { host: "0.0.0.0", port: own.respPort }, http: { host: "0.0.0.0", port: own.httpPort } },
-    cell: {
+    cluster: {
       name: self,
       nodes: nodes.map(({ name, respPort, httpPort }) => ({ name, resp: at(respPort), http: at(httpPort) })),
     },
@@ -129,7 +129,7 @@ describe("choice of a node", () => {
   test.each(policyNames)(
     "%s: every ready node gets connections, and the gateway discovers all nodes from one",
     async (policy) => {
-      const nodes = await fakeCell("n1", "n2", "n3");
+      const nodes = await fakeCluster("n1", "n2", "n3");
       const gateway = await openGateway([nodes[1]?.url as string], { policy });
       expect(gateway.readyNodes.toSorted()).toEqual(["n1", "n2", "n3"]);
       expect(new Set(await greetings(gateway, 60))).toEqual(new Set(["+n1\r\n", "+n2\r\n", "+n3\r\n"]));
@@ -137,7 +137,7 @@ describe("choice of a node", () => {
   );
 
   test("weights and zones refer to the names of the nodes", async () => {
-    const nodes = await fakeCell("n1", "n2", "n3");
+    const nodes = await fakeCluster("n1", "n2", "n3");
     const zones = new Map([
       ["n1", "east"],
       ["n2", "west"],
@@ -147,14 +147,14 @@ describe("choice of a node", () => {
   });
 
   test("if a node refuses connections, the gateway uses the next one, and the client does not notice", async () => {
-    const nodes = await fakeCell("n1", "n2");
+    const nodes = await fakeCluster("n1", "n2");
     const gateway = await openGateway([nodes[0]?.url as string]);
     nodes[0]?.resp.close();
     expect(await greetings(gateway, 6)).toEqual(Array.from({ length: 6 }, () => "+n2\r\n"));
   });
 
   test("without a ready node, clients get an error until there is one", async () => {
-    const nodes = await fakeCell("n1");
+    const nodes = await fakeCluster("n1");
     const [node] = nodes as readonly [FakeNode];
     node.isReady = false;
     const gateway = await openGateway([node.url]);
@@ -168,7 +168,7 @@ describe("choice of a node", () => {
   test("a loopback address of another machine is not used", () => {
     const at = (host: string, port: number): { host: string; port: number } => ({ host, port });
     const other = { name: "n2", resp: at("127.0.0.1", 1), http: at("127.0.0.1", 2) };
-    const status = { endpoints: { resp: at("0.0.0.0", 7379) }, cell: { name: "n1", nodes: [other] } };
+    const status = { endpoints: { resp: at("0.0.0.0", 7379) }, cluster: { name: "n1", nodes: [other] } };
     const found = nodesIn(status as unknown as NodeStatus, "http://10.0.0.1:7380");
     expect(found).toEqual([{ name: "n1", resp: at("10.0.0.1", 7379), http: at("10.0.0.1", 7380), isTls: false }]);
   });
@@ -184,7 +184,7 @@ describe("HTTP", () => {
   }
 
   test("a failed read is retried on the next node; for a failed change, the client gets an unknown outcome", async () => {
-    const nodes = await fakeCell("n1", "n2");
+    const nodes = await fakeCluster("n1", "n2");
     let received = 0;
     for (const node of nodes) {
       node.onRequest = (request, response) => {
@@ -208,7 +208,7 @@ describe("HTTP", () => {
   });
 
   test("what a page reads comes from one node, also if it is asked again; if that is gone, from the next one", async () => {
-    const nodes = await fakeCell("n1", "n2");
+    const nodes = await fakeCluster("n1", "n2");
     const gateway = await openGateway([nodes[0]?.url as string]);
     const ask = async (path: string): Promise<string> =>
       await (await fetch(`http://127.0.0.1:${gateway.httpPort}${path}`)).text();
@@ -224,7 +224,7 @@ describe("HTTP", () => {
   });
 
   test("a command as a path is never sent twice, also with GET", async () => {
-    const nodes = await fakeCell("n1", "n2");
+    const nodes = await fakeCluster("n1", "n2");
     let received = 0;
     for (const node of nodes) {
       node.onRequest = ({ socket }) => {
@@ -242,7 +242,7 @@ describe("HTTP", () => {
   });
 
   test("requests to a hanging node end soon", { timeout: 20_000 }, async () => {
-    const nodes = await fakeCell("n1", "n2");
+    const nodes = await fakeCluster("n1", "n2");
     const [hung, other] = nodes as readonly [FakeNode, FakeNode];
     const clock = new HastyClock();
     const gateway = await openGateway([hung.url], { clock });
@@ -261,7 +261,7 @@ describe("HTTP", () => {
   });
 
   test("requests that wait at a node, however many, keep no other from it", { timeout: 30_000 }, async () => {
-    const [node] = (await fakeCell("n1")) as [FakeNode];
+    const [node] = (await fakeCluster("n1")) as [FakeNode];
     let waiting = 0;
     node.onRequest = ({ url }, response) => (url === "/v1/events" ? (waiting += 1) : response.end("done"));
     const { httpPort } = await openGateway([node.url]);
@@ -276,7 +276,7 @@ describe("HTTP", () => {
   });
 
   test("bodies pass completely in both directions, chunked or not", async () => {
-    const nodes = await fakeCell("n1");
+    const nodes = await fakeCluster("n1");
     (nodes[0] as FakeNode).onRequest = (request, response) => void request.pipe(response);
     const gateway = await openGateway([(nodes[0] as FakeNode).url]);
     const text = "0123456789".repeat(200_000);
@@ -295,7 +295,7 @@ describe("HTTP", () => {
 
 describe("RESP connections", () => {
   test("a slow reader slows its node down instead of filling the gateway", async () => {
-    const nodes = await fakeCell("n1");
+    const nodes = await fakeCluster("n1");
     const chunk = Buffer.alloc(1 << 20, "x");
     const total = 200;
     let sent = 0;
@@ -324,7 +324,7 @@ describe("RESP connections", () => {
   });
 
   test("closing forwards the received commands and waits for their replies", async () => {
-    const nodes = await fakeCell("n1");
+    const nodes = await fakeCluster("n1");
     let node: Socket | undefined;
     (nodes[0] as FakeNode).onConnection = (socket) => (node = socket);
     const gateway = await openGateway([(nodes[0] as FakeNode).url]);
@@ -345,7 +345,7 @@ describe("RESP connections", () => {
     "connections to a node that is not ready for long are closed, so that clients reach a ready one",
     { timeout: 30_000 },
     async () => {
-      const nodes = await fakeCell("n1", "n2");
+      const nodes = await fakeCluster("n1", "n2");
       const gateway = await openGateway([nodes[0]?.url as string]);
       const visits = [await visit(gateway), await visit(gateway)];
       const ofFirst = visits.find(({ greeting }) => greeting === "+n1\r\n")?.client as RawClient;
@@ -360,7 +360,7 @@ describe("RESP connections", () => {
 
 describe("invalid starts", () => {
   test("other machines may connect only if the nodes require tokens", async () => {
-    const nodes = await fakeCell("n1");
+    const nodes = await fakeCluster("n1");
     const [node] = nodes as readonly [FakeNode];
     const open = openGateway([node.url], { bind: "0.0.0.0" });
     await expect(open).rejects.toMatchObject({ code: "PUBLIC_BIND_REFUSED" });
@@ -371,7 +371,7 @@ describe("invalid starts", () => {
   });
 
   test("the error for a port in use names its flag", async () => {
-    const nodes = await fakeCell("n1");
+    const nodes = await fakeCluster("n1");
     const [node] = nodes as readonly [FakeNode];
     const taken = openGateway([node.url], { httpPort: node.httpPort });
     await expect(taken).rejects.toMatchObject({ code: "PORT_IN_USE", message: expect.stringContaining("--http-port") });

@@ -9,7 +9,7 @@ import { hasRedis } from "@quipu/testkit/fixtures/real-redis";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Progress } from "../src/import-export/import-directory.ts";
 import { parseRespAddress } from "../src/links/resp-address.ts";

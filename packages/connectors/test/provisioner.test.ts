@@ -1,31 +1,31 @@
-/** How a cell gets as many nodes as it wants: from providers that do what they say, that fail, that hang, and that lie. */
+/** How a cluster gets as many nodes as it wants: from providers that do what they say, that fail, that hang, and that lie. */
 import { QuipuError } from "@quipu/core";
-import type { CellRequest } from "quipudb/api/cell-requests";
+import type { ClusterRequest } from "quipudb/api/cluster-requests";
 import { noPlanning, type Planning } from "quipudb/api/planning-entry";
 import type { LeftMachine } from "quipudb/api/planning-requests";
-import { withOrder } from "quipudb/cell/planning/planning-operations";
-import type { CellNodeStatus, CellStatus } from "quipudb/status/node-status";
+import { withOrder } from "quipudb/cluster/planning/planning-operations";
+import type { ClusterNodeStatus, ClusterStatus } from "quipudb/status/node-status";
 import { describe, expect, test } from "vitest";
 import { type NodeProvider, ProviderFailure } from "../src/provisioner/node-provider.ts";
 import { Provisioner } from "../src/provisioner/provisioner.ts";
 
-/** A cell whose nodes are only names. */
-class PaperCell implements NodeProvider {
+/** A cluster whose nodes are only names. */
+class PaperCluster implements NodeProvider {
   readonly name = "./provider";
   nowMs = 0;
   wanted = 3;
   readonly nodes: Map<string, { readonly node: number; isReachable: boolean }> = new Map();
   readonly draining: string[] = [];
-  /** What the cell remembers for the provisioner. */
+  /** What the cluster remembers for the provisioner. */
   owed: readonly LeftMachine[] = [];
   #planning: Planning = noPlanning;
   readonly told: string[] = [];
   readonly calls: string[] = [];
   /** Of the provider, for as long as it is set. */
   fault: "fails" | "lies" | "names n1" | "names n99" | "is slow" | undefined;
-  /** What happens to the next request to remove a node: its answer is lost before or after the cell has carried it out. */
+  /** What happens to the next request to remove a node: its answer is lost before or after the cluster has carried it out. */
   lostAnswer: "before" | "after" | undefined;
-  /** By name. A machine runs until the provider stops it, in the cell or not. */
+  /** By name. A machine runs until the provider stops it, in the cluster or not. */
   readonly machines: Set<string> = new Set();
   provisioner: Provisioner;
   #nextNode = 1;
@@ -100,7 +100,7 @@ class PaperCell implements NodeProvider {
     }
   }
 
-  #answer(request: CellRequest): Promise<{ readonly text: string }> {
+  #answer(request: ClusterRequest): Promise<{ readonly text: string }> {
     if (request.type === "machine") {
       const others = this.owed.filter(({ name }) => name !== request.machine.name);
       this.owed = request.isOwed ? [...others, request.machine] : others;
@@ -125,10 +125,10 @@ class PaperCell implements NodeProvider {
     if (request.type === "remove") {
       const { lostAnswer } = this;
       this.lostAnswer = undefined;
-      const lost = new QuipuError("INDOUBT", `${request.name} is out of the cell, but do not stop it yet`);
+      const lost = new QuipuError("INDOUBT", `${request.name} is out of the cluster, but do not stop it yet`);
       if (lostAnswer === "before") return Promise.reject(lost);
       if (!this.nodes.delete(request.name)) {
-        const text = `no node of the cell is named ${request.name}; there are: n1, n2, n3`;
+        const text = `no node of the cluster is named ${request.name}; there are: n1, n2, n3`;
         return Promise.reject(new QuipuError("INVALID_ARGUMENT", text));
       }
       this.draining.splice(this.draining.indexOf(request.name), 1);
@@ -137,200 +137,200 @@ class PaperCell implements NodeProvider {
     return Promise.resolve({ text: "" });
   }
 
-  get #status(): CellStatus {
-    const nodes = [...this.nodes].map(([name, { node, isReachable }]): Partial<CellNodeStatus> => ({
+  get #status(): ClusterStatus {
+    const nodes = [...this.nodes].map(([name, { node, isReachable }]): Partial<ClusterNodeStatus> => ({
       ...{ name, node, isReachable, isReady: isReachable, isLeader: node === 1 },
     }));
     const autoscale = { min: 3, max: 9, wanted: this.wanted, reason: "of the load" };
     const planning = { isPaused: false, remarks: [], draining: this.draining, machines: this.owed, autoscale };
-    return { nodes, planning } as unknown as CellStatus;
+    return { nodes, planning } as unknown as ClusterStatus;
   }
 }
 
-describe("a cell", () => {
+describe("a cluster", () => {
   test("gets the nodes that it wants, one after another, and gives the newest back when it is empty", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 5;
-    await cell.run(20_000);
-    expect([...cell.nodes.keys()]).toEqual(["n1", "n2", "n3", "n4", "n5"]);
-    expect(cell.told.slice(0, 3)).toEqual([
-      "the cell has 3 nodes and wants 5: of the load",
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 5;
+    await cluster.run(20_000);
+    expect([...cluster.nodes.keys()]).toEqual(["n1", "n2", "n3", "n4", "n5"]);
+    expect(cluster.told.slice(0, 3)).toEqual([
+      "the cluster has 3 nodes and wants 5: of the load",
       "./provider starts a new node",
       "n4 has joined",
     ]);
-    cell.calls.length = 0;
-    cell.wanted = 4;
-    await cell.run(20_000);
-    expect(cell.calls).toEqual(["drain n5", "drain n5", "remove n5", "./provider remove n5"]);
-    expect(cell.told.at(-1)).toBe("n5 has left the cell, and was given back");
-    cell.calls.length = 0;
-    await cell.run(60_000);
-    expect(cell.calls).toEqual([]);
+    cluster.calls.length = 0;
+    cluster.wanted = 4;
+    await cluster.run(20_000);
+    expect(cluster.calls).toEqual(["drain n5", "drain n5", "remove n5", "./provider remove n5"]);
+    expect(cluster.told.at(-1)).toBe("n5 has left the cluster, and was given back");
+    cluster.calls.length = 0;
+    await cluster.run(60_000);
+    expect(cluster.calls).toEqual([]);
   });
 
   test("goes on growing if the provider prints a wrong name, and says so", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 5;
-    cell.fault = "names n99";
-    await cell.run(20_000);
-    expect(cell.nodes.size).toBe(5);
-    expect(cell.told).toContainEqual(expect.stringMatching(/^n4 has joined, but .* printed n99/));
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 5;
+    cluster.fault = "names n99";
+    await cluster.run(20_000);
+    expect(cluster.nodes.size).toBe(5);
+    expect(cluster.told).toContainEqual(expect.stringMatching(/^n4 has joined, but .* printed n99/));
   });
 
   test("gets another node for one that is lost, but not at once, and gives the lost one back", async () => {
-    const cell = new PaperCell(3);
-    (cell.nodes.get("n2") as { isReachable: boolean }).isReachable = false;
-    await cell.run(500_000);
-    expect(cell.calls).toEqual([]);
-    await cell.run(200_000);
-    expect([...cell.nodes.keys()]).toEqual(["n1", "n3", "n4"]);
-    expect(cell.calls).toContain("./provider remove n2");
+    const cluster = new PaperCluster(3);
+    (cluster.nodes.get("n2") as { isReachable: boolean }).isReachable = false;
+    await cluster.run(500_000);
+    expect(cluster.calls).toEqual([]);
+    await cluster.run(200_000);
+    expect([...cluster.nodes.keys()]).toEqual(["n1", "n3", "n4"]);
+    expect(cluster.calls).toContain("./provider remove n2");
   });
 
   test("is left alone after a restart in the middle: the node that was being emptied leaves", async () => {
-    const cell = new PaperCell(4);
-    cell.draining.push("n4");
-    await cell.run(20_000);
-    expect([...cell.nodes.keys()]).toEqual(["n1", "n2", "n3"]);
+    const cluster = new PaperCluster(4);
+    cluster.draining.push("n4");
+    await cluster.run(20_000);
+    expect([...cluster.nodes.keys()]).toEqual(["n1", "n2", "n3"]);
   });
 
   test.each(["before", "after"] as const)(
     "keeps the machine of a node that leaves until it is out, also if an answer is lost %s the change",
     async (lostAnswer) => {
-      const cell = new PaperCell(4);
-      cell.lostAnswer = lostAnswer;
-      await cell.run(30_000);
-      expect(cell.calls).toEqual(["drain n4", "drain n4", "remove n4", "remove n4", "./provider remove n4"]);
-      expect([...cell.machines]).toEqual(["n1", "n2", "n3"]);
-      cell.restart();
-      await cell.run(60_000);
-      expect(cell.calls).toHaveLength(5);
+      const cluster = new PaperCluster(4);
+      cluster.lostAnswer = lostAnswer;
+      await cluster.run(30_000);
+      expect(cluster.calls).toEqual(["drain n4", "drain n4", "remove n4", "remove n4", "./provider remove n4"]);
+      expect([...cluster.machines]).toEqual(["n1", "n2", "n3"]);
+      cluster.restart();
+      await cluster.run(60_000);
+      expect(cluster.calls).toHaveLength(5);
     },
   );
 });
 
 describe("a machine that is on its way", () => {
   test("is not asked for again after a restart, and the next one is asked for when it has joined", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 4;
-    cell.fault = "is slow";
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 4;
+    cluster.fault = "is slow";
     for (let restarts = 0; restarts < 5; restarts++) {
-      await cell.run(10_000);
-      cell.restart();
+      await cluster.run(10_000);
+      cluster.restart();
     }
-    await cell.run(10_000);
-    expect(cell.calls).toEqual(["add"]);
-    expect(cell.told.at(-1)).toMatch(
-      /^another run of quipu cell autoscale has asked for a machine, .* at 1970-01-01T00:10:0/,
+    await cluster.run(10_000);
+    expect(cluster.calls).toEqual(["add"]);
+    expect(cluster.told.at(-1)).toMatch(
+      /^another run of quipu cluster autoscale has asked for a machine, .* at 1970-01-01T00:10:0/,
     );
-    await cell.run(120_000);
-    expect(cell.nodes.size).toBe(4);
-    cell.wanted = 5;
-    await cell.run(130_000);
-    expect(cell.calls).toEqual(["add", "add"]);
-    expect(cell.nodes.size).toBe(5);
+    await cluster.run(120_000);
+    expect(cluster.nodes.size).toBe(4);
+    cluster.wanted = 5;
+    await cluster.run(130_000);
+    expect(cluster.calls).toEqual(["add", "add"]);
+    expect(cluster.nodes.size).toBe(5);
   });
 
   test("is not asked for by two operators at once", async () => {
-    const cell = new PaperCell(3);
-    const other = cell.startAnother();
-    cell.wanted = 6;
-    cell.fault = "is slow";
-    await cell.run(900_000);
-    expect(cell.calls).toEqual(["add", "add", "add"]);
-    expect(cell.machines.size).toBe(6);
+    const cluster = new PaperCluster(3);
+    const other = cluster.startAnother();
+    cluster.wanted = 6;
+    cluster.fault = "is slow";
+    await cluster.run(900_000);
+    expect(cluster.calls).toEqual(["add", "add", "add"]);
+    expect(cluster.machines.size).toBe(6);
     other.stop();
   });
 
   test("is given up after a while; a provider that failed has started none", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 4;
-    cell.fault = "lies";
-    await cell.run(10_000);
-    cell.restart();
-    cell.fault = undefined;
-    await cell.run(570_000);
-    expect(cell.calls).toEqual(["add"]);
-    await cell.run(30_000);
-    expect(cell.nodes.size).toBe(4);
-    cell.wanted = 5;
-    cell.fault = "fails";
-    await cell.run(5_000);
-    cell.restart();
-    cell.fault = undefined;
-    await cell.run(5_000);
-    expect(cell.nodes.size).toBe(5);
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 4;
+    cluster.fault = "lies";
+    await cluster.run(10_000);
+    cluster.restart();
+    cluster.fault = undefined;
+    await cluster.run(570_000);
+    expect(cluster.calls).toEqual(["add"]);
+    await cluster.run(30_000);
+    expect(cluster.nodes.size).toBe(4);
+    cluster.wanted = 5;
+    cluster.fault = "fails";
+    await cluster.run(5_000);
+    cluster.restart();
+    cluster.fault = undefined;
+    await cluster.run(5_000);
+    expect(cluster.nodes.size).toBe(5);
   });
 });
 
 describe("a provider that", () => {
-  test("fails is asked again after growing pauses, and the cell stays as it is", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 4;
-    cell.fault = "fails";
-    await cell.run(100_000);
-    expect(cell.calls).toHaveLength(4);
-    expect(cell.nodes.size).toBe(3);
-    expect(cell.told[1]).toBe("./provider add failed (exit code 1): no quota. Next try in 10 s");
-    expect(cell.told.at(-1)).toMatch(/Next try in 80 s$/);
-    cell.fault = undefined;
-    await cell.run(100_000);
-    expect(cell.nodes.size).toBe(4);
+  test("fails is asked again after growing pauses, and the cluster stays as it is", async () => {
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 4;
+    cluster.fault = "fails";
+    await cluster.run(100_000);
+    expect(cluster.calls).toHaveLength(4);
+    expect(cluster.nodes.size).toBe(3);
+    expect(cluster.told[1]).toBe("./provider add failed (exit code 1): no quota. Next try in 10 s");
+    expect(cluster.told.at(-1)).toMatch(/Next try in 80 s$/);
+    cluster.fault = undefined;
+    await cluster.run(100_000);
+    expect(cluster.nodes.size).toBe(4);
   });
 
   test("lies is found out, and not asked again soon: each call may have started a machine", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 4;
-    cell.fault = "lies";
-    await cell.run(1_000_000);
-    expect(cell.told.at(-1)).toBe(
-      "./provider add succeeded, but a new node has not joined the cell after 600 s. Next try in 600 s",
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 4;
+    cluster.fault = "lies";
+    await cluster.run(1_000_000);
+    expect(cluster.told.at(-1)).toBe(
+      "./provider add succeeded, but a new node has not joined the cluster after 600 s. Next try in 600 s",
     );
-    expect(cell.calls).toEqual(["add"]);
-    cell.fault = undefined;
-    await cell.run(300_000);
-    expect(cell.nodes.size).toBe(4);
+    expect(cluster.calls).toEqual(["add"]);
+    cluster.fault = undefined;
+    await cluster.run(300_000);
+    expect(cluster.nodes.size).toBe(4);
   });
 
-  test("does not take a machine back is asked until it does, and the cell grows meanwhile", async () => {
-    const cell = new PaperCell(4);
-    cell.fault = "fails";
-    await cell.run(60_000);
-    expect(cell.calls.filter((call) => call === "./provider remove n4")).toHaveLength(3);
-    expect(cell.told.at(-1)).toBe("./provider remove n4 failed. Next try in 40 s");
-    cell.fault = undefined;
-    cell.wanted = 4;
-    await cell.run(10_000);
-    expect([...cell.nodes.keys()]).toEqual(["n1", "n2", "n3", "n5"]);
-    expect([...cell.machines]).toContain("n4");
-    await cell.run(60_000);
-    expect([...cell.machines]).toEqual(["n1", "n2", "n3", "n5"]);
+  test("does not take a machine back is asked until it does, and the cluster grows meanwhile", async () => {
+    const cluster = new PaperCluster(4);
+    cluster.fault = "fails";
+    await cluster.run(60_000);
+    expect(cluster.calls.filter((call) => call === "./provider remove n4")).toHaveLength(3);
+    expect(cluster.told.at(-1)).toBe("./provider remove n4 failed. Next try in 40 s");
+    cluster.fault = undefined;
+    cluster.wanted = 4;
+    await cluster.run(10_000);
+    expect([...cluster.nodes.keys()]).toEqual(["n1", "n2", "n3", "n5"]);
+    expect([...cluster.machines]).toContain("n4");
+    await cluster.run(60_000);
+    expect([...cluster.machines]).toEqual(["n1", "n2", "n3", "n5"]);
   });
 
   test("has not taken a machine back when the provisioner stops is asked by the next one", async () => {
-    const cell = new PaperCell(4);
-    cell.fault = "fails";
-    await cell.run(10_000);
-    expect(cell.nodes.has("n4")).toBe(false);
-    cell.restart();
-    cell.fault = undefined;
-    await cell.run(10_000);
-    expect([...cell.machines]).toEqual(["n1", "n2", "n3"]);
-    expect(cell.owed).toEqual([]);
+    const cluster = new PaperCluster(4);
+    cluster.fault = "fails";
+    await cluster.run(10_000);
+    expect(cluster.nodes.has("n4")).toBe(false);
+    cluster.restart();
+    cluster.fault = undefined;
+    await cluster.run(10_000);
+    expect([...cluster.machines]).toEqual(["n1", "n2", "n3"]);
+    expect(cluster.owed).toEqual([]);
   });
 
-  test("prints the name of a node that was in the cell before is not believed, and not asked again soon", async () => {
-    const cell = new PaperCell(3);
-    cell.wanted = 4;
-    cell.fault = "names n1";
-    await cell.run(590_000);
-    expect(cell.calls).toEqual(["add"]);
-    expect(cell.told.at(-1)).toBe(
-      "./provider add printed n1, which was in the cell before: it has to print the name of the new node, or nothing. Next try in 600 s",
+  test("prints the name of a node that was in the cluster before is not believed, and not asked again soon", async () => {
+    const cluster = new PaperCluster(3);
+    cluster.wanted = 4;
+    cluster.fault = "names n1";
+    await cluster.run(590_000);
+    expect(cluster.calls).toEqual(["add"]);
+    expect(cluster.told.at(-1)).toBe(
+      "./provider add printed n1, which was in the cluster before: it has to print the name of the new node, or nothing. Next try in 600 s",
     );
-    cell.fault = undefined;
-    await cell.run(30_000);
-    expect(cell.calls).toEqual(["add", "add"]);
-    expect(cell.nodes.size).toBe(4);
+    cluster.fault = undefined;
+    await cluster.run(30_000);
+    expect(cluster.calls).toEqual(["add", "add"]);
+    expect(cluster.nodes.size).toBe(4);
   });
 });

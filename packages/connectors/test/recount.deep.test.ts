@@ -5,7 +5,7 @@ import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes"
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
 import { schema } from "../src/outbox/schema.ts";

@@ -6,7 +6,7 @@ import { invariant } from "@quipu/core";
 import type { Configuration, MemberId } from "./quantities.ts";
 
 /**
- * Maximum number of voters, outgoing voters and learners of one group together: every node of a large cell follows its metadata. Each
+ * Maximum number of voters, outgoing voters and learners of one group together: every node of a large cluster follows its metadata. Each
  * member costs the leader a message per append.
  */
 export const membersMax = 128;
@@ -14,7 +14,7 @@ export const membersMax = 128;
 /** Maximum number of voters, and of outgoing voters. More than seven gain nothing. */
 export const votersMax = 32;
 
-/** The configuration of a member that has not joined a cell: it has no quorum and never votes. */
+/** The configuration of a member that has not joined a cluster: it has no quorum and never votes. */
 export const emptyConfiguration: Configuration = freeze({ voters: [], outgoing: [], learners: [], learnersNext: [] });
 
 /** The configuration of a new group, with at least one voter. Voters and learners must not overlap. */

@@ -52,7 +52,7 @@ export interface LogStart {
   /** Term of the entry at `index`; 0 at index 0. */
   readonly term: Term;
   /**
-   * The configuration at `index`. Empty in a member that has not joined a cell: it waits to be contacted, and never
+   * The configuration at `index`. Empty in a member that has not joined a cluster: it waits to be contacted, and never
    * campaigns.
    */
   readonly configuration: Configuration;

@@ -1,7 +1,7 @@
 /**
  * Majorities (Raft §5.2, §5.3), also of joint configurations (§6): a decision then needs a majority of `voters` and,
  * separately, a majority of `outgoing`. Learners never count. A configuration without voters never has a quorum, so a
- * member that has not joined a cell decides nothing.
+ * member that has not joined a cluster decides nothing.
  */
 import type { Configuration, MemberId } from "./quantities.ts";
 

@@ -173,7 +173,7 @@ describe("helper functions", () => {
     }
   });
 
-  test("the empty configuration has no members, and a new cell needs a voter", () => {
+  test("the empty configuration has no members, and a new cluster needs a voter", () => {
     expect(membersOf(emptyConfiguration)).toEqual([]);
     expect(isJoint(emptyConfiguration)).toBe(false);
     expect(() => foundingConfiguration([])).toThrow("invalid founding configuration");

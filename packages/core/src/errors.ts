@@ -121,7 +121,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   CONFLICT: definite(
     409,
     "TRYAGAIN",
-    "Other transactions reserved the same counters for too long, or the state of the cell does not allow it; nothing changed.",
+    "Other transactions reserved the same counters for too long, or the state of the cluster does not allow it; nothing changed.",
   ),
   CROSS_SLOT: definite(
     400,
@@ -168,7 +168,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   READ_ONLY: definite(
     409,
     "READONLY",
-    "This cell follows another one, or was replaced by one, so it accepts no changes.",
+    "This cluster follows another one, or was replaced by one, so it accepts no changes.",
   ),
   INDOUBT: unknown(
     504,
@@ -220,7 +220,7 @@ export const errorCatalogue: Readonly<Record<ErrorCode, ErrorDescription>> = {
   VERSION_TOO_OLD: definite(
     500,
     "SERVERERROR",
-    "The cell uses a record format that this version of Quipu does not know.",
+    "The cluster uses a record format that this version of Quipu does not know.",
   ),
   DATA_DIRECTORY_IN_USE: definite(500, "SERVERERROR", "Another process uses the data directory."),
   DATA_DIRECTORY_UNUSABLE: definite(500, "SERVERERROR", "The data directory cannot be created, read or written."),

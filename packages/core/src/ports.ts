@@ -119,7 +119,7 @@ export interface KeyValueStore {
 }
 
 /**
- * Datagrams between the nodes of a cell. Best effort: a frame may be lost, repeated, late or out of order. The
+ * Datagrams between the nodes of a cluster. Best effort: a frame may be lost, repeated, late or out of order. The
  * transport authenticates the sender, but the bytes may be damaged, so frames contain a checksum.
  */
 export interface Network {

@@ -24,7 +24,7 @@ function documentedRows(): readonly Row[] {
       const [code = "", outcome = "", status = "", resp = "", summary = "", whatToDo = ""] = line
         .split("|")
         .slice(1, -1)
-        .map((cell) => cell.trim().replace(/^`(.*)`$/, "$1"));
+        .map((cluster) => cluster.trim().replace(/^`(.*)`$/, "$1"));
       return { code, outcome, status, resp, summary, whatToDo };
     });
 }

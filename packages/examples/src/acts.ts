@@ -1,17 +1,17 @@
 /**
- * Events that happen to a cell while it counts. Each starts when the count reaches its mark. Measures the longest time
+ * Events that happen to a cluster while it counts. Each starts when the count reaches its mark. Measures the longest time
  * without a successful write during each event.
  */
 import type { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
 import { delay, within } from "@quipu/testkit/delay";
 import type { WriteGaps } from "@quipu/testkit/write-gaps";
-import { isWhole, type LocalCell, type LocalNode } from "quipudb/local-cell/local-cell";
+import { isWhole, type LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
 
 export interface ActEvent {
   readonly what: string;
   readonly afterHits: number;
-  /** Longest time without a successful write, from this event until the cell had settled. */
+  /** Longest time without a successful write, from this event until the cluster had settled. */
   readonly withoutWriteMs: number;
 }
 
@@ -28,22 +28,23 @@ const wholeMsMax = 60_000;
 /** Timeout for a whole event; longer than the sum of all timeouts within it. */
 const actMsMax = 240_000;
 
-/** The cell, with helpers for events. */
+/** The cluster, with helpers for events. */
 export class Stage {
-  readonly cell: LocalCell;
+  readonly cluster: LocalCluster;
 
-  constructor(cell: LocalCell) {
-    this.cell = cell;
+  constructor(cluster: LocalCluster) {
+    this.cluster = cluster;
   }
 
   leader(): Promise<LocalNode> {
-    return this.until("a leader", () => this.cell.leader());
+    return this.until("a leader", () => this.cluster.leader());
   }
 
   async whenWhole(): Promise<void> {
     await this.until("all nodes", async () => {
-      const status = await this.cell.status();
-      const isThere = status?.cell !== null && status !== undefined && isWhole(status.cell, this.cell.nodes.length);
+      const status = await this.cluster.status();
+      const isThere =
+        status?.cluster !== null && status !== undefined && isWhole(status.cluster, this.cluster.nodes.length);
       return isThere ? true : undefined;
     });
   }
@@ -60,12 +61,12 @@ export class Stage {
 
   /** Describes the state of each node, to explain why something did not happen. */
   async describe(): Promise<string> {
-    const { nodes } = this.cell;
-    const said = await Promise.all(nodes.map(async (node) => ({ node, status: await this.cell.status([node]) })));
+    const { nodes } = this.cluster;
+    const said = await Promise.all(nodes.map(async (node) => ({ node, status: await this.cluster.status([node]) })));
     const lines = said.map(({ node: { name, server }, status }) => {
       if (!server.isRunning) return `${name} is not running`;
       if (status === undefined) return `${name} does not answer`;
-      const waits = status.cell?.waitingFor ?? undefined;
+      const waits = status.cluster?.waitingFor ?? undefined;
       return `${name} is on ${status.engine}, ${waits === undefined ? "ready" : `waits for ${waits}`}`;
     });
     return lines.join("; ");
@@ -85,8 +86,8 @@ export class Acts {
   #hasFailed = false;
   #fail: (error: unknown) => void = () => {};
 
-  constructor(cell: LocalCell, acts: readonly Act[], hits: number, bar: Pick<Progress, "note">, gaps: WriteGaps) {
-    this.#stage = new Stage(cell);
+  constructor(cluster: LocalCluster, acts: readonly Act[], hits: number, bar: Pick<Progress, "note">, gaps: WriteGaps) {
+    this.#stage = new Stage(cluster);
     this.#bar = bar;
     this.#gaps = gaps;
     this.#acts = acts.map((act, index) => ({ act, mark: Math.floor((hits * (index + 1)) / (acts.length + 1)) }));

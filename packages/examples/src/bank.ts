@@ -8,7 +8,7 @@ import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect, QuipuError } from "quipudb-client";
-import { LocalCell } from "quipudb/local-cell/local-cell";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { type ActEvent, Acts } from "./acts.ts";
 import type { DemoResources } from "./demo.ts";
 import { dramaActs } from "./drama.ts";
@@ -51,7 +51,7 @@ const auditPauseMs = 500;
 const slowTransferMs = 20;
 
 export async function runBank(options: BankOptions, resources: DemoResources): Promise<BankResult> {
-  const cell = await LocalCell.prepare({
+  const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes,
     startTimeoutMs,
@@ -60,12 +60,12 @@ export async function runBank(options: BankOptions, resources: DemoResources): P
       ...["--commit-protocol", options.commitProtocol],
     ],
   });
-  resources.cell = cell;
-  await cell.startAll();
-  const client = await connect(cell.url, { requestTimeoutMs });
+  resources.cluster = cluster;
+  await cluster.startAll();
+  const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const bank = new Bank(client, options);
-  await bank.open(cell);
+  await bank.open(cluster);
   const bar = new Progress({
     label: "transfers",
     total: options.transfers,
@@ -73,7 +73,7 @@ export async function runBank(options: BankOptions, resources: DemoResources): P
     nowMs: () => performance.now(),
   });
   const probe = new WriteProbe(client);
-  const acts = new Acts(cell, dramaActs(), options.transfers, bar, probe.gaps);
+  const acts = new Acts(cluster, dramaActs(), options.transfers, bar, probe.gaps);
   const startMs = performance.now();
   const audits = bank.audit();
   await Promise.race([bank.move(acts, bar), acts.failure, audits]);
@@ -85,7 +85,7 @@ export async function runBank(options: BankOptions, resources: DemoResources): P
   bar.finish(options.transfers);
   const result = { ...bank.counts, total: bank.total, seconds, events: acts.events, differences: await bank.compare() };
   await client.close();
-  await cell.stop();
+  await cluster.stop();
   return result;
 }
 
@@ -110,9 +110,9 @@ class Bank {
   }
 
   /** Sets the opening balance of every account, and zero as its minimum. */
-  async open(cell: LocalCell): Promise<void> {
-    const [node] = cell.nodes;
-    if (node === undefined) throw new Error("a cell without nodes");
+  async open(cluster: LocalCluster): Promise<void> {
+    const [node] = cluster.nodes;
+    if (node === undefined) throw new Error("a cluster without nodes");
     const door = await RawConnection.open(node.server.respPort);
     for (const key of this.#ledger.keys()) {
       await door.ask("SET", key, String(openingBalance));

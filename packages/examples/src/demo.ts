@@ -1,5 +1,5 @@
 /**
- * The demo: a cell of three processes counts an access log through the SDK while its leader is killed and another node hangs.
+ * The demo: a cluster of three processes counts an access log through the SDK while its leader is killed and another node hangs.
  * Then every counter is compared with an independent count. `npm run demo` runs it; a test runs a short version.
  */
 import type { ChildProcess } from "node:child_process";
@@ -14,7 +14,7 @@ import { TemporaryDirectory } from "@quipu/processes";
 import { delay, within } from "@quipu/testkit/delay";
 import { Services } from "@quipu/testkit/services";
 import { type Client, connect } from "quipudb-client";
-import { LocalCell } from "quipudb/local-cell/local-cell";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { type ActEvent, Acts } from "./acts.ts";
 import { dramaActs } from "./drama.ts";
 import { tourActs } from "./tour.ts";
@@ -72,7 +72,7 @@ interface Source {
 /** Everything that must be cleaned up at the end of the demo. */
 export class DemoResources {
   readonly #directory = new TemporaryDirectory("demo");
-  cell: LocalCell | undefined;
+  cluster: LocalCluster | undefined;
   client: Client | undefined;
   services: Services | undefined;
   /** Of which some may be paused. */
@@ -84,7 +84,7 @@ export class DemoResources {
 
   /** Cleans up synchronously, so that signal handlers can call it. */
   dispose(): void {
-    this.cell?.killNow();
+    this.cluster?.killNow();
     for (const child of this.children) child.kill("SIGKILL");
     this.#directory.remove();
   }
@@ -97,7 +97,7 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   const services = isTour ? await Services.start() : undefined;
   resources.services = services;
   const founders = isTour ? 1 : nodes;
-  const cell = await LocalCell.prepare({
+  const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes,
     founders,
@@ -105,11 +105,11 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
     extraArguments: ["--log-level", "error", ...(services?.settings ?? [])],
     argumentsOf: (name) => (isTour && name === "n1" ? ["--engine", "local"] : []),
   });
-  resources.cell = cell;
-  await cell.startFounders(founders);
+  resources.cluster = cluster;
+  await cluster.startFounders(founders);
   // The first one: it is killed too, if it leads, and its page then leads to the others.
-  options.output.write(`watch it in a browser: ${cell.nodes[0]?.server.httpUrl}/\n`);
-  const client = await connect(cell.url, { requestTimeoutMs });
+  options.output.write(`watch it in a browser: ${cluster.nodes[0]?.server.httpUrl}/\n`);
+  const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const bar = new Progress({
     label: "counting",
@@ -119,7 +119,7 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   });
   const probe = new WriteProbe(client);
   const acts = services === undefined ? dramaActs() : tourActs(services);
-  const drama = new Acts(cell, acts, expected.hits, bar, probe.gaps);
+  const drama = new Acts(cluster, acts, expected.hits, bar, probe.gaps);
   const startMs = performance.now();
   const hits = await Promise.race([
     countHits({
@@ -141,9 +141,9 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   bar.finish(hits);
   const differences = await compare(client, expected.tally);
   const found = await readTop(client, expected.tally);
-  const keys = await countKeys(cell, expected.tally.counts.size);
+  const keys = await countKeys(cluster, expected.tally.counts.size);
   await client.close();
-  await within(stopMsMax, "the nodes were told to stop", cell.stop());
+  await within(stopMsMax, "the nodes were told to stop", cluster.stop());
   await services?.stop();
   return {
     hits,
@@ -163,10 +163,10 @@ const catchUpMsMax = 10_000;
 const catchUpPollMs = 100;
 
 /** The node that answers may have been paused, and may still be behind: waits until it has `expected` keys. */
-async function countKeys(cell: Pick<LocalCell, "status">, expected: number): Promise<number> {
+async function countKeys(cluster: Pick<LocalCluster, "status">, expected: number): Promise<number> {
   const deadline = performance.now() + catchUpMsMax;
   for (;;) {
-    const keys = (await cell.status())?.shards[0]?.keys ?? 0;
+    const keys = (await cluster.status())?.shards[0]?.keys ?? 0;
     if (keys >= expected || performance.now() > deadline) return keys;
     await new Promise((resolve) => setTimeout(resolve, catchUpPollMs));
   }

@@ -1,5 +1,5 @@
 /**
- * The worst day: a cell sells articles and archives every change. Then all its processes are killed and all its disks deleted. It is restored
+ * The worst day: a cluster sells articles and archives every change. Then all its processes are killed and all its disks deleted. It is restored
  * from the archive, and every counter has what it had at the moment that `quipu restore` names.
  */
 import path from "node:path";
@@ -9,8 +9,8 @@ import { promisify } from "node:util";
 import { SeededRandom } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
-import { LocalCell } from "quipudb/local-cell/local-cell";
+import { ChildServer } from "quipudb/local-cluster/child-server";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { quipuCommand } from "quipudb/quipu-command";
 import type { DemoResources } from "./demo.ts";
 
@@ -26,7 +26,7 @@ export interface DisasterResult {
   /** Acknowledged before the end. */
   readonly sales: number;
   readonly restored: number;
-  /** Of the cell's end and of what was restored. */
+  /** Of the cluster's end and of what was restored. */
   readonly endMs: number;
   readonly momentMs: number;
   readonly restoreSeconds: number;
@@ -37,7 +37,7 @@ export interface DisasterResult {
 const opening = 1_000_000n;
 const buyers = 16;
 const startTimeoutMs = 120_000;
-/** The clocks that the buyers and the cell read are the same, but log time moves in steps. */
+/** The clocks that the buyers and the cluster read are the same, but log time moves in steps. */
 const toleranceMs = 1_000;
 
 interface Sale {
@@ -51,25 +51,25 @@ export async function runDisaster(options: DisasterOptions, resources: DemoResou
   const { output, shards, saleMs } = options;
   const note = (text: string): void => void output.write(`${text}\n`);
   const archive = path.join(resources.directory, "archive");
-  const directory = path.join(resources.directory, "cell");
+  const directory = path.join(resources.directory, "cluster");
   const extraArguments = ["--log-level", "error", "--shards", String(shards), "--archive", archive];
-  const cell = await LocalCell.prepare({ directory, nodes: 3, startTimeoutMs, extraArguments });
-  resources.cell = cell;
-  await cell.startAll();
-  const client = await connect(cell.url);
+  const cluster = await LocalCluster.prepare({ directory, nodes: 3, startTimeoutMs, extraArguments });
+  resources.cluster = cluster;
+  await cluster.startAll();
+  const client = await connect(cluster.url);
   resources.client = client;
   const shop = new Shop(client, options);
   await shop.open();
   note(`three nodes with ${shards} shards sell articles, and archive every change`);
   const selling = shop.sell();
   await delay(saleMs / 2);
-  const [first] = cell.nodes;
+  const [first] = cluster.nodes;
   await quipu("backup", "create", "--to", archive, "--endpoint", first?.server.httpUrl ?? "");
   note("a backup was made meanwhile");
   await delay(saleMs / 2);
 
   const endMs = Date.now();
-  cell.killNow();
+  cluster.killNow();
   shop.close();
   rmSync(directory, { recursive: true, force: true });
   note("kill -9 of all three, and their disks are deleted");

@@ -3,12 +3,12 @@
  * machine that hangs.
  */
 import { delay } from "@quipu/testkit/delay";
-import type { LocalNode } from "quipudb/local-cell/local-cell";
+import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import type { Act } from "./acts.ts";
 
-/** Several times longer than a cell needs to elect another leader. */
+/** Several times longer than a cluster needs to elect another leader. */
 const pauseMs = 3_000;
-/** After this time, the cell has recovered from an event. */
+/** After this time, the cluster has recovered from an event. */
 const settleMs = 1_500;
 
 export function dramaActs(): readonly Act[] {

@@ -1,16 +1,16 @@
 /**
- * A cell that grows and shrinks: one process, then three, then five, and three again, while the load rises and falls and a node is
- * killed. The nodes join with nothing but an address and the secret; the cell moves its shards by itself. At the end every counter has
+ * A cluster that grows and shrinks: one process, then three, then five, and three again, while the load rises and falls and a node is
+ * killed. The nodes join with nothing but an address and the secret; the cluster moves its shards by itself. At the end every counter has
  * what an independent ledger says.
  */
 import { QuipuError } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
 import { connect } from "quipudb-client";
-import type { CellRequest } from "quipudb/api/cell-requests";
-import { askCell } from "quipudb/api/endpoint";
-import { LocalCell } from "quipudb/local-cell/local-cell";
-import type { CellStatus } from "quipudb/status/node-status";
+import type { ClusterRequest } from "quipudb/api/cluster-requests";
+import { askCluster } from "quipudb/api/endpoint";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
+import type { ClusterStatus } from "quipudb/status/node-status";
 import type { DemoResources } from "./demo.ts";
 import { type GrowthDifference, GrowthLoad } from "./growth-load.ts";
 import { GrowthPicture } from "./growth-picture.ts";
@@ -45,42 +45,42 @@ const requestTimeoutMs = 60_000;
 const startTimeoutMs = 60_000;
 const eventMsMax = 90_000;
 const pollMs = 100;
-/** How long the cell runs with each load. */
+/** How long the cluster runs with each load. */
 const calmMs = 1_500;
 
 export async function runGrow(options: GrowOptions, resources: DemoResources): Promise<GrowResult> {
-  const cell = await LocalCell.prepare({
+  const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes: 1,
     startTimeoutMs,
     extraArguments: ["--log-level", "error"],
     argumentsOf: (name) => (name === "n1" ? ["--shards", String(options.shards)] : []),
   });
-  resources.cell = cell;
-  await cell.startAll();
-  const client = await connect(cell.url, { requestTimeoutMs });
+  resources.cluster = cluster;
+  await cluster.startAll();
+  const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const startMs = performance.now();
   const load = new GrowthLoad(client, options.seed, callersMax);
-  const growth = new Growth(cell, load, new GrowthPicture(cell, load, options.output), new WriteProbe(client));
+  const growth = new Growth(cluster, load, new GrowthPicture(cluster, load, options.output), new WriteProbe(client));
   await growth.run();
   const seconds = (performance.now() - startMs) / 1000;
   const differences = await load.differences();
   await client.close();
-  await cell.stop();
+  await cluster.stop();
   const { added: additions, counters, failures } = load;
   return { additions, counters, seconds, events: growth.events, failures, differences };
 }
 
 class Growth {
   readonly events: GrowEvent[] = [];
-  readonly #cell: LocalCell;
+  readonly #cluster: LocalCluster;
   readonly #load: GrowthLoad;
   readonly #picture: GrowthPicture;
   readonly #probe: WriteProbe;
 
-  constructor(cell: LocalCell, load: GrowthLoad, picture: GrowthPicture, probe: WriteProbe) {
-    this.#cell = cell;
+  constructor(cluster: LocalCluster, load: GrowthLoad, picture: GrowthPicture, probe: WriteProbe) {
+    this.#cluster = cluster;
     this.#load = load;
     this.#picture = picture;
     this.#probe = probe;
@@ -92,11 +92,11 @@ class Growth {
       await this.#during("n2 and n3 join", 32, () => this.#joinTwo());
       await this.#during("n4 and n5 join", callersMax, () => this.#joinTwo());
       await this.#during("kill -9 of n2", callersMax, async () => {
-        await this.#cell.node("n2").server.stop("SIGKILL");
+        await this.#cluster.node("n2").server.stop("SIGKILL");
         await delay(calmMs);
       });
       await this.#during("n2 is started again", callersMax, async () => {
-        await this.#cell.node("n2").server.restart();
+        await this.#cluster.node("n2").server.restart();
         await this.#until("n2 to be ready", ({ nodes }) => nodes.every(({ isReady }) => isReady));
       });
       await this.#during("n5 leaves", 32, () => this.#leave("n5"));
@@ -123,7 +123,7 @@ class Growth {
 
   /** Resolves when two more nodes serve, and each leads a shard. */
   async #joinTwo(): Promise<void> {
-    const nodes = [await this.#cell.prepareJoiner(), await this.#cell.prepareJoiner()];
+    const nodes = [await this.#cluster.prepareJoiner(), await this.#cluster.prepareJoiner()];
     await Promise.all(nodes.map(({ server }) => server.restart()));
     const names = nodes.map(({ name }) => name);
     await this.#until(`${names.join(" and ")} to lead shards`, ({ shards }) =>
@@ -134,15 +134,15 @@ class Growth {
   async #leave(name: string): Promise<void> {
     await this.#ask({ type: "drain", name, isCancelled: false });
     await this.#ask({ type: "remove", name });
-    await this.#cell.discard(this.#cell.node(name));
+    await this.#cluster.discard(this.#cluster.node(name));
   }
 
   /** Repeats what takes longer than one request waits. */
-  async #ask(request: CellRequest): Promise<void> {
+  async #ask(request: ClusterRequest): Promise<void> {
     const endMs = performance.now() + eventMsMax;
     for (;;) {
       try {
-        await askCell(this.#cell.node("n1").server.httpUrl, request, {});
+        await askCluster(this.#cluster.node("n1").server.httpUrl, request, {});
         return;
       } catch (error) {
         const isTemporary = error instanceof QuipuError && ["OVERLOADED", "NOQUORUM", "INDOUBT"].includes(error.code);
@@ -152,11 +152,11 @@ class Growth {
     }
   }
 
-  async #until(what: string, isSo: (cell: CellStatus) => boolean): Promise<void> {
+  async #until(what: string, isSo: (cluster: ClusterStatus) => boolean): Promise<void> {
     const endMs = performance.now() + eventMsMax;
     for (;;) {
-      const status = await this.#cell.status();
-      if (status?.cell !== null && status?.cell !== undefined && isSo(status.cell)) return;
+      const status = await this.#cluster.status();
+      if (status?.cluster !== null && status?.cluster !== undefined && isSo(status.cluster)) return;
       if (performance.now() > endMs) throw new Error(`waited ${eventMsMax} ms for ${what}`);
       await delay(pollMs);
     }

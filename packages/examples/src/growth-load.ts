@@ -1,4 +1,4 @@
-/** Additions to many counters, by a number of callers that changes while it runs, and a ledger that is independent of the cell. */
+/** Additions to many counters, by a number of callers that changes while it runs, and a ledger that is independent of the cluster. */
 import { type Random, SeededRandom } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import type { Client } from "quipudb-client";

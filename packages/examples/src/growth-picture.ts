@@ -1,9 +1,9 @@
-/** Draws a cell that grows: one line for each node with the shards that it has and leads, and the load above. */
+/** Draws a cluster that grows: one line for each node with the shards that it has and leads, and the load above. */
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { Screen } from "@quipu/platform/terminal/screen";
 import { formatCount } from "@quipu/platform/terminal/table";
-import type { LocalCell } from "quipudb/local-cell/local-cell";
-import type { CellStatus } from "quipudb/status/node-status";
+import type { LocalCluster } from "quipudb/local-cluster/local-cluster";
+import type { ClusterStatus } from "quipudb/status/node-status";
 import type { GrowthLoad } from "./growth-load.ts";
 
 const drawIntervalMs = 500;
@@ -11,7 +11,7 @@ const drawIntervalMs = 500;
 const callersPerMark = 4;
 
 export class GrowthPicture {
-  readonly #cell: LocalCell;
+  readonly #cluster: LocalCluster;
   readonly #load: GrowthLoad;
   readonly #screen: Screen;
   readonly #timer: NodeJS.Timeout;
@@ -19,8 +19,8 @@ export class GrowthPicture {
   #lastMs = performance.now();
   #isDrawing = false;
 
-  constructor(cell: LocalCell, load: GrowthLoad, output: ProgressOutput) {
-    this.#cell = cell;
+  constructor(cluster: LocalCluster, load: GrowthLoad, output: ProgressOutput) {
+    this.#cluster = cluster;
     this.#load = load;
     this.#screen = new Screen(output);
     this.#timer = setInterval(() => void this.#draw(), drawIntervalMs);
@@ -38,16 +38,16 @@ export class GrowthPicture {
   async #draw(): Promise<void> {
     if (this.#isDrawing || !this.#screen.isLive) return;
     this.#isDrawing = true;
-    const status = await this.#cell.status();
+    const status = await this.#cluster.status();
     const { added, wanted, failures } = this.#load;
     const nowMs = performance.now();
     const perSecond = Math.round(((added - this.#lastAdded) * 1000) / (nowMs - this.#lastMs));
     this.#lastAdded = added;
     this.#lastMs = nowMs;
     const load = `${"▇".repeat(Math.ceil(wanted / callersPerMark))} ${wanted} callers, ${formatCount(perSecond)} additions/s`;
-    const nodes = this.#cell.nodes.filter(({ server }) => server.isRunning).map(({ name }) => name);
-    const cell = status?.cell ?? undefined;
-    const lines = cell === undefined ? [] : nodes.map((name) => nodeLine(name, cell));
+    const nodes = this.#cluster.nodes.filter(({ server }) => server.isRunning).map(({ name }) => name);
+    const cluster = status?.cluster ?? undefined;
+    const lines = cluster === undefined ? [] : nodes.map((name) => nodeLine(name, cluster));
     this.#screen.show(
       [load, ...lines, `${formatCount(added)} answered, ${failures.length} without an answer`].join("\n"),
     );
@@ -56,7 +56,7 @@ export class GrowthPicture {
 }
 
 /** `n2  ■□·■`: leads a shard, has a replica, has none. */
-function nodeLine(name: string, { shards, nodes }: CellStatus): string {
+function nodeLine(name: string, { shards, nodes }: ClusterStatus): string {
   const marks = shards.map(({ leader, replicas }) => (leader === name ? "■" : replicas.includes(name) ? "□" : "·"));
   const isReady = nodes.find((node) => node.name === name)?.isReady === true;
   return `${name.padEnd(4)}${marks.join("")}${isReady ? "" : "  starting"}`;

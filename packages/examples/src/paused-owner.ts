@@ -9,7 +9,7 @@ import { createInterface } from "node:readline";
 import { type LocalService, startRedis } from "@quipu/processes";
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import type { DemoResources } from "./demo.ts";
 
 export interface PausedOwnerResult {

@@ -8,7 +8,7 @@ import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect, isFailureOf } from "quipudb-client";
-import { LocalCell } from "quipudb/local-cell/local-cell";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { type ActEvent, Acts } from "./acts.ts";
 import type { DemoResources } from "./demo.ts";
 import { dramaActs } from "./drama.ts";
@@ -53,21 +53,21 @@ const slowBuyerMs = 100;
 const quietMsMax = 30_000;
 
 export async function runSale(options: SaleOptions, resources: DemoResources): Promise<SaleResult> {
-  const cell = await LocalCell.prepare({
+  const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes,
     startTimeoutMs,
     extraArguments: ["--log-level", "error", "--shards", String(options.shards)],
   });
-  resources.cell = cell;
-  await cell.startAll();
-  const client = await connect(cell.url, { requestTimeoutMs });
+  resources.cluster = cluster;
+  await cluster.startAll();
+  const client = await connect(cluster.url, { requestTimeoutMs });
   resources.client = client;
   const sale = new Sale(client, options);
   await sale.open();
   const picture = new SeatPicture(sale.blocks, options.output);
   const probe = new WriteProbe(client);
-  const acts = new Acts(cell, dramaActs(), options.buyers, picture, probe.gaps);
+  const acts = new Acts(cluster, dramaActs(), options.buyers, picture, probe.gaps);
   const startMs = performance.now();
   await Promise.race([sale.run(acts, picture), acts.failure]);
   await acts.finished();
@@ -75,9 +75,9 @@ export async function runSale(options: SaleOptions, resources: DemoResources): P
   await probe.stop();
   const seconds = (performance.now() - startMs) / 1000;
   picture.finish();
-  const result = { ...(await sale.compare(cell)), seconds, events: acts.events };
+  const result = { ...(await sale.compare(cluster)), seconds, events: acts.events };
   await client.close();
-  await cell.stop();
+  await cluster.stop();
   return result;
 }
 
@@ -182,9 +182,9 @@ class Sale {
     }
   }
 
-  async compare(cell: LocalCell): Promise<Omit<SaleResult, "seconds" | "events">> {
-    const [node] = cell.nodes;
-    if (node === undefined) throw new Error("a cell without nodes");
+  async compare(cluster: LocalCluster): Promise<Omit<SaleResult, "seconds" | "events">> {
+    const [node] = cluster.nodes;
+    if (node === undefined) throw new Error("a cluster without nodes");
     const door = await RawConnection.open(node.server.respPort);
     const differences: SaleResult["differences"][number][] = [];
     let held = 0;

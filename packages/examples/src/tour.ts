@@ -1,17 +1,17 @@
 /**
- * The tour: a cell starts as one node with its log on its own disk. Two more nodes join. Then the log moves between engines
+ * The tour: a cluster starts as one node with its log on its own disk. Two more nodes join. Then the log moves between engines
  * while the count continues: local, raft, multi-paxos, etcd, zookeeper, raft. Engines whose servers are not installed are
  * skipped, with a message.
  */
 import { QuipuError } from "@quipu/core";
 import { delay } from "@quipu/testkit/delay";
 import type { Services } from "@quipu/testkit/services";
-import type { CellRequest } from "quipudb/api/cell-requests";
-import { askCell } from "quipudb/api/endpoint";
+import type { ClusterRequest } from "quipudb/api/cluster-requests";
+import { askCluster } from "quipudb/api/endpoint";
 import type { EngineName } from "quipudb/config/engine-names";
 import type { Act, Stage } from "./acts.ts";
 
-/** How long the cell runs on the new engine before the next event. */
+/** How long the cluster runs on the new engine before the next event. */
 const settleMs = 2_000;
 const retryMs = 200;
 
@@ -20,7 +20,7 @@ export function tourActs(services: Services): readonly Act[] {
   return [
     {
       what: () =>
-        Promise.resolve("n2 and n3 join the cell of one node, whose log then moves from local to raft by itself"),
+        Promise.resolve("n2 and n3 join the cluster of one node, whose log then moves from local to raft by itself"),
       happen: joinAll,
     },
     switchTo("multi-paxos"),
@@ -31,7 +31,7 @@ export function tourActs(services: Services): readonly Act[] {
 }
 
 async function joinAll(stage: Stage): Promise<void> {
-  const [first, ...others] = stage.cell.nodes;
+  const [first, ...others] = stage.cluster.nodes;
   const endpoint = first?.server.httpUrl ?? "";
   for (const { name, peerPort } of others) {
     await asked(stage, endpoint, { type: "add", name, address: { host: "127.0.0.1", port: peerPort } });
@@ -40,9 +40,9 @@ async function joinAll(stage: Stage): Promise<void> {
   // The `Promise.all` below reports errors.
   for (const start of starts) start.catch(() => undefined);
   const isThere = stage.until("all nodes to be voters, with the log on raft", async () => {
-    const { engine, cell } = (await stage.cell.status()) ?? {};
-    const voters = cell?.nodes.filter(({ standing }) => standing === "voter").length;
-    return engine === "raft" && voters === stage.cell.nodes.length ? true : undefined;
+    const { engine, cluster } = (await stage.cluster.status()) ?? {};
+    const voters = cluster?.nodes.filter(({ standing }) => standing === "voter").length;
+    return engine === "raft" && voters === stage.cluster.nodes.length ? true : undefined;
   });
   // Wait for the starts too, so that a failed start is reported at once instead of after a timeout.
   await Promise.all([isThere, ...starts]);
@@ -52,9 +52,9 @@ async function joinAll(stage: Stage): Promise<void> {
 
 function switchTo(engine: EngineName, endpoints?: readonly string[]): Act {
   return {
-    what: async (stage) => `from ${(await stage.cell.status())?.engine ?? "?"} to ${engine}`,
+    what: async (stage) => `from ${(await stage.cluster.status())?.engine ?? "?"} to ${engine}`,
     happen: async (stage) => {
-      const endpoint = stage.cell.nodes[0]?.server.httpUrl ?? "";
+      const endpoint = stage.cluster.nodes[0]?.server.httpUrl ?? "";
       await asked(stage, endpoint, { type: "switchEngine", engine, endpoints });
       await stage.whenWhole();
       await delay(settleMs);
@@ -62,11 +62,11 @@ function switchTo(engine: EngineName, endpoints?: readonly string[]): Act {
   };
 }
 
-/** Repeats a request after a definite refusal, which changed nothing, for instance while the cell elects a leader. */
-async function asked(stage: Stage, endpoint: string, request: CellRequest): Promise<void> {
+/** Repeats a request after a definite refusal, which changed nothing, for instance while the cluster elects a leader. */
+async function asked(stage: Stage, endpoint: string, request: ClusterRequest): Promise<void> {
   await stage.until(JSON.stringify(request), async () => {
     try {
-      await askCell(endpoint, request, {});
+      await askCluster(endpoint, request, {});
       return true;
     } catch (error) {
       if (!(error instanceof QuipuError) || !["OVERLOADED", "NOQUORUM"].includes(error.code)) throw error;

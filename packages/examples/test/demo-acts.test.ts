@@ -3,14 +3,14 @@ import { Progress } from "@quipu/platform/terminal/progress";
 import { within } from "@quipu/testkit/delay";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { WriteGaps } from "@quipu/testkit/write-gaps";
-import { LocalCell } from "quipudb/local-cell/local-cell";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { expect, test } from "vitest";
 import { type Act, Acts } from "../src/acts.ts";
 
 const nowMs = (): number => 0;
 
 test("after a failed event, the demo does not wait for the next one", async () => {
-  const cell = await LocalCell.prepare({ directory: temporaryDirectory(), nodes: 2 });
+  const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 2 });
   const bar = new Progress({ label: "counting", total: 90, output: { write: () => true }, nowMs });
   const played: string[] = [];
   const act = (name: string, happen: Act["happen"]): Act => ({
@@ -23,7 +23,7 @@ test("after a failed event, the demo does not wait for the next one", async () =
   const failing = act("first", async (stage) => {
     throw new Error(`it fell; ${await stage.describe()}`);
   });
-  const acts = new Acts(cell, [failing, act("second", () => Promise.resolve())], 90, bar, new WriteGaps(nowMs));
+  const acts = new Acts(cluster, [failing, act("second", () => Promise.resolve())], 90, bar, new WriteGaps(nowMs));
   acts.reached(30);
   expect(acts.isUnfinished).toBe(true);
   await expect(acts.failure).rejects.toThrow("it fell; n1 is not running; n2 is not running");

@@ -38,7 +38,7 @@ test("2,000 generated hits through a kill, a restart and a pause: every counter 
   expect(printed.match(/longest time without a successful write/g)).toHaveLength(3);
 });
 
-test("a cell whose disks are deleted is restored from its archive", async () => {
+test("a cluster whose disks are deleted is restored from its archive", async () => {
   const resources = new DemoResources();
   opened.push(resources);
   const options = { articles: 10, shards: 3, saleMs: 14_000, seed: 1, output: { write: () => true } };

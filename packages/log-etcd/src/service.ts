@@ -100,7 +100,7 @@ class Service implements EtcdService {
     const everything = range(prefix, endOfPrefix(prefix), 1);
     const reply = await this.#client.call<TxnReply>("read", "/v3/kv/txn", {
       compare: [isAbsent(prefix, endOfPrefix(prefix))],
-      success: [put(key, writeNote("cell", {}))],
+      success: [put(key, writeNote("cluster", {}))],
       failure: [{ request_range: range(key) }, { request_range: { ...everything, keys_only: true } }],
     });
     if (reply.succeeded !== true) {
@@ -108,7 +108,7 @@ class Service implements EtcdService {
       if (mark === undefined) {
         throw notOurs(first === undefined ? prefix : keyOf(first), `it is under ${prefix}, which is not Quipu's`);
       }
-      readNote(key, "cell", bytesOf(mark));
+      readNote(key, "cluster", bytesOf(mark));
     }
     await this.#quota.look();
   }

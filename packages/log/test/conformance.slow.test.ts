@@ -12,7 +12,7 @@ import {
   type WriteAheadLog,
 } from "../src/mod.ts";
 import { logletConformance } from "../src/testing/mod.ts";
-import { bothEngines, TestCell } from "./group-harness.ts";
+import { bothEngines, TestCluster } from "./group-harness.ts";
 import { makeDisk, openLog } from "./wal-harness.ts";
 
 logletConformance("memory", async () => {
@@ -85,10 +85,10 @@ const onGroups = bothEngines.flatMap((engine) =>
 for (const { engine, where } of onGroups) {
   for (const isVirtual of [false, true]) {
     logletConformance(`${isVirtual ? "virtual log over " : ""}${engine}, three members, on the ${where}`, async () => {
-      const cell = await TestCell.open({ engine, seed: 11, delayMsMax: 6, repeatPercent: 2 });
-      const leader = await cell.untilLeader();
-      const member = where === "leader" ? leader : cell.follower();
-      cell.pump();
+      const cluster = await TestCluster.open({ engine, seed: 11, delayMsMax: 6, repeatPercent: 2 });
+      const leader = await cluster.untilLeader();
+      const member = where === "leader" ? leader : cluster.follower();
+      cluster.pump();
       const onGroup = (log: Loglet): Promise<VirtualLog> =>
         openVirtualLog({
           metadata: memoryMetadataStore(),
@@ -99,17 +99,17 @@ for (const { engine, where } of onGroups) {
       const logOf = async ({ log }: { readonly log: Loglet }): Promise<Loglet | VirtualLog> =>
         isVirtual ? await onGroup(log) : log;
       return {
-        log: await logOf(cell.node(member)),
+        log: await logOf(cluster.node(member)),
         reopen: async () => {
-          cell.stop();
-          const node = await cell.restart(member);
-          await cell.untilLeader();
-          cell.pump();
+          cluster.stop();
+          const node = await cluster.restart(member);
+          await cluster.untilLeader();
+          cluster.pump();
           return logOf(node);
         },
         close: async () => {
-          cell.stop();
-          await cell.step();
+          cluster.stop();
+          await cluster.step();
         },
       };
     });

@@ -1,7 +1,7 @@
 /** External engines on a model of a service keep the contract, by themselves and under a virtual log. */
 import { openVirtualLog } from "../src/mod.ts";
 import { logletConformance } from "../src/testing/mod.ts";
-import { TestCluster } from "./external-harness.ts";
+import { TestService } from "./external-harness.ts";
 
 for (const delayMsMax of [0, 20]) {
   const faults =
@@ -9,7 +9,7 @@ for (const delayMsMax of [0, 20]) {
   const name = delayMsMax === 0 ? "external" : "external, requests lost";
 
   logletConformance(name, async () => {
-    const test = new TestCluster({ faults });
+    const test = new TestService({ faults });
     const parameters = await test.engine().prepare();
     const service = test.cluster.connect();
     const log = await test.engine({ service }).open(parameters);
@@ -25,7 +25,7 @@ for (const delayMsMax of [0, 20]) {
   });
 
   logletConformance(`virtual log over ${name}`, async () => {
-    const test = new TestCluster({ faults });
+    const test = new TestService({ faults });
     const open = (): ReturnType<typeof openVirtualLog> => {
       const service = test.cluster.connect();
       const engines = { model: test.engine({ service }) };

@@ -3,7 +3,7 @@ import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { expect, test } from "vitest";
 import { batchBytesMax, checksumSeed, decodeBatch, drawId, encodeBatch } from "../src/engines/external/batch.ts";
 import type { ExternalEngineOptions, ExternalLog, ExternalService, LogDelivery, LogHead, Loglet } from "../src/mod.ts";
-import { TestCluster } from "./external-harness.ts";
+import { TestService } from "./external-harness.ts";
 
 const record = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -15,7 +15,7 @@ interface Opened {
 
 /** One more node on the log, with a reader from the start. */
 async function open(
-  cluster: TestCluster,
+  cluster: TestService,
   parameters: string,
   options: Partial<ExternalEngineOptions> = {},
 ): Promise<Opened> {
@@ -29,7 +29,7 @@ async function open(
   return { log, texts, damages };
 }
 
-const untilTime = (cluster: TestCluster, ms: number): Promise<void> =>
+const untilTime = (cluster: TestService, ms: number): Promise<void> =>
   new Promise((resolve) => cluster.clock.setTimer(ms, resolve));
 const outcome = (promise: Promise<unknown>): Promise<string> =>
   promise.then(
@@ -37,7 +37,7 @@ const outcome = (promise: Promise<unknown>): Promise<string> =>
     (error: QuipuError) => `${error.code} ${error.outcome}`,
   );
 /** The model's state of the only log. */
-function logOf({ cluster }: TestCluster): ReturnType<typeof cluster.log> {
+function logOf({ cluster }: TestService): ReturnType<typeof cluster.log> {
   const [name = ""] = cluster.logs.keys();
   return cluster.log(name);
 }
@@ -59,7 +59,7 @@ test("a batch comes back as it was, and no byte of it can be changed or lost, no
 });
 
 test("appends that wait for the one under way go together, within the limits of a batch", async () => {
-  const cluster = new TestCluster({ faults: { delayMsMax: 5 }, valueBytesMax: 500 });
+  const cluster = new TestService({ faults: { delayMsMax: 5 }, valueBytesMax: 500 });
   const { log, texts } = await open(cluster, await cluster.engine().prepare(), { settings: { batchRecordsMax: 10 } });
   await Promise.all(Array.from({ length: 100 }, (_, i) => log.append([record(`${i}`)])));
   expect(texts).toEqual(Array.from({ length: 100 }, (_, i) => `${i}`));
@@ -69,7 +69,7 @@ test("appends that wait for the one under way go together, within the limits of 
 });
 
 test("more than one value holds is refused, and so is more than may wait", async () => {
-  const cluster = new TestCluster({ valueBytesMax: 1000 });
+  const cluster = new TestService({ valueBytesMax: 1000 });
   const { log } = await open(cluster, await cluster.engine().prepare(), { settings: { appendsMax: 3 } });
   expect(await outcome(log.append([new Uint8Array(1000)]))).toBe("VALUE_TOO_LARGE definite");
   const appends = Array.from({ length: 5 }, (_, i) => log.append([record(`${i}`)]));
@@ -81,7 +81,7 @@ test("more than one value holds is refused, and so is more than may wait", async
 });
 
 test("a full service refuses; once there is room appends succeed again", async () => {
-  const cluster = new TestCluster({ bytesMax: 600 });
+  const cluster = new TestService({ bytesMax: 600 });
   const { log } = await open(cluster, await cluster.engine().prepare());
   await log.append([new Uint8Array(400)]);
   expect(await outcome(log.append([new Uint8Array(400)]))).toBe("LOG_FULL definite");
@@ -90,7 +90,7 @@ test("a full service refuses; once there is room appends succeed again", async (
 });
 
 test("in an outage, what may have left is unknown after the deadline, what never left is refused; then all is well again", async () => {
-  const cluster = new TestCluster({ faults: { delayMsMax: 1 } });
+  const cluster = new TestService({ faults: { delayMsMax: 1 } });
   const { log, texts } = await open(cluster, await cluster.engine().prepare());
   await log.append([record("before")]);
   // Carried out, but nobody hears of it.
@@ -112,7 +112,7 @@ test("in an outage, what may have left is unknown after the deadline, what never
 });
 
 test("an append without an answer that was done is acknowledged once the service is back", async () => {
-  const cluster = new TestCluster({ faults: { delayMsMax: 1 } });
+  const cluster = new TestService({ faults: { delayMsMax: 1 } });
   const { log, texts } = await open(cluster, await cluster.engine().prepare());
   cluster.cluster.faults = { ...cluster.cluster.faults, answersLost: 1000 };
   const append = log.append([record("a")]);
@@ -128,7 +128,7 @@ test("an append without an answer that was done is acknowledged once the service
 
 for (const what of ["removed", "changed", "of another number"] as const) {
   test(`a follower that meets a batch that is ${what} names it and delivers nothing more`, async () => {
-    const cluster = new TestCluster();
+    const cluster = new TestService();
     const parameters = await cluster.engine().prepare();
     const service = tampering(cluster.cluster.connect(), {
       read: (from, batches) =>
@@ -152,7 +152,7 @@ for (const what of ["removed", "changed", "of another number"] as const) {
 }
 
 test("a head that is gone is damage", async () => {
-  const cluster = new TestCluster();
+  const cluster = new TestService();
   const { log, damages } = await open(cluster, await cluster.engine().prepare());
   await log.append([record("a")]);
   logOf(cluster).removeHead();
@@ -165,7 +165,7 @@ test.each([
   ["went back, as after a restore", { nextBatch: 2, tail: lsn(2) }],
   ["has a tail that its batches do not reach", { tail: lsn(9) }],
 ])("a head that %s is damage", async (_, change) => {
-  const cluster = new TestCluster();
+  const cluster = new TestService();
   let isChanged = false;
   const service = tampering(cluster.cluster.connect(), { head: (head) => (isChanged ? { ...head, ...change } : head) });
   const { log, damages } = await open(cluster, await cluster.engine().prepare(), { service });
@@ -178,7 +178,7 @@ test.each([
 });
 
 test("a reader of old positions finds them with few reads, whatever is remembered", async () => {
-  const cluster = new TestCluster();
+  const cluster = new TestService();
   const parameters = await cluster.engine().prepare();
   const { log: writer } = await open(cluster, parameters);
   for (let i = 1; i <= 200; i++) await writer.append(Array.from({ length: 1 + (i % 3) }, () => record(`${i}`)));
@@ -199,7 +199,7 @@ test("a reader of old positions finds them with few reads, whatever is remembere
 });
 
 test("only whole batches are trimmed", async () => {
-  const cluster = new TestCluster();
+  const cluster = new TestService();
   const { log } = await open(cluster, await cluster.engine().prepare());
   await log.append([record("a"), record("b")]);
   await log.append([record("c"), record("d")]);
@@ -212,7 +212,7 @@ test("only whole batches are trimmed", async () => {
 });
 
 test("callers of tail that wait share one look at the head; those who call later need another", async () => {
-  const cluster = new TestCluster({ faults: { delayMsMax: 3 } });
+  const cluster = new TestService({ faults: { delayMsMax: 3 } });
   const counted = counting(cluster.cluster.connect());
   const { log } = await open(cluster, await cluster.engine().prepare(), {
     service: counted.service,
@@ -228,7 +228,7 @@ test("callers of tail that wait share one look at the head; those who call later
 });
 
 test("nodes that append at the same time get on all of them, without asking for ever", async () => {
-  const cluster = new TestCluster({ faults: { delayMsMax: 4 } });
+  const cluster = new TestService({ faults: { delayMsMax: 4 } });
   const parameters = await cluster.engine().prepare();
   const counts = [0, 0, 0];
   const services = counts.map(() => counting(cluster.cluster.connect()));
@@ -249,7 +249,7 @@ test("nodes that append at the same time get on all of them, without asking for 
 
 test("a node that appends alone neither reads its own batches nor waits for turns", async () => {
   // Hints overtake answers.
-  const cluster = new TestCluster({ faults: { delayMsMax: 10 } });
+  const cluster = new TestService({ faults: { delayMsMax: 10 } });
   const counted = counting(cluster.cluster.connect());
   const { log } = await open(cluster, await cluster.engine().prepare(), { service: counted.service });
   const [sinceMs, reads] = [cluster.clock.monotonicMs(), counted.reads];
@@ -261,7 +261,7 @@ test("a node that appends alone neither reads its own batches nor waits for turn
 });
 
 test("a node that does nothing asks a few times in a second; one whose log is sealed and read, not at all", async () => {
-  const cluster = new TestCluster();
+  const cluster = new TestService();
   const counted = counting(cluster.cluster.connect());
   const { log } = await open(cluster, await cluster.engine().prepare(), { service: counted.service });
   const before = counted.heads;
@@ -328,7 +328,7 @@ function counting(service: ExternalService): Counted {
 }
 
 test("a long outage of the service is reported with its cause; a short one is not", async () => {
-  const cluster = new TestCluster({ faults: { timeoutMs: 100 } });
+  const cluster = new TestService({ faults: { timeoutMs: 100 } });
   const { log } = await open(cluster, await cluster.engine().prepare(), { settings: { awayMs: 3_000 } });
   cluster.cluster.isDown = true;
   await untilTime(cluster, 2_000);
@@ -341,13 +341,13 @@ test("a long outage of the service is reported with its cause; a short one is no
 });
 
 test("the prefix of a service belongs to the first that makes a log there; another is refused, and leaves nothing", async () => {
-  const cluster = new TestCluster();
-  const [first, again, second] = ["cell 1", "cell 1", "cell 2"].map((owner) => cluster.engine({ owner }));
+  const cluster = new TestService();
+  const [first, again, second] = ["cluster 1", "cluster 1", "cluster 2"].map((owner) => cluster.engine({ owner }));
   await first?.prepare();
   await again?.prepare();
   await expect(second?.prepare()).rejects.toMatchObject({
     code: "INVALID_CONFIGURATION",
-    message: expect.stringMatching(/model belongs to cell 1, this is cell 2: .*--prefix/u) as unknown,
+    message: expect.stringMatching(/model belongs to cluster 1, this is cluster 2: .*--prefix/u) as unknown,
   });
   expect(cluster.cluster.logs.size).toBe(2);
 });

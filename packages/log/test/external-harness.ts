@@ -1,6 +1,6 @@
 /** Logs on a model of a coordination service, in real turns of the event loop: time stands still while nothing waits. */
 import { type Clock, SeededRandom } from "@quipu/core";
-import { ModelCluster, type ModelServiceOptions } from "@quipu/simulator";
+import { ModelEnsemble, type ModelServiceOptions } from "@quipu/simulator";
 import { onTestFinished } from "vitest";
 import { externalEngine, type ExternalEngineOptions, type Loglet, type LogletEngine } from "../src/mod.ts";
 
@@ -53,14 +53,14 @@ export class TurnClock implements Clock {
   }
 }
 
-export class TestCluster {
+export class TestService {
   readonly clock: TurnClock = new TurnClock();
-  readonly cluster: ModelCluster;
+  readonly cluster: ModelEnsemble;
   #seed: number;
 
   constructor(options: Partial<ModelServiceOptions> & { readonly seed?: number } = {}) {
     this.#seed = options.seed ?? 1;
-    this.cluster = new ModelCluster({ clock: this.clock, random: this.#random(), ...options });
+    this.cluster = new ModelEnsemble({ clock: this.clock, random: this.#random(), ...options });
   }
 
   /** The engine of one more node. */

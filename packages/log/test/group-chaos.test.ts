@@ -7,7 +7,7 @@ import { type Lsn, lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { describe, expect, test } from "vitest";
 import type { Loglet, Subscription } from "../src/mod.ts";
-import { bothEngines, bytesOf, TestCell } from "./group-harness.ts";
+import { bothEngines, bytesOf, TestCluster } from "./group-harness.ts";
 
 /** What an append came to. */
 interface Ended {
@@ -90,7 +90,7 @@ class Follower {
 }
 
 class Chaos {
-  readonly #cell: TestCell;
+  readonly #cluster: TestCluster;
   readonly #random: SeededRandom;
   readonly #followers: Map<MemberId, Follower> = new Map();
   readonly ended: Ended[] = [];
@@ -103,39 +103,39 @@ class Chaos {
   tails = 0;
   installs = 0;
 
-  constructor(cell: TestCell, random: SeededRandom) {
-    this.#cell = cell;
+  constructor(cluster: TestCluster, random: SeededRandom) {
+    this.#cluster = cluster;
     this.#random = random;
-    for (const member of cell.founders) this.#began(member);
+    for (const member of cluster.founders) this.#began(member);
   }
 
   async act(): Promise<void> {
-    const members = this.#cell.founders;
+    const members = this.#cluster.founders;
     const member = members[this.#random.below(members.length)] as MemberId;
     const draw = this.#random.below(100);
-    const node = this.#cell.nodes.get(member);
+    const node = this.#cluster.nodes.get(member);
     if (draw < 50) this.#append(member);
     else if (draw < 65) this.#tail(member);
     else if (draw < 70) await this.#checkpoint(member);
     else if (draw < 78) await this.#install(member);
-    else if (draw < 80) this.#cell.isolate(member);
-    else if (draw < 84) this.#cell.heal();
-    else if (draw < 86 && node !== undefined) this.#cell.group(member).transferLeadership(members[0] as MemberId);
+    else if (draw < 80) this.#cluster.isolate(member);
+    else if (draw < 84) this.#cluster.heal();
+    else if (draw < 86 && node !== undefined) this.#cluster.group(member).transferLeadership(members[0] as MemberId);
     else if (draw < 87 && node !== undefined) this.#crash(member);
     else if (draw < 91 && node === undefined) await this.#start(member);
-    for (let steps = this.#random.below(30); steps > 0; steps--) await this.#cell.step();
+    for (let steps = this.#random.below(30); steps > 0; steps--) await this.#cluster.step();
   }
 
   /** Everything works again; resolves when every member has everything. */
   async heal(): Promise<void> {
-    this.#cell.heal();
-    this.#cell.lossPercent = 0;
-    for (const member of this.#cell.founders) if (!this.#cell.nodes.has(member)) await this.#start(member);
-    await this.#cell.until(() => [...this.#open.values()].every(({ alive }) => !alive));
+    this.#cluster.heal();
+    this.#cluster.lossPercent = 0;
+    for (const member of this.#cluster.founders) if (!this.#cluster.nodes.has(member)) await this.#start(member);
+    await this.#cluster.until(() => [...this.#open.values()].every(({ alive }) => !alive));
     // A candidate of Multi-Paxos may need a snapshot before it leads.
-    for (let round = 0; round < 200 && this.#cell.leader() === undefined; round++) await this.#installAll();
+    for (let round = 0; round < 200 && this.#cluster.leader() === undefined; round++) await this.#installAll();
     // Not any member: one that lacks a snapshot knows no tail yet.
-    const last = await this.#cell.until(this.#cell.node(await this.#cell.untilLeader()).log.tail());
+    const last = await this.#cluster.until(this.#cluster.node(await this.#cluster.untilLeader()).log.tail());
     for (let round = 0; round < 200; round++) {
       await this.#installAll();
       if ([...this.#followers.values()].every(({ applied }) => applied >= last.tail - 1)) return;
@@ -146,13 +146,13 @@ class Chaos {
 
   /** Whoever seals: the tail is final, and the same for all. */
   async seal(): Promise<void> {
-    const logs = [...this.#cell.nodes.values()].map(({ log }) => log);
+    const logs = [...this.#cluster.nodes.values()].map(({ log }) => log);
     const sealed = logs[this.#random.below(logs.length)] as Loglet;
-    for (const { member } of this.#cell.nodes.values()) this.#append(member);
-    await this.#cell.until(sealed.seal());
-    const tails = await this.#cell.until(Promise.all(logs.map((log) => log.tail())));
+    for (const { member } of this.#cluster.nodes.values()) this.#append(member);
+    await this.#cluster.until(sealed.seal());
+    const tails = await this.#cluster.until(Promise.all(logs.map((log) => log.tail())));
     for (const tail of tails) expect(tail).toEqual({ tail: tails[0]?.tail, sealed: true });
-    await this.#cell.until(() => [...this.#open.values()].every(({ alive }) => !alive));
+    await this.#cluster.until(() => [...this.#open.values()].every(({ alive }) => !alive));
     for (const log of logs) await expect(log.append([bytesOf("x")])).rejects.toMatchObject({ code: "LOG_SEALED" });
   }
 
@@ -182,7 +182,7 @@ class Chaos {
   }
 
   #append(member: MemberId): void {
-    const node = this.#cell.nodes.get(member);
+    const node = this.#cluster.nodes.get(member);
     if (node === undefined) return;
     const caller = `${member}/${this.#lives}`;
     const texts = Array.from({ length: 1 + this.#random.below(2) }, () => `${++this.#numbers}`);
@@ -207,7 +207,7 @@ class Chaos {
   }
 
   #tail(member: MemberId): void {
-    const node = this.#cell.nodes.get(member);
+    const node = this.#cluster.nodes.get(member);
     if (node === undefined) return;
     const atLeast = this.#acknowledged;
     this.#watch(
@@ -224,23 +224,23 @@ class Chaos {
 
   async #checkpoint(member: MemberId): Promise<void> {
     const position = this.#followers.get(member)?.applied ?? 0;
-    if (position > 0) await this.#cell.nodes.get(member)?.log.trim(lsn(position) as Lsn);
+    if (position > 0) await this.#cluster.nodes.get(member)?.log.trim(lsn(position) as Lsn);
   }
 
   async #installAll(): Promise<void> {
-    await this.#cell.forMs(200);
-    for (const member of this.#cell.founders) await this.#install(member);
+    await this.#cluster.forMs(200);
+    for (const member of this.#cluster.founders) await this.#install(member);
   }
 
   async #install(member: MemberId): Promise<void> {
     const follower = this.#followers.get(member);
-    if (follower === undefined || follower.needs === 0 || !this.#cell.nodes.has(member)) return;
-    for (const [source, { log }] of this.#cell.nodes) {
+    if (follower === undefined || follower.needs === 0 || !this.#cluster.nodes.has(member)) return;
+    for (const [source, { log }] of this.#cluster.nodes) {
       const from = this.#followers.get(source);
       if (from === undefined || from === follower) continue;
       const installing = follower.install(from, log);
-      const limit = this.#cell.forMs(2000).then(() => false);
-      if (await Promise.race([this.#cell.until(installing), limit])) {
+      const limit = this.#cluster.forMs(2000).then(() => false);
+      if (await Promise.race([this.#cluster.until(installing), limit])) {
         this.installs++;
         return;
       }
@@ -249,11 +249,11 @@ class Chaos {
 
   #crash(member: MemberId): void {
     this.#followers.get(member)?.end();
-    this.#cell.crash(member);
+    this.#cluster.crash(member);
   }
 
   async #start(member: MemberId): Promise<void> {
-    await this.#cell.start(member);
+    await this.#cluster.start(member);
     this.#began(member);
   }
 
@@ -261,7 +261,7 @@ class Chaos {
     this.#lives++;
     const follower = new Follower(member, new Map(this.#followers.get(member)?.state));
     this.#followers.set(member, follower);
-    follower.begin(this.#cell.node(member).log);
+    follower.begin(this.#cluster.node(member).log);
   }
 
   #watch(life: { readonly alive: boolean }, promise: Promise<void>): void {
@@ -279,7 +279,7 @@ const seeds = Array.from({ length: effort(8) }, (_, i) => i + 1);
 describe.each(bothEngines)("%s", (engine) => {
   test.each(seeds)("seed %i", async (seed) => {
     const random = new SeededRandom(seed);
-    const cell = await TestCell.open({
+    const cluster = await TestCluster.open({
       seed,
       engine,
       lossPercent: random.below(10),
@@ -287,7 +287,7 @@ describe.each(bothEngines)("%s", (engine) => {
       delayMsMax: 1 + random.below(60),
       settings: { followerPinBytesMax: random.chance(1, 2) ? 2_000 : 1_000_000, forwardWindow: 4 + random.below(60) },
     });
-    const chaos = new Chaos(cell, random);
+    const chaos = new Chaos(cluster, random);
     for (let i = 0; i < 300; i++) await chaos.act();
     await chaos.heal();
     chaos.check();
@@ -296,7 +296,7 @@ describe.each(bothEngines)("%s", (engine) => {
 
   test.each(seeds)("seed %i, very late frames of streams and lives that are over", async (seed) => {
     const random = new SeededRandom(seed);
-    const cell = await TestCell.open({
+    const cluster = await TestCluster.open({
       seed,
       engine,
       lossPercent: random.below(5),
@@ -306,7 +306,7 @@ describe.each(bothEngines)("%s", (engine) => {
       // Sooner than the late ones, so that senders turn to a leader again and again within its term.
       settings: { appendDeadlineTicks: 6 + random.below(20), forwardWindow: 1 + random.below(8) },
     });
-    const chaos = new Chaos(cell, random);
+    const chaos = new Chaos(cluster, random);
     for (let i = 0; i < 300; i++) await chaos.act();
     await chaos.heal();
     chaos.check();

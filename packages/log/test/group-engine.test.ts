@@ -7,68 +7,69 @@ import { describe, expect, test } from "vitest";
 import { LogSizes } from "../src/engines/group/log-sizes.ts";
 import { startTicks } from "../src/engines/group/ticks.ts";
 import { decodeGroupParameters, encodeGroupParameters, type GroupWrite, type Loglet } from "../src/mod.ts";
-import { bytesOf, Reading, TestCell } from "./group-harness.ts";
+import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
 
-const first = (cell: TestCell): string => encodeGroupParameters({ group: 1, members: cell.founders });
+const first = (cluster: TestCluster): string => encodeGroupParameters({ group: 1, members: cluster.founders });
 
 describe("groups", () => {
   test("several, of both engines, on one write-ahead log and one hub go on beside each other, and come back after a restart", async () => {
-    const cell = await TestCell.open({ seed: 1 });
-    await cell.untilLeader();
-    const parameters = encodeGroupParameters({ group: 2, members: cell.founders });
+    const cluster = await TestCluster.open({ seed: 1 });
+    await cluster.untilLeader();
+    const parameters = encodeGroupParameters({ group: 2, members: cluster.founders });
     const second = new Map<MemberId, Loglet>();
-    for (const member of cell.founders) second.set(member, await cell.openGroup(member, "multi-paxos", parameters));
-    const member = cell.follower();
+    for (const member of cluster.founders)
+      second.set(member, await cluster.openGroup(member, "multi-paxos", parameters));
+    const member = cluster.follower();
     for (let i = 0; i < 5; i++) {
-      await cell.until(cell.node(member).log.append([bytesOf(`first ${i}`)]));
-      await cell.until((second.get(member) as Loglet).append([bytesOf(`second ${i}`)]));
+      await cluster.until(cluster.node(member).log.append([bytesOf(`first ${i}`)]));
+      await cluster.until((second.get(member) as Loglet).append([bytesOf(`second ${i}`)]));
     }
     expect(
-      cell
+      cluster
         .node(member)
         .engines.groups()
         .map(({ group }) => group),
     ).toEqual([1, 2]);
-    const { engines } = await cell.restart(member);
+    const { engines } = await cluster.restart(member);
     expect(engines.made()).toEqual([1, 2]);
-    const again = await cell.openGroup(member, "multi-paxos", parameters);
-    const readings = [new Reading(cell.node(member).log), new Reading(again)];
-    await cell.until(() => readings.every(({ all }) => all.length === 5));
+    const again = await cluster.openGroup(member, "multi-paxos", parameters);
+    const readings = [new Reading(cluster.node(member).log), new Reading(again)];
+    await cluster.until(() => readings.every(({ all }) => all.length === 5));
     expect(readings.map(({ all }) => all.at(-1))).toEqual(["first 4", "second 4"]);
   });
 
   test("opened twice it is one loglet; closed and opened again it has what was there", async () => {
-    const cell = await TestCell.open({ seed: 2 });
-    const member = await cell.untilLeader();
-    const { log } = cell.node(member);
-    expect(await cell.openGroup(member, "raft", first(cell))).toBe(log);
-    await cell.until(log.append([bytesOf("a")]));
+    const cluster = await TestCluster.open({ seed: 2 });
+    const member = await cluster.untilLeader();
+    const { log } = cluster.node(member);
+    expect(await cluster.openGroup(member, "raft", first(cluster))).toBe(log);
+    await cluster.until(log.append([bytesOf("a")]));
     const underWay = log.append([bytesOf("b")]).catch(() => undefined);
     await log.close();
     await underWay;
-    const again = await cell.openGroup(member, "raft", first(cell));
+    const again = await cluster.openGroup(member, "raft", first(cluster));
     expect(again).not.toBe(log);
     const reading = new Reading(again);
-    await cell.until(() => reading.all.includes("a"));
+    await cluster.until(() => reading.all.includes("a"));
   });
 
   test("a group that is given back is gone; its number is not opened again", async () => {
-    const cell = await TestCell.open({ seed: 2 });
-    const member = await cell.untilLeader();
-    const { engines } = cell.node(member);
-    const parameters = encodeGroupParameters({ group: 2, members: cell.founders });
-    await cell.openGroup(member, "raft", parameters);
+    const cluster = await TestCluster.open({ seed: 2 });
+    const member = await cluster.untilLeader();
+    const { engines } = cluster.node(member);
+    const parameters = encodeGroupParameters({ group: 2, members: cluster.founders });
+    await cluster.openGroup(member, "raft", parameters);
     expect(engines.made()).toEqual([1, 2]);
-    await cell.until(engines.raft.discard(parameters));
-    await cell.until(engines.raft.discard(parameters));
-    await cell.until(engines.discardGroup(2));
+    await cluster.until(engines.raft.discard(parameters));
+    await cluster.until(engines.raft.discard(parameters));
+    await cluster.until(engines.discardGroup(2));
     expect(engines.made()).toEqual([1]);
     await expect(engines.raft.open(parameters)).rejects.toThrow("was discarded");
   });
 
   test("parameters that do not decode are refused with LOG_CORRUPT", async () => {
-    const cell = await TestCell.open({ seed: 2 });
-    const { engines } = cell.node(cell.follower());
+    const cluster = await TestCluster.open({ seed: 2 });
+    const { engines } = cluster.node(cluster.follower());
     const texts = [
       "",
       "7",
@@ -92,15 +93,15 @@ describe("groups", () => {
       );
       await expect(engines.raft.open(text)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     }
-    const full = { group: 7, members: cell.founders, after: 9 as LogIndex };
+    const full = { group: 7, members: cluster.founders, after: 9 as LogIndex };
     expect(decodeGroupParameters(encodeGroupParameters(full))).toEqual(full);
-    expect(encodeGroupParameters({ group: 7, members: cell.founders })).toBe('{"group":7,"members":[1,2,3]}');
+    expect(encodeGroupParameters({ group: 7, members: cluster.founders })).toBe('{"group":7,"members":[1,2,3]}');
   });
 
   test("closed: nothing is taken any more, what was under way ends, a start later finds everything", async () => {
-    const cell = await TestCell.open({ seed: 3 });
-    const { member, engines, log } = cell.node(cell.follower());
-    await cell.until(log.append([bytesOf("a")]));
+    const cluster = await TestCluster.open({ seed: 3 });
+    const { member, engines, log } = cluster.node(cluster.follower());
+    await cluster.until(log.append([bytesOf("a")]));
     const reading = new Reading(log);
     const underWay = log.append([bytesOf("b")]).catch((error: unknown) => error);
     await engines.close();
@@ -108,36 +109,36 @@ describe("groups", () => {
     for (const refused of [log.append([bytesOf("c")]), log.tail(), log.seal()]) {
       await expect(refused).rejects.toMatchObject({ code: "SHUTTING_DOWN", outcome: "definite" });
     }
-    await cell.forMs(500);
+    await cluster.forMs(500);
     expect(reading.all).toEqual([]);
     expect(engines.groups()).toEqual([]);
-    await cell.restart(member);
-    const again = new Reading(cell.node(member).log);
-    await cell.until(() => again.all.includes("a"));
+    await cluster.restart(member);
+    const again = new Reading(cluster.node(member).log);
+    await cluster.until(() => again.all.includes("a"));
   });
 
   test("a reader that throws stops the group, and onFatal is called", async () => {
-    const cell = await TestCell.open({ seed: 4 });
-    const { log, fatal } = cell.node(cell.follower());
+    const cluster = await TestCluster.open({ seed: 4 });
+    const { log, fatal } = cluster.node(cluster.follower());
     log.read(lsn(1), () => {
       throw new Error("a bug above");
     });
     const append = log.append([bytesOf("x")]).catch((error: unknown) => error);
-    await cell.until(() => fatal.length > 0);
+    await cluster.until(() => fatal.length > 0);
     expect(String(fatal[0])).toContain("a bug above");
-    expect(await cell.until(append)).toMatchObject({ code: "SHUTTING_DOWN" });
+    expect(await cluster.until(append)).toMatchObject({ code: "SHUTTING_DOWN" });
     expect(fatal.length).toBe(1);
   });
 });
 
 test("bytes that are not of this engine are refused with LOG_CORRUPT", async () => {
   const corrupt = { code: "LOG_CORRUPT" };
-  const cell = await TestCell.open({ seed: 5 });
-  const { engines, wal } = cell.node(cell.follower());
+  const cluster = await TestCluster.open({ seed: 5 });
+  const { engines, wal } = cluster.node(cluster.follower());
   const written = (group: number, write: GroupWrite): Promise<void> =>
-    cell.until(new Promise((resolve) => wal.write(group, write, () => resolve())));
+    cluster.until(new Promise((resolve) => wal.write(group, write, () => resolve())));
   const opened = (group: number): Promise<unknown> =>
-    cell.until(engines.raft.open(encodeGroupParameters({ group, members: cell.founders })));
+    cluster.until(engines.raft.open(encodeGroupParameters({ group, members: cluster.founders })));
   const good = wal.hardState(1) as Uint8Array;
   await written(3, { hardState: Uint8Array.of(9, 9, 9) });
   await expect(opened(3)).rejects.toMatchObject(corrupt);
@@ -145,13 +146,13 @@ test("bytes that are not of this engine are refused with LOG_CORRUPT", async () 
   await expect(opened(4)).rejects.toMatchObject(corrupt);
   await written(5, { hardState: good, restartAt: 8 });
   await expect(opened(5)).rejects.toMatchObject(corrupt);
-  const start = { index: 0 as LogIndex, term: term(0), configuration: foundingConfiguration(cell.founders) };
+  const start = { index: 0 as LogIndex, term: term(0), configuration: foundingConfiguration(cluster.founders) };
   const others = encodeGroupState({ engine: "multi-paxos", hardState: { term: term(0), vote: undefined }, start });
   await written(6, { hardState: others });
   await expect(opened(6)).rejects.toMatchObject(corrupt);
   await written(7, { hardState: others, records: [Uint8Array.of(77)] });
-  const paxos = engines.multiPaxos.open(encodeGroupParameters({ group: 7, members: cell.founders }));
-  await expect(cell.until(paxos)).rejects.toMatchObject(corrupt);
+  const paxos = engines.multiPaxos.open(encodeGroupParameters({ group: 7, members: cluster.founders }));
+  await expect(cluster.until(paxos)).rejects.toMatchObject(corrupt);
 });
 
 describe("ticks", () => {
@@ -272,10 +273,10 @@ function entryOf(index: number, bytes: number): Entry {
 
 test("what a group takes has to fit the frames of the write-ahead log: else the engine does not open", async () => {
   for (const settings of [{ appendBytesMax: 192 * 1024 }, { persistBytesMax: 192 * 1024 }]) {
-    await expect(TestCell.open({ seed: 4, settings })).rejects.toThrow(
+    await expect(TestCluster.open({ seed: 4, settings })).rejects.toThrow(
       /196608 needs frames of \d+, the log's are 196608/,
     );
   }
   const core = { messageBytesMax: 192 * 1024 };
-  await expect(TestCell.open({ seed: 4, core })).rejects.toThrow(/messageBytesMax 196608 needs frames/);
+  await expect(TestCluster.open({ seed: 4, core })).rejects.toThrow(/messageBytesMax 196608 needs frames/);
 });

@@ -1,5 +1,5 @@
 /**
- * A cell of consensus groups in one process: virtual time, a network that delays, loses, repeats and reorders, a simulated
+ * A cluster of consensus groups in one process: virtual time, a network that delays, loses, repeats and reorders, a simulated
  * disk for each member. One seed, one course of events.
  */
 import {
@@ -28,7 +28,7 @@ import {
   WriteAheadLog,
 } from "../src/mod.ts";
 
-export interface CellOptions {
+export interface ClusterOptions {
   readonly seed?: number;
   /** Of 100 frames. */
   readonly lossPercent?: number;
@@ -54,7 +54,7 @@ interface Event {
   action: (() => void) | undefined;
 }
 
-export interface CellNode {
+export interface ClusterNode {
   readonly member: MemberId;
   readonly life: { alive: boolean };
   readonly hub: PeerHub;
@@ -74,12 +74,12 @@ export function engineOf(engines: GroupEngines, engine: GroupEngine): LogletEngi
 
 const limits = { segmentBytes: 512 * 1024, frameBytesMax: 192 * 1024, hardStateBytesMax: 1024, groupsMax: 16 };
 
-export class TestCell {
+export class TestCluster {
   readonly random: SeededRandom;
-  readonly nodes: Map<MemberId, CellNode> = new Map();
+  readonly nodes: Map<MemberId, ClusterNode> = new Map();
   readonly founders: readonly MemberId[];
   readonly engine: GroupEngine;
-  readonly #options: CellOptions;
+  readonly #options: ClusterOptions;
   readonly #disks: Map<MemberId, SimulatedDisk> = new Map();
   readonly #handlers: Map<number, (from: number, frame: Uint8Array) => void> = new Map();
   /** Pairs that do not hear each other, as "from>to". */
@@ -97,7 +97,7 @@ export class TestCell {
   framesSent = 0;
   #isPumping = false;
 
-  constructor(options: CellOptions = {}) {
+  constructor(options: ClusterOptions = {}) {
     this.#options = options;
     this.engine = options.engine ?? "raft";
     this.random = new SeededRandom(options.seed ?? 1);
@@ -105,13 +105,13 @@ export class TestCell {
     this.founders = (options.founders ?? [1, 2, 3]).map((node) => memberOf(node, 0));
   }
 
-  static async open(options: CellOptions = {}): Promise<TestCell> {
-    const cell = new TestCell(options);
-    for (const member of cell.founders) await cell.start(member);
-    return cell;
+  static async open(options: ClusterOptions = {}): Promise<TestCluster> {
+    const cluster = new TestCluster(options);
+    for (const member of cluster.founders) await cluster.start(member);
+    return cluster;
   }
 
-  node(member: MemberId): CellNode {
+  node(member: MemberId): ClusterNode {
     const node = this.nodes.get(member);
     invariant(node !== undefined, `member ${member} does not run`);
     return node;
@@ -124,7 +124,7 @@ export class TestCell {
   }
 
   /** Starts a member on what its disk holds; a new one makes its group. */
-  async start(member: MemberId, bootstrap: "found" | "join" = "found"): Promise<CellNode> {
+  async start(member: MemberId, bootstrap: "found" | "join" = "found"): Promise<ClusterNode> {
     const life = { alive: true };
     const disk =
       this.#disks.get(member) ??
@@ -146,7 +146,7 @@ export class TestCell {
       onSegmentBegun: () => started.engines?.rewritePinned(),
     });
     const wal = await this.until(opening);
-    const hub = openPeerHub({ network: this.#network(life), cell: 7, member });
+    const hub = openPeerHub({ network: this.#network(life), cluster: 7, member });
     const { settings, core, mutation, coreMutation, multiPaxosMutation } = this.#options;
     const engines = groupEngines({
       wal,
@@ -172,7 +172,7 @@ export class TestCell {
     const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.founders : [] });
     const log = await this.until(engineOf(engines, this.engine).open(parameters));
     invariant(log !== undefined, `member ${member} keeps no part of the log`);
-    const node: CellNode = { member, life, hub, wal, engines, log, fatal, disk };
+    const node: ClusterNode = { member, life, hub, wal, engines, log, fatal, disk };
     this.nodes.set(member, node);
     return node;
   }
@@ -193,7 +193,7 @@ export class TestCell {
     this.#disks.set(member, node.disk.crash());
   }
 
-  async restart(member: MemberId): Promise<CellNode> {
+  async restart(member: MemberId): Promise<ClusterNode> {
     this.crash(member);
     return this.start(member);
   }

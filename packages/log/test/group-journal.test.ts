@@ -23,7 +23,7 @@ import { Persister } from "../src/engines/group/persister.ts";
 import { groupSettings } from "../src/engines/group/settings.ts";
 import type { GroupWrite } from "../src/write-ahead-log/group-write.ts";
 import type { Completion } from "../src/write-ahead-log/write-ahead-log.ts";
-import { at, bytesOf, TestCell } from "./group-harness.ts";
+import { at, bytesOf, TestCluster } from "./group-harness.ts";
 
 const one: Configuration = { voters: [memberId(1)], outgoing: [], learners: [], learnersNext: [] };
 const startAt = (index: number): LogStart => ({
@@ -415,24 +415,24 @@ describe("a journal", () => {
 describe("a member that was switched off", () => {
   test("knows the saved chosen position before it hears from another member, and delivers up to it", async () => {
     const settings = { multiPaxosCore: { chosenNotedSlots: 4 } };
-    const cell = await TestCell.open({ engine: "multi-paxos", seed: 5, settings });
-    const leader = await cell.untilLeader();
-    for (let i = 0; i < 20; i++) await cell.until(cell.node(leader).log.append([bytesOf(`r${i}`)]));
-    for (const member of cell.founders) await cell.until(() => cell.group(member).inspect().delivered >= 20);
-    const promised = cell.group(leader).inspect().term;
-    for (const member of cell.founders) cell.crash(member);
-    for (const member of cell.founders) {
-      await cell.start(member);
-      cell.isolate(member);
-      const { committed, term: now, role } = cell.group(member).inspect();
+    const cluster = await TestCluster.open({ engine: "multi-paxos", seed: 5, settings });
+    const leader = await cluster.untilLeader();
+    for (let i = 0; i < 20; i++) await cluster.until(cluster.node(leader).log.append([bytesOf(`r${i}`)]));
+    for (const member of cluster.founders) await cluster.until(() => cluster.group(member).inspect().delivered >= 20);
+    const promised = cluster.group(leader).inspect().term;
+    for (const member of cluster.founders) cluster.crash(member);
+    for (const member of cluster.founders) {
+      await cluster.start(member);
+      cluster.isolate(member);
+      const { committed, term: now, role } = cluster.group(member).inspect();
       expect({ now, role }).toEqual({ now: promised, role: "follower" });
       // What came since the last note is not known to be chosen.
       expect(committed).toBeGreaterThanOrEqual(12);
-      await cell.until(() => cell.group(member).inspect().delivered === committed);
+      await cluster.until(() => cluster.group(member).inspect().delivered === committed);
     }
-    cell.heal();
-    const next = await cell.untilLeader();
-    const { tail } = await cell.until(cell.node(next).log.tail());
+    cluster.heal();
+    const next = await cluster.untilLeader();
+    const { tail } = await cluster.until(cluster.node(next).log.tail());
     expect(tail).toBe(21);
   });
 });

@@ -3,15 +3,15 @@ import type { MemberId } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { GroupEngine, PeerMessage } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";
-import { bothEngines, bytesOf, Reading, TestCell } from "./group-harness.ts";
+import { bothEngines, bytesOf, Reading, TestCluster } from "./group-harness.ts";
 
-async function openCell(
+async function openCluster(
   engine: GroupEngine,
   seed: number,
-): Promise<{ cell: TestCell; leader: MemberId; follower: MemberId }> {
-  const cell = await TestCell.open({ engine, seed });
-  const leader = await cell.untilLeader();
-  return { cell, leader, follower: cell.follower() };
+): Promise<{ cluster: TestCluster; leader: MemberId; follower: MemberId }> {
+  const cluster = await TestCluster.open({ engine, seed });
+  const leader = await cluster.untilLeader();
+  return { cluster, leader, follower: cluster.follower() };
 }
 
 const code = (append: Promise<unknown>): Promise<string> =>
@@ -22,40 +22,40 @@ const code = (append: Promise<unknown>): Promise<string> =>
 
 describe.each(bothEngines)("%s:", (engine) => {
   test("a forward of an earlier life does not stand in the way of this one's", async () => {
-    const { cell, leader, follower } = await openCell(engine, 1);
-    const { log, hub } = cell.node(follower);
-    expect(await cell.until(code(log.append([bytesOf("a")])))).toBe("ok");
-    const { group } = cell.group(leader);
-    const { term } = cell.group(leader).inspect();
+    const { cluster, leader, follower } = await openCluster(engine, 1);
+    const { log, hub } = cluster.node(follower);
+    expect(await cluster.until(code(log.append([bytesOf("a")])))).toBe("ok");
+    const { group } = cluster.group(leader);
+    const { term } = cluster.group(leader).inspect();
     const records = [bytesOf("late")];
     hub.send(leader, { type: "forward", group, term, stream: 77, sequence: 1, operation: { kind: "append", records } });
-    await cell.forMs(20);
-    expect(await cell.until(code(log.append([bytesOf("b")])), 1000)).toBe("ok");
+    await cluster.forMs(20);
+    expect(await cluster.until(code(log.append([bytesOf("b")])), 1000)).toBe("ok");
   });
 
   test("what a sender has given up is not proposed behind what it sent since", async () => {
-    const { cell, leader, follower } = await openCell(engine, 2);
-    const { log, hub } = cell.node(follower);
+    const { cluster, leader, follower } = await openCluster(engine, 2);
+    const { log, hub } = cluster.node(follower);
     const kept: PeerMessage[] = [];
     const send = hub.send.bind(hub);
     hub.send = (to, message) => (message.type === "forward" ? void kept.push(message) : send(to, message));
-    expect(await cell.until(code(log.append([bytesOf("a")])))).toBe("LOG_APPEND_UNKNOWN");
+    expect(await cluster.until(code(log.append([bytesOf("a")])))).toBe("LOG_APPEND_UNKNOWN");
     hub.send = send;
-    expect(await cell.until(code(log.append([bytesOf("b")])))).toBe("ok");
+    expect(await cluster.until(code(log.append([bytesOf("b")])))).toBe("ok");
     for (const message of kept) hub.send(leader, message);
-    await cell.forMs(20);
-    expect(await cell.until(code(log.append([bytesOf("c")])), 1000)).toBe("ok");
+    await cluster.forMs(20);
+    expect(await cluster.until(code(log.append([bytesOf("c")])), 1000)).toBe("ok");
     const reading = new Reading(log);
-    await cell.forMs(20);
+    await cluster.forMs(20);
     expect(reading.all).toEqual(["b", "c"]);
   });
 
   test("unanswered forwards are repeated at a limited rate, and those in flight never exceed what the leader may have to buffer", async () => {
     const settings = { forwardRetryBytesMax: 64 * 1024, forwardEarlyBytesMax: 1024 * 1024 };
-    const cell = await TestCell.open({ engine, seed: 3, settings, core: { messageBytesMax: 64 * 1024 } });
-    await cell.untilLeader();
-    const { log, hub } = cell.node(cell.follower());
-    await cell.until(log.append([bytesOf("a")]));
+    const cluster = await TestCluster.open({ engine, seed: 3, settings, core: { messageBytesMax: 64 * 1024 } });
+    await cluster.untilLeader();
+    const { log, hub } = cluster.node(cluster.follower());
+    await cluster.until(log.append([bytesOf("a")]));
     let bytes = 0;
     const send = hub.send.bind(hub);
     hub.send = (to, message) => {
@@ -65,10 +65,10 @@ describe.each(bothEngines)("%s:", (engine) => {
     const appends = Array.from({ length: 60 }, () => code(log.append([new Uint8Array(60_000)])));
     expect(bytes).toBeLessThanOrEqual(1024 * 1024 + 60_000);
     bytes = 0;
-    await cell.forMs(2000);
+    await cluster.forMs(2000);
     expect(bytes).toBeGreaterThan(20 * 60_000);
     expect(bytes).toBeLessThanOrEqual(41 * 64 * 1024);
     hub.send = send;
-    expect(new Set(await cell.until(Promise.all(appends), 5000))).toEqual(new Set(["ok"]));
+    expect(new Set(await cluster.until(Promise.all(appends), 5000))).toEqual(new Set(["ok"]));
   });
 });

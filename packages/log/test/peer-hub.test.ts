@@ -1,4 +1,4 @@
-/** Frames in and out of one member: what is not sound, of this cell and for this member is thrown away and counted. */
+/** Frames in and out of one member: what is not sound, of this cluster and for this member is thrown away and counted. */
 import { crc32 } from "node:zlib";
 import { logIndex, memberId } from "@quipu/consensus";
 import type { Network } from "@quipu/core";
@@ -21,12 +21,12 @@ function makeHub() {
     send: (to, frame) => void sent.push([to, frame]),
     peers: () => [2, 3],
   };
-  const hub = openPeerHub({ network, cell: 9, member: memberId(1) });
+  const hub = openPeerHub({ network, cluster: 9, member: memberId(1) });
   return { hub, sent, arrive: (from: number, frame: Uint8Array) => onFrame(from, frame) };
 }
 
-const frame = (cell: number, from: number, to: number): Uint8Array =>
-  encodePeerFrame({ cell, from: memberId(from), to: memberId(to), message });
+const frame = (cluster: number, from: number, to: number): Uint8Array =>
+  encodePeerFrame({ cluster, from: memberId(from), to: memberId(to), message });
 
 test("a message arrives at the handler of its type, as it was sent", () => {
   const { hub, arrive } = makeHub();
@@ -37,14 +37,14 @@ test("a message arrives at the handler of its type, as it was sent", () => {
   expect(() => hub.handle("checkpointed", () => undefined)).toThrow("two handlers");
 });
 
-test("what is sent is a frame of this cell; peers are those of the network", () => {
+test("what is sent is a frame of this cluster; peers are those of the network", () => {
   const { hub, sent } = makeHub();
   hub.send(memberId(3), message);
   expect(sent).toEqual([[3, frame(9, 1, 3)]]);
   expect(hub.peers()).toEqual([2, 3]);
 });
 
-test("frames that are damaged, of another cell, for or from another member, or without a handler are dropped and counted", () => {
+test("frames that are damaged, of another cluster, for or from another member, or without a handler are dropped and counted", () => {
   const { hub, arrive } = makeHub();
   const damaged = frame(9, 2, 1);
   damaged[damaged.length - 1] = (damaged.at(-1) ?? 0) ^ 1;
@@ -54,14 +54,14 @@ test("frames that are damaged, of another cell, for or from another member, or w
   arrive(2, frame(9, 2, 1025));
   arrive(3, frame(9, 2, 1));
   arrive(2, frame(9, 2, 1));
-  const expected = { passedOn: 0, damaged: 2, otherCell: 1, otherAddressee: 1, otherSender: 1, unhandled: 1 };
+  const expected = { passedOn: 0, damaged: 2, otherCluster: 1, otherAddressee: 1, otherSender: 1, unhandled: 1 };
   expect(hub.statistics()).toEqual(expected);
 });
 
 describe("where two members cannot hear each other", () => {
   const links = (from: number, hears: readonly number[], reaches: readonly number[]): Uint8Array =>
     encodePeerFrame({
-      cell: 9,
+      cluster: 9,
       from: memberId(from),
       to: memberId(1),
       message: { type: "links", hears: hears.map(memberId), reaches: reaches.map(memberId) },
@@ -95,7 +95,7 @@ describe("where two members cannot hear each other", () => {
   test("a pulse keeps what its sender said fresh, so while nothing changes that is said rarely", () => {
     const { hub, sent, arrive } = makeHub();
     const pulse: PeerMessage = { type: "pulse", life: 5 };
-    const ofPeer = encodePeerFrame({ cell: 9, from: memberId(2), to: memberId(1), message: pulse });
+    const ofPeer = encodePeerFrame({ cluster: 9, from: memberId(2), to: memberId(1), message: pulse });
     const isPassedOn = (): boolean => {
       sent.length = 0;
       arrive(3, frame(9, 3, 2));

@@ -8,7 +8,7 @@ import { stride, sweep } from "@quipu/processes/testing";
 import type { DiskOperation, SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
 import { fileMetadataStore, type LogMutation, type WriteAheadLog } from "../src/mod.ts";
-import { bothEngines, bytesOf, type CellOptions, Reading, TestCell } from "./group-harness.ts";
+import { bothEngines, bytesOf, type ClusterOptions, Reading, TestCluster } from "./group-harness.ts";
 import { append, beforeLastSync, makeDisk, openLog, readAll, record, trim } from "./wal-harness.ts";
 import { applyWrite, emptyGroup, type ModelGroup, type ModelWrite, queue, recoveredGroup } from "./wal-model.ts";
 
@@ -117,59 +117,59 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
   test.each(bothEngines)(
     "a %s group's own: a member loses its power at one I/O after another while it trims and rewrites",
     async (engine) => {
-      const cell = await TestCell.open({ engine, seed: 2, settings: { rewriteBytesMax: 20_000 } });
+      const cluster = await TestCluster.open({ engine, seed: 2, settings: { rewriteBytesMax: 20_000 } });
       const acknowledged: string[] = [];
-      const victim = cell.founders[2] as MemberId;
+      const victim = cluster.founders[2] as MemberId;
       let rounds = 0;
       for (let operations = 0, isOver = false; !isOver; operations += stride()) {
-        await cell.untilLeader();
+        await cluster.untilLeader();
         const text = `round ${operations}`;
-        const { last } = await cell.until(cell.node(cell.founders[0] as MemberId).log.append([bytesOf(text)]));
+        const { last } = await cluster.until(cluster.node(cluster.founders[0] as MemberId).log.append([bytesOf(text)]));
         acknowledged.push(text);
-        await cell.until(() => cell.group(victim).inspect().delivered >= last);
-        const { start, last: lastBefore } = cell.group(victim).inspect();
+        await cluster.until(() => cluster.group(victim).inspect().delivered >= last);
+        const { start, last: lastBefore } = cluster.group(victim).inspect();
         let left = operations;
         let isPowered = true;
-        const { disk, wal } = cell.node(victim);
+        const { disk, wal } = cluster.node(victim);
         disk.fault = () => {
           if (--left < 0 && isPowered) {
             isPowered = false;
-            cell.crash(victim);
+            cluster.crash(victim);
           }
           return undefined;
         };
         let isDone = false;
-        void upkeepOf(cell, victim, last, operations).then(() => (isDone = true));
-        await cell.until(() => isDone || !isPowered);
+        void upkeepOf(cluster, victim, last, operations).then(() => (isDone = true));
+        await cluster.until(() => isDone || !isPowered);
         // What goes on behind an acknowledgement: the rewrite, files that are unlinked or made ready.
-        const endMs = cell.nowMs + 2_000;
-        await cell.until(() => cell.nowMs >= endMs || !isPowered);
+        const endMs = cluster.nowMs + 2_000;
+        await cluster.until(() => cluster.nowMs >= endMs || !isPowered);
         isOver = isPowered;
         if (isOver) expect(wal.pinningGroups()).not.toContain(1);
         rounds++;
         disk.fault = undefined;
-        if (isPowered) cell.crash(victim);
-        await cell.start(victim);
-        const view = cell.group(victim).inspect();
+        if (isPowered) cluster.crash(victim);
+        await cluster.start(victim);
+        const view = cluster.group(victim).inspect();
         expect(view.start.index).toBeGreaterThanOrEqual(start.index);
         expect(view.last).toBeGreaterThanOrEqual(lastBefore);
-        const reading = new Reading(cell.node(victim).log, view.start.index + 1);
-        await cell.until(() => reading.texts.has(last));
+        const reading = new Reading(cluster.node(victim).log, view.start.index + 1);
+        await cluster.until(() => reading.texts.has(last));
         const kept = reading.all;
         expect(acknowledged.slice(-kept.length)).toEqual(kept);
       }
       expect(rounds).toBeGreaterThan(50 / stride());
-      expect(cell.group(victim).inspect().start.index).toBeGreaterThan(50 / stride());
-      expect(cell.node(victim).disk.paths()).not.toContain(first);
-      for (const { fatal } of cell.nodes.values()) expect(fatal).toEqual([]);
+      expect(cluster.group(victim).inspect().start.index).toBeGreaterThan(50 / stride());
+      expect(cluster.node(victim).disk.paths()).not.toContain(first);
+      for (const { fatal } of cluster.nodes.values()) expect(fatal).toEqual([]);
     },
   );
 
   /** All members trim; another group on the victim's disk is busy, so that the old segments would go. */
-  async function upkeepOf(cell: TestCell, victim: MemberId, last: Lsn, round: number): Promise<void> {
+  async function upkeepOf(cluster: TestCluster, victim: MemberId, last: Lsn, round: number): Promise<void> {
     const upTo = lsn(Math.max(0, last - 2));
-    if (round % 6 === 0) for (const { log } of cell.nodes.values()) void log.trim(upTo).catch(() => undefined);
-    const { wal } = cell.node(victim);
+    if (round % 6 === 0) for (const { log } of cluster.nodes.values()) void log.trim(upTo).catch(() => undefined);
+    const { wal } = cluster.node(victim);
     for (let i = 0; i < 9; i++) {
       const index = await append(wal, 9, [record(i, 150_000)]);
       await trim(wal, 9, index);
@@ -301,27 +301,27 @@ describe("P13 fsync failure (ATC'20): the pages are clean, the next sync succeed
   test.each(bothEngines)(
     "a member of a %s group whose sync fails is never counted for what it could not keep, and has it after a restart",
     async (engine) => {
-      const cell = await TestCell.open({ engine, seed: 13 });
-      const leader = await cell.untilLeader();
-      const broken = cell.follower();
-      await cell.until(cell.node(leader).log.append([bytesOf("a")]));
-      await cell.forMs(200);
-      const kept = cell.group(broken).inspect().last;
-      const { disk, fatal } = cell.node(broken);
+      const cluster = await TestCluster.open({ engine, seed: 13 });
+      const leader = await cluster.untilLeader();
+      const broken = cluster.follower();
+      await cluster.until(cluster.node(leader).log.append([bytesOf("a")]));
+      await cluster.forMs(200);
+      const kept = cluster.group(broken).inspect().last;
+      const { disk, fatal } = cluster.node(broken);
       let failures = 0;
       disk.fault = ({ type }) => (type === "sync" && failures++ === 0 ? { type: "error", code: "EIO" } : undefined);
-      for (const text of ["b", "c", "d"]) await cell.until(cell.node(leader).log.append([bytesOf(text)]));
-      await cell.forMs(300);
+      for (const text of ["b", "c", "d"]) await cluster.until(cluster.node(leader).log.append([bytesOf(text)]));
+      await cluster.forMs(300);
       expect(failures).toBeGreaterThan(0);
       expect(fatal.length).toBeGreaterThan(0);
-      const progress = cell
+      const progress = cluster
         .group(leader)
         .inspect()
         .progress.find(({ member }) => member === broken);
       expect(progress?.match).toBe(kept);
-      await cell.restart(broken);
-      const reading = new Reading(cell.node(broken).log);
-      await cell.until(() => reading.all.length === 4);
+      await cluster.restart(broken);
+      const reading = new Reading(cluster.node(broken).log);
+      await cluster.until(() => reading.all.length === 4);
       expect(reading.all).toEqual(["a", "b", "c", "d"]);
     },
   );
@@ -429,27 +429,27 @@ describe("P15 no lease: a leader that was paused, or whose clock stands still or
    */
   async function tailAfterPause(
     clockSees: "nothing" | "all of it at once",
-    options: CellOptions = {},
+    options: ClusterOptions = {},
   ): Promise<{ readonly tail: number | string; readonly acknowledged: number }> {
-    const cell = await TestCell.open({ seed: 15, ...options });
-    const paused = await cell.untilLeader();
-    const { log, life } = cell.node(paused);
-    await cell.until(log.append([bytesOf("before")]));
-    await cell.until(log.tail());
+    const cluster = await TestCluster.open({ seed: 15, ...options });
+    const paused = await cluster.untilLeader();
+    const { log, life } = cluster.node(paused);
+    await cluster.until(log.append([bytesOf("before")]));
+    await cluster.until(log.tail());
     const held: (() => void)[] = [];
     let isPaused = true;
-    const schedule = cell.schedule.bind(cell);
-    cell.schedule = (delayMs, of, action) =>
+    const schedule = cluster.schedule.bind(cluster);
+    cluster.schedule = (delayMs, of, action) =>
       schedule(delayMs, of, () => (isPaused && of === life ? void held.push(action) : action()));
     // Timers set before the pause run once more, then nothing of it does.
-    await cell.forMs(100);
-    cell.isolate(paused);
-    const follows = (): MemberId | undefined => (cell.leader() === paused ? undefined : cell.leader());
-    await cell.until(() => follows() !== undefined);
-    const { last } = await cell.until(cell.node(follows() as MemberId).log.append([bytesOf("meanwhile")]));
-    expect(cell.group(paused).inspect().role).toBe("leader");
+    await cluster.forMs(100);
+    cluster.isolate(paused);
+    const follows = (): MemberId | undefined => (cluster.leader() === paused ? undefined : cluster.leader());
+    await cluster.until(() => follows() !== undefined);
+    const { last } = await cluster.until(cluster.node(follows() as MemberId).log.append([bytesOf("meanwhile")]));
+    expect(cluster.group(paused).inspect().role).toBe("leader");
     isPaused = false;
-    cell.heal();
+    cluster.heal();
     const late = clockSees === "nothing" ? [] : held.splice(0);
     for (const action of late) action();
     const asked = log.tail().then(
@@ -457,7 +457,7 @@ describe("P15 no lease: a leader that was paused, or whose clock stands still or
       (error: { readonly code: string }) => error.code,
     );
     for (const action of held) action();
-    return { tail: await cell.until(asked), acknowledged: last };
+    return { tail: await cluster.until(asked), acknowledged: last };
   }
 
   test.each(bothEngines.flatMap((engine) => [[engine, "nothing"] as const, [engine, "all of it at once"] as const]))(

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Action } from "./action.tsx";
 import { DialogButton } from "./dialogs.tsx";
-import { cellEngines, enginesOfNodes } from "./engines.ts";
+import { clusterEngines, enginesOfNodes } from "./engines.ts";
 import { quipuCommand, reachable, redisCommand } from "./format.ts";
 import type { OpenHold, Overview, UserSection } from "./overview.ts";
 import { ask, hasToken } from "./server.ts";
@@ -13,11 +13,14 @@ export function mayChange({ isAdmin, write }: UserSection, key: string): boolean
 }
 
 /** For a terminal: how to send commands to the node that answers. */
-export function commandOf({ cell, user }: Partial<Overview>, database: number): (words: readonly string[]) => string {
+export function commandOf(
+  { cluster, user }: Partial<Overview>,
+  database: number,
+): (words: readonly string[]) => string {
   return (words) => {
     const address = {
-      host: reachable(cell?.respHost ?? location.hostname),
-      port: cell?.respPort ?? 7379,
+      host: reachable(cluster?.respHost ?? location.hostname),
+      port: cluster?.respPort ?? 7379,
       // With TLS, the server wants it on every port.
       isTls: location.protocol === "https:",
       user: hasToken() ? user?.name : undefined,
@@ -58,7 +61,7 @@ interface Answer {
   readonly text: string;
 }
 
-/** `POST /v1/cluster/requests`, as `quipu cell` and `quipu engine` do. */
+/** `POST /v1/cluster/requests`, as `quipu cluster` and `quipu engine` do. */
 const operate = async (request: object): Promise<string> =>
   (await ask<Answer>("POST", "/v1/cluster/requests", request)).text;
 
@@ -74,7 +77,7 @@ export function DrainNode({ name, isDrained }: DrainNodeProps): JSX.Element {
     <Action
       name={isDrained ? "Use again" : "Drain"}
       title={title}
-      command={quipuCommand(["cell", "drain", name, ...(isDrained ? ["--cancel"] : [])])}
+      command={quipuCommand(["cluster", "drain", name, ...(isDrained ? ["--cancel"] : [])])}
       run={() => operate({ type: "drain", name, isCancelled: isDrained })}
     >
       {isDrained ? (
@@ -96,15 +99,15 @@ export interface SwitchEngineProps {
   /** The engine of the log now. */
   readonly present: string;
   /** Of several nodes. A single server has its log on its own disk, or in a service. */
-  readonly isCell: boolean;
+  readonly isCluster: boolean;
 }
 
 export function SwitchEngine(props: SwitchEngineProps): JSX.Element {
   return <DialogButton name="Switch engine" title={switchTitle} dialog={<EngineDialog {...props} />} />;
 }
 
-function EngineDialog({ present, isCell }: SwitchEngineProps): JSX.Element {
-  const others = cellEngines.filter((name) => name !== present && (isCell || !enginesOfNodes.has(name)));
+function EngineDialog({ present, isCluster }: SwitchEngineProps): JSX.Element {
+  const others = clusterEngines.filter((name) => name !== present && (isCluster || !enginesOfNodes.has(name)));
   const [engine, setEngine] = useState<string>(others[0] ?? present);
   return (
     <Action

@@ -65,7 +65,7 @@ export function App(): JSX.Element {
   const hash = useHash();
   const counter = linkedCounter(hash);
   const { overview, counterNews, problem, lostAtMs } = useOverview(counter, attempt);
-  const { user, health, cell } = overview;
+  const { user, health, cluster } = overview;
   const signIn = (token: string | undefined): void => {
     rememberToken(token);
     setAttempt((count) => count + 1);
@@ -73,8 +73,8 @@ export function App(): JSX.Element {
   const isRefused = problem instanceof RequestFailed && problem.code === "UNAUTHENTICATED";
   useEffect(() => {
     const mark = problem !== undefined ? "? " : health === undefined || health.level === "good" ? "" : "! ";
-    document.title = `${mark}${cell === undefined ? "Quipu" : `${cell.name} – Quipu`}`;
-  }, [problem, health?.level, cell?.name]);
+    document.title = `${mark}${cluster === undefined ? "Quipu" : `${cluster.name} – Quipu`}`;
+  }, [problem, health?.level, cluster?.name]);
   return (
     <>
       <header class="top">
@@ -156,14 +156,14 @@ function SignIn({
 function Lost({
   problem,
   sinceMs,
-  overview: { cell },
+  overview: { cluster },
 }: {
   readonly problem: Error;
   readonly sinceMs: number | undefined;
   readonly overview: Partial<Overview>;
 }): JSX.Element {
-  const others = (cell?.nodes ?? []).filter(
-    ({ name, http, isReachable }) => name !== cell?.name && isReachable && http,
+  const others = (cluster?.nodes ?? []).filter(
+    ({ name, http, isReachable }) => name !== cluster?.name && isReachable && http,
   );
   return (
     <div class="lost" role="alert">

@@ -3,14 +3,14 @@ import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { clock } from "./format.ts";
-import type { CellEvent } from "./overview.ts";
+import type { ClusterEvent } from "./overview.ts";
 import type { Point } from "./points.ts";
 
 export interface ChartProps {
   /** Of the lines. */
   readonly names: readonly string[];
   readonly points: readonly Point[];
-  readonly events?: readonly CellEvent[];
+  readonly events?: readonly ClusterEvent[];
   readonly unit?: string;
 }
 
@@ -100,7 +100,7 @@ function alone(plot: uPlot, line: number): number[] {
 function optionsOf(
   element: HTMLElement,
   lines: number,
-  eventsNow: () => readonly CellEvent[],
+  eventsNow: () => readonly ClusterEvent[],
   onPointed: (index: number | null) => void,
 ): uPlot.Options {
   const style = getComputedStyle(element);
@@ -154,7 +154,7 @@ function timeText(atSeconds: number, stepSeconds: number): string {
   return clock(atSeconds * 1_000).slice(0, stepSeconds < 60 ? 8 : 5);
 }
 
-function drawEvents(plot: uPlot, events: readonly CellEvent[], stroke: string): void {
+function drawEvents(plot: uPlot, events: readonly ClusterEvent[], stroke: string): void {
   const { ctx, bbox } = plot;
   const { min = 0, max = 0 } = plot.scales["x"] ?? {};
   ctx.save();

@@ -72,7 +72,7 @@ export function CounterView({
   readonly news: unknown;
 }): JSX.Element {
   const [amounts, changed] = useCounter(database, name, news);
-  const { user, cell } = overview;
+  const { user, cluster } = overview;
   const title = (
     <h1 class="counter key">
       <Name text={name} />
@@ -107,7 +107,7 @@ export function CounterView({
         <Section title="Bounds and rules">
           <Rules amounts={amounts} />
           {expiresAtMs !== null && <p>Expires {new Date(Number(expiresAtMs)).toLocaleString()}.</p>}
-          {user !== undefined && cell !== undefined && mayChange(user, name) && (
+          {user !== undefined && cluster !== undefined && mayChange(user, name) && (
             <ChangeBounds
               {...{ database, name }}
               bounds={{ min: presentBound(amounts, "min"), max: presentBound(amounts, "max") }}

@@ -1,4 +1,4 @@
-/** The load of the last day, where the time of a write goes, and what has happened to the cell. */
+/** The load of the last day, where the time of a write goes, and what has happened to the cluster. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { Chart } from "./chart.tsx";
@@ -62,7 +62,7 @@ export function Day({ day: { lastAtMs, events } }: { readonly day: DaySection })
   if (!isShown && events.length === 0) return null;
   return (
     <>
-      <Section title="Commands per second" note="of the whole cell">
+      <Section title="Commands per second" note="of the whole cluster">
         {isShown && <Chart names={["commands"]} points={points} events={events} />}
         {events.length > 0 && (
           <ol class="events" aria-label="Events">

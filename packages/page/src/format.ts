@@ -43,7 +43,7 @@ function shellWord(word: string): string {
   return `$'${escaped.join("")}'`;
 }
 
-/** A command for the cell of this page, which need not be the one that `quipu` asks by default. */
+/** A command for the cluster of this page, which need not be the one that `quipu` asks by default. */
 export function quipuCommand(words: readonly string[]): string {
   return withEndpoint(commandLine(["quipu", ...words]), location.origin);
 }

@@ -29,7 +29,7 @@ export function HoldTable({
   /** Of those that do not change by themselves. */
   readonly onReleased?: () => void;
 }): JSX.Element {
-  const { user, cell } = overview;
+  const { user, cluster } = overview;
   const nowMs = useNow(1_000);
   return (
     <table class="holds">
@@ -56,7 +56,7 @@ export function HoldTable({
               {duration(hold.endsAtMs - nowMs)}
             </td>
             <td class="number">
-              {user !== undefined && cell !== undefined && mayRelease(user, hold) && (
+              {user !== undefined && cluster !== undefined && mayRelease(user, hold) && (
                 <ReleaseHold hold={hold} commandOf={commandOf(overview, hold.database)} onDone={onReleased} />
               )}
             </td>

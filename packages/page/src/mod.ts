@@ -1,12 +1,12 @@
 /** The web page that every node serves. Other packages need the types of what it shows, and how to read them from a node. */
-export { cellEngines } from "./engines.ts";
+export { clusterEngines } from "./engines.ts";
 export { readEvent } from "./event-text.ts";
 export { withEndpoint } from "./format.ts";
 export type {
   BackupSection,
   BusyCounter,
-  CellEvent,
-  CellSection,
+  ClusterEvent,
+  ClusterSection,
   CountersSection,
   HealthSection,
   HoldsSection,

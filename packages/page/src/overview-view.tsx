@@ -8,7 +8,7 @@ import { Health } from "./health.tsx";
 import { HoldTable } from "./holds.tsx";
 import type {
   BackupSection,
-  CellSection,
+  ClusterSection,
   CountersSection,
   HoldsSection,
   Overview,
@@ -19,7 +19,7 @@ import { type ChosenOwner, ownerChoices } from "./owners.ts";
 import { Command, CounterName, Headings, Name, Section } from "./parts.tsx";
 
 export function OverviewView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
-  const { health, counters, holds, transactions, cell, day, backup } = overview;
+  const { health, counters, holds, transactions, cluster, day, backup } = overview;
   if (health === undefined) return <p class="note">Connecting …</p>;
   return (
     <>
@@ -30,8 +30,10 @@ export function OverviewView({ overview }: { readonly overview: Partial<Overview
         {counters !== undefined && <Busiest counters={counters} />}
         {holds !== undefined && <Holds overview={overview} holds={holds} />}
         {day !== undefined && <Day day={day} />}
-        {cell !== undefined && cell.nodes.length > 0 && <Nodes cell={cell} isAdmin={overview.user?.isAdmin === true} />}
-        {cell !== undefined && cell.shards.length > 0 && <Shards cell={cell} />}
+        {cluster !== undefined && cluster.nodes.length > 0 && (
+          <Nodes cluster={cluster} isAdmin={overview.user?.isAdmin === true} />
+        )}
+        {cluster !== undefined && cluster.shards.length > 0 && <Shards cluster={cluster} />}
         {backup !== undefined && backup.state !== "unknown" && <Backup backup={backup} />}
       </div>
     </>
@@ -174,9 +176,9 @@ function Holds({
   );
 }
 
-function Nodes({ cell, isAdmin }: { readonly cell: CellSection; readonly isAdmin: boolean }): JSX.Element {
-  const mayDrain = isAdmin && cell.nodes.length > 1;
-  const { nodes, name: own, engine, version, keys } = cell;
+function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonly isAdmin: boolean }): JSX.Element {
+  const mayDrain = isAdmin && cluster.nodes.length > 1;
+  const { nodes, name: own, engine, version, keys } = cluster;
   return (
     <Section title="Nodes" note={`${integer(String(keys))} keys, engine ${engine}, version ${version}`}>
       <table class="nodes">
@@ -215,7 +217,7 @@ function Nodes({ cell, isAdmin }: { readonly cell: CellSection; readonly isAdmin
           )}
         </tbody>
       </table>
-      {isAdmin && <SwitchEngine present={engine} isCell={nodes.length > 1} />}
+      {isAdmin && <SwitchEngine present={engine} isCluster={nodes.length > 1} />}
     </Section>
   );
 }
@@ -248,7 +250,7 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
 const standingText = { voter: "follower", learner: "learner", none: "joining" } as const;
 const shardsShown = 12;
 
-function Shards({ cell: { shards } }: { readonly cell: CellSection }): JSX.Element {
+function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): JSX.Element {
   const busiestFirst = shards.toSorted((left, right) => right.commandsPerSecond - left.commandsPerSecond);
   const more = shards.length - shardsShown;
   return (

@@ -15,7 +15,7 @@ export interface HealthSection {
   readonly remedies: readonly Remedy[];
 }
 
-export interface CellSection {
+export interface ClusterSection {
   /** The node that answers. */
   readonly name: string;
   readonly version: string;
@@ -131,7 +131,7 @@ export interface UserSection {
   readonly write: readonly string[];
 }
 
-export interface CellEvent {
+export interface ClusterEvent {
   readonly atMs: number;
   /** Such as "n2 leads now". */
   readonly text: string;
@@ -141,13 +141,13 @@ export interface DaySection {
   /** Of the last point of the charts (`GET /v1/overview/day`); null: there is none yet. */
   readonly lastAtMs: number | null;
   /** The newest first. */
-  readonly events: readonly CellEvent[];
+  readonly events: readonly ClusterEvent[];
 }
 
 export interface Overview {
   readonly user: UserSection;
   readonly health: HealthSection;
-  readonly cell: CellSection;
+  readonly cluster: ClusterSection;
   readonly backup: BackupSection;
   readonly counters: CountersSection;
   readonly holds: HoldsSection;

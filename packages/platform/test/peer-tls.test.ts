@@ -61,7 +61,7 @@ describe.skipIf(!hasOpenssl())("TLS between nodes", () => {
   });
 
   test("frames pass in both directions; other authorities and connections without TLS are refused", async () => {
-    const tls = certificates(directory, "cell");
+    const tls = certificates(directory, "cluster");
     const n1 = await startNode("n1", { tls, member: 1 });
     const n2 = await startNode("n2", { tls, member: 2 });
     introduce({ n1, n2 });
@@ -98,7 +98,7 @@ describe.skipIf(!hasOpenssl())("TLS between nodes", () => {
     expect(plain.status("n1")?.problem).toMatch(/^the other node uses TLS.*--tls/);
   });
 
-  test("a cell is switched to TLS node by node, and no two nodes lose each other for good", async () => {
+  test("a cluster is switched to TLS node by node, and no two nodes lose each other for good", async () => {
     const tls = certificates(directory, "switched");
     const optional = { ...tls, isOptional: true };
     // Each step restarts one node with the next setting.

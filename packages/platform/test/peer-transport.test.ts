@@ -65,11 +65,11 @@ describe("frames and messages", () => {
 
   test("setSelf and listen reconnect the links with the new identity", async () => {
     const { n1, n2 } = await pair();
-    n1.transport.setSelf({ name: "n1", cell: 77, node: 5 });
+    n1.transport.setSelf({ name: "n1", cluster: 77, node: 5 });
     n1.transport.network.listen(1029, () => true);
     await until(() => n2.transport.network.peers().includes(1029) && n1.transport.network.peers().includes(2));
-    await until(() => n2.status("n1")?.cell === 77);
-    expect(n2.status("n1")).toMatchObject({ node: 5, member: 1029, cell: 77 });
+    await until(() => n2.status("n1")?.cluster === 77);
+    expect(n2.status("n1")).toMatchObject({ node: 5, member: 1029, cluster: 77 });
     n2.transport.network.send(1, Uint8Array.of(1));
     expect(n2.transport.network.peers()).toEqual([1029]);
   });
@@ -97,18 +97,18 @@ describe("refused nodes get a reason", () => {
 
   test("a different secret", async () => {
     const n2 = await startNode("n2", { secret: Buffer.from("another secret of many bytes") });
-    await refusal(await startNode("n1"), n2, /wrong cell secret/);
+    await refusal(await startNode("n1"), n2, /wrong cluster secret/);
   });
 
-  test("a different cell", async () => {
-    const n1 = await startNode("n1", { self: { name: "n1", cell: 1, node: 1 } });
-    const n2 = await startNode("n2", { self: { name: "n2", cell: 2, node: 2 } });
-    await refusal(n1, n2, /n2 is of cell 000000000002, n1 of cell 000000000001/);
+  test("a different cluster", async () => {
+    const n1 = await startNode("n1", { self: { name: "n1", cluster: 1, node: 1 } });
+    const n2 = await startNode("n2", { self: { name: "n2", cluster: 2, node: 2 } });
+    await refusal(n1, n2, /n2 is of cluster 000000000002, n1 of cluster 000000000001/);
   });
 
   test("the same node number", async () => {
-    const n1 = await startNode("n1", { self: { name: "n1", cell: 1, node: 1 } });
-    await refusal(n1, await startNode("n2", { self: { name: "n2", cell: 1, node: 1 } }), /node number 1/);
+    const n1 = await startNode("n1", { self: { name: "n1", cluster: 1, node: 1 } });
+    await refusal(n1, await startNode("n2", { self: { name: "n2", cluster: 1, node: 1 } }), /node number 1/);
   });
 
   test("no common version; otherwise the highest common one is used", async () => {
@@ -265,7 +265,7 @@ describe("broken links", () => {
     replay.write(Buffer.concat(proxy.passed));
     replay.resume();
     await new Promise((resolve) => replay.on("close", resolve));
-    expect(reasons(n1)).toContain("wrong cell secret: n2 and n1 have different ones");
+    expect(reasons(n1)).toContain("wrong cluster secret: n2 and n1 have different ones");
     proxy.close();
   });
 

@@ -138,7 +138,7 @@ const hello: LinkHello = {
   versionMin: 1,
   versionMax: 3,
   name: "n1.example_a-b",
-  cell: 2 ** 48 - 1,
+  cluster: 2 ** 48 - 1,
   node: 1023,
   member: 0xffff_ffff,
   process: 2 ** 47,

@@ -384,7 +384,7 @@ export const peerMessages: readonly fc.Arbitrary<PeerMessage>[] = [
 ];
 
 export const peerFrames: fc.Arbitrary<PeerFrame> = fc.record({
-  cell: randomId,
+  cluster: randomId,
   from: member,
   to: member,
   message: fc.oneof(...peerMessages),

@@ -295,7 +295,7 @@ function appendFrame(records: readonly Uint8Array[], firstIndex: number = 11): P
     data,
   }));
   return {
-    cell: 1,
+    cluster: 1,
     from: id(1),
     to: id(2),
     message: {
@@ -362,7 +362,7 @@ describe("limits of the encoder", () => {
   const hashesFrom = (first: number, count: number): readonly StateHash[] =>
     Array.from({ length: count }, (_, i) => ({ position: first + i, hash: "0123456789abcdef" }));
   const manyMembers = Array.from({ length: membersMax + 1 }, (_, place) => id(place + 1));
-  const framed = (message: PeerMessage): PeerFrame => ({ cell: 1, from: id(1), to: id(2), message });
+  const framed = (message: PeerMessage): PeerFrame => ({ cluster: 1, from: id(1), to: id(2), message });
 
   test("as much as allowed passes", () => {
     const full = framed({ ...chunk, data: new Uint8Array(snapshotChunkBytesMax), logStart: new Uint8Array(4096) });
@@ -374,7 +374,7 @@ describe("limits of the encoder", () => {
   });
 
   test.each<[string, PeerFrame]>([
-    ["cell", { ...framed(forward), cell: 2 ** 48 }],
+    ["cluster", { ...framed(forward), cluster: 2 ** 48 }],
     ["from nobody", { ...framed(forward), from: id(0) }],
     ["to nobody", { ...framed(forward), to: id(2 ** 32) }],
     ["group", framed({ ...forward, group: 2 ** 32 })],

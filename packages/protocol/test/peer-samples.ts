@@ -384,6 +384,6 @@ export interface SampleFrame {
 
 export const sampleFrames: readonly SampleFrame[] = sampleMessages.map(([name, message, hex]) => ({
   name,
-  frame: { cell: 0xaabb_ccdd_eeff, from: id(1), to: id(1027), message },
+  frame: { cluster: 0xaabb_ccdd_eeff, from: id(1), to: id(1027), message },
   hex,
 }));

@@ -55,7 +55,7 @@ const outstanding = (endpoint: EndpointLoad): number => endpoint.outstanding;
 const equallyFastFactor = 1.25;
 
 /**
- * A caller that awaits each answer finds no endpoint busy. Then speed decides, if it differs clearly: in a cell the
+ * A caller that awaits each answer finds no endpoint busy. Then speed decides, if it differs clearly: in a cluster the
  * leader answers faster than the other nodes.
  */
 function isLessBusy(one: EndpointLoad, other: EndpointLoad, nowMs: number): boolean {

@@ -28,7 +28,7 @@ export interface ShardSplit {
 
 /** What a map has besides its ranges. */
 export interface ShardHistory {
-  /** By shard: since when it has its slots. Missing: since the cell was founded. */
+  /** By shard: since when it has its slots. Missing: since the cluster was founded. */
   readonly epochs: ReadonlyMap<number, number>;
   /** The number of the next shard. Numbers are never reused. */
   readonly nextShard: number;
@@ -41,7 +41,7 @@ export interface ShardHistory {
 /** Each shard costs a log, and a table entry on every node; a node can hold some hundreds. */
 export const shardsMax = 1_024;
 
-/** The epoch of a new cell, and of its shards. */
+/** The epoch of a new cluster, and of its shards. */
 export const firstEpoch = 1;
 
 export class ShardMap implements ShardHistory {
@@ -82,7 +82,7 @@ export class ShardMap implements ShardHistory {
     invariant(this.nextShard > Math.max(...numbers), `shard ${this.nextShard} is not the next after ${numbers.join()}`);
   }
 
-  /** The first division of a cell: shards 0 to `count` - 1, whose sizes differ by at most one slot. */
+  /** The first division of a cluster: shards 0 to `count` - 1, whose sizes differ by at most one slot. */
   static even(count: number): ShardMap {
     invariant(Number.isInteger(count) && count >= 1 && count <= shardsMax, `not a number of shards: ${count}`);
     const firstOf = (shard: number): number => Math.ceil((shard * slotCount) / count);
@@ -121,7 +121,7 @@ export class ShardMap implements ShardHistory {
     return this.splits.find((split) => split.shard === shard);
   }
 
-  /** The split that has created, or is to create, the shard. Undefined: the cell was founded with it. */
+  /** The split that has created, or is to create, the shard. Undefined: the cluster was founded with it. */
   birthOf(shard: number): ShardSplit | undefined {
     const isBirth = ({ child }: ShardSplit): boolean => child === shard;
     return this.past.find(isBirth) ?? this.splits.find(isBirth);
@@ -131,7 +131,7 @@ export class ShardMap implements ShardHistory {
   refusalOfSplit(shard: number, leaving: SlotSet): string | undefined {
     if (!this.shards.includes(shard)) return `there is no shard ${shard}`;
     if (this.splitOf(shard) !== undefined) return `shard ${shard} is being split already`;
-    if (this.nextShard >= shardsMax) return `a cell has at most ${shardsMax} shards`;
+    if (this.nextShard >= shardsMax) return `a cluster has at most ${shardsMax} shards`;
     const slots = this.slotsOf(shard);
     const [missing] = leaving.without(slots).ranges;
     if (missing !== undefined) {

@@ -202,7 +202,7 @@ describe("convergence", () => {
     expect(counts[2]).toBeGreaterThan(0);
   });
 
-  test("a server that fails half of its requests is ejected by its success rate, in a cell of three", () => {
+  test("a server that fails half of its requests is ejected by its success rate, in a cluster of three", () => {
     const servers = [{ latencyMs: 20 }, { latencyMs: 20 }, { latencyMs: 20, failing: 50 }];
     const even = converge(
       make("random", plain(3)),

@@ -1,10 +1,10 @@
-/** A node that joined and never served does not stay in the cell for ever. */
+/** A node that joined and never served does not stay in the cluster for ever. */
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { expect, test } from "vitest";
-import type { LeaderRequest } from "../src/api/cell-requests.ts";
+import type { LeaderRequest } from "../src/api/cluster-requests.ts";
 import type { Roster } from "../src/api/roster.ts";
-import { AbandonedJoins, abandonedMs } from "../src/cell/abandoned-joins.ts";
+import { AbandonedJoins, abandonedMs } from "../src/cluster/abandoned-joins.ts";
 
 const address = { host: "10.0.0.1", port: 7381 };
 const roster: Roster = {

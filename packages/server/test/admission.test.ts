@@ -1,10 +1,10 @@
-/** Which name and number a cell gives to a node that joins, and which nodes it refuses. */
+/** Which name and number a cluster gives to a node that joins, and which nodes it refuses. */
 import fc from "fast-check";
 import { ShardMap } from "@quipu/routing";
 import { describe, expect, test } from "vitest";
-import type { AdmitRequest } from "../src/api/cell-requests.ts";
+import type { AdmitRequest } from "../src/api/cluster-requests.ts";
 import type { Roster } from "../src/api/roster.ts";
-import { admit, requireSameShards } from "../src/cell/admission.ts";
+import { admit, requireSameShards } from "../src/cluster/admission.ts";
 
 const at = (host: string, port = 7381): { readonly host: string; readonly port: number } => ({ host, port });
 const request = (name: string | null, host: string, port?: number): AdmitRequest => ({
@@ -25,11 +25,11 @@ const roster: Roster = {
 const none = (): boolean => false;
 const all = (): boolean => true;
 
-test("a node that was meant for another cell is refused, but not because shards were split", () => {
+test("a node that was meant for another cluster is refused, but not because shards were split", () => {
   const expecting = (shards: number | null): AdmitRequest => ({ ...request(null, "10.0.0.9"), shards });
   const two = ShardMap.even(2);
   expect(() => requireSameShards(expecting(4), two)).toThrow(
-    "the cell has 2 shards, not 4: --shards is only for a new cell",
+    "the cluster has 2 shards, not 4: --shards is only for a new cluster",
   );
   for (const shards of [null, 2]) requireSameShards(expecting(shards), two);
   requireSameShards(expecting(4), new ShardMap(2, [...two.ranges]));

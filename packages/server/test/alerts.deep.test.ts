@@ -12,15 +12,15 @@ import { createCertificates } from "@quipu/platform/tls/create-certificates";
 import { type Alert, Prometheus, prometheusMissing } from "@quipu/processes";
 import { loadMachine } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
-import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { openLink } from "@quipu/testkit/chaos/peer-proxy";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
-import { ChildServer } from "../src/local-cell/child-server.ts";
-import type { LocalNode } from "../src/local-cell/local-cell.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
+import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { quipuCommand } from "../src/quipu-command.ts";
 
 const deploy = path.resolve(import.meta.dirname, "../../../deploy");
@@ -42,8 +42,8 @@ test.skipIf(isMissing)("promtool accepts the alerts, and they do what their own 
   expect(execFileSync("/usr/bin/promtool", ["test", "rules", tests]).toString()).toContain("SUCCESS");
 });
 
-describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
-  let cell: ChaosCell;
+describe.skipIf(isMissing)("a cluster of three nodes and a single server", () => {
+  let cluster: ChaosCluster;
   let small: SmallServer;
   let prometheus: Prometheus;
   let leader: LocalNode;
@@ -51,21 +51,21 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
   const seen = new Set<string>();
 
   beforeAll(async () => {
-    mkdirSync(path.join(root, "cell"));
-    [cell, small] = await Promise.all([ChaosCell.start(path.join(root, "cell"), 3), startSmall()]);
+    mkdirSync(path.join(root, "cluster"));
+    [cluster, small] = await Promise.all([ChaosCluster.start(path.join(root, "cluster"), 3), startSmall()]);
     prometheus = await startPrometheus(
-      [...cell.nodes.map(({ server }) => hostOf(server.httpUrl))],
+      [...cluster.nodes.map(({ server }) => hostOf(server.httpUrl))],
       hostOf(small.server.httpUrl),
     );
-    leader = await cell.leader();
-    followers = cell.nodes.filter((node) => node !== leader) as [LocalNode, LocalNode];
+    leader = await cluster.leader();
+    followers = cluster.nodes.filter((node) => node !== leader) as [LocalNode, LocalNode];
   });
 
   afterAll(async () => {
     for (const socket of small.sockets) socket.destroy();
     small.server.killNow();
     await prometheus.stop();
-    await cell.dispose();
+    await cluster.dispose();
   });
 
   /** Resolves when the alert is raised, with these labels. */
@@ -93,7 +93,7 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
 
   test("the certificate ends soon, and all else is well", async () => {
     await raised("QuipuCertificateEnds", { ...at(small), use: "clients" });
-    await cell.until("no other alert", async () => {
+    await cluster.until("no other alert", async () => {
       const up = await prometheus.query("quipu_node_accepts_changes == 1");
       const names = new Set((await prometheus.alerts()).map(({ labels }) => labels["alertname"]));
       return up.length === 4 && names.size === 1 ? true : undefined;
@@ -110,7 +110,7 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
     for (const { title, expr } of targets) {
       const query = expr.replaceAll("$instance", ".*").replaceAll("$__rate_interval", "30s");
       const isAlarm = query.endsWith(" == 0");
-      await cell.until(`data for ${title}: ${query}`, async () => {
+      await cluster.until(`data for ${title}: ${query}`, async () => {
         const found = await prometheus.query(query);
         return found.length > 0 || isAlarm ? true : undefined;
       });
@@ -132,13 +132,13 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
 
   test("a wrong clock, a broken connection between two followers, a slow network", async () => {
     const [one, other] = followers;
-    await cell.tell(other, { type: "clock", offsetMs: 3_600_000, rate: 1 });
-    cell.proxyOf(one).set(other.name, { ...openLink, out: "cut", back: "cut" });
-    cell.proxyOf(other).set(one.name, { ...openLink, out: "cut", back: "cut" });
+    await cluster.tell(other, { type: "clock", offsetMs: 3_600_000, rate: 1 });
+    cluster.proxyOf(one).set(other.name, { ...openLink, out: "cut", back: "cut" });
+    cluster.proxyOf(other).set(one.name, { ...openLink, out: "cut", back: "cut" });
     const slow = { ...openLink, delayMs: 200 };
     for (const follower of followers) {
-      cell.proxyOf(follower).set(leader.name, slow);
-      cell.proxyOf(leader).set(follower.name, slow);
+      cluster.proxyOf(follower).set(leader.name, slow);
+      cluster.proxyOf(leader).set(follower.name, slow);
     }
     const writing = setInterval(() => void write(leader, "slow").catch(() => undefined), 200);
     try {
@@ -147,14 +147,14 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
       await raised("QuipuWritesSlow", at(leader));
     } finally {
       clearInterval(writing);
-      await cell.heal();
+      await cluster.heal();
     }
   });
 
   test("a follower that stands still", async () => {
-    await cell.whenWhole();
-    leader = await cell.leader();
-    followers = cell.nodes.filter((node) => node !== leader) as [LocalNode, LocalNode];
+    await cluster.whenWhole();
+    leader = await cluster.leader();
+    followers = cluster.nodes.filter((node) => node !== leader) as [LocalNode, LocalNode];
     const [, stopped] = followers;
     stopped.server.signal("SIGSTOP");
     const connection = await RawConnection.open(leader.server.respPort);
@@ -165,20 +165,20 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
     await raising;
     connection.close();
     stopped.server.signal("SIGCONT");
-    await cell.whenWhole();
+    await cluster.whenWhole();
   });
 
   test("a counter that was lost in the store of one node", async () => {
     const [victim] = followers;
     await write(leader, "lost");
-    await cell.whenEqual();
-    await cell.stop(victim);
+    await cluster.whenEqual();
+    await cluster.stop(victim);
     await loseCounter(path.join(victim.dataDirectory, "store"), "lost");
-    await cell.restart(victim);
+    await cluster.restart(victim);
     // Nodes compare the states of a busy shard every second, those of an idle one twice a minute.
     const writing = setInterval(() => void write(leader, "busy").catch(() => undefined), 100);
     await raised("QuipuStatesDiverged", at(victim)).finally(() => clearInterval(writing));
-    await cell.whenWhole();
+    await cluster.whenWhole();
     expect(await RawConnection.askOnce(victim.server.respPort, "GET", "lost")).toBe("1");
   });
 
@@ -187,15 +187,15 @@ describe.skipIf(isMissing)("a cell of three nodes and a single server", () => {
     await victim.server.tell({ type: "failpoint", key: "poison" });
     await write(leader, "poison");
     await raised("QuipuShardStopped", at(victim));
-    await cell.whenWhole();
+    await cluster.whenWhole();
   });
 
   test("one node is down, then a second", async () => {
     const [first, second] = followers;
-    await cell.kill(first);
+    await cluster.kill(first);
     await raised("QuipuNodeDown", at(first));
     await raised("QuipuNodeUnreachable", { ...at(second), node: first.name });
-    await cell.kill(second);
+    await cluster.kill(second);
     await raised("QuipuNoMajority", at(leader));
     await raised("QuipuNoLeader", { ...at(leader), shard: "0" });
     await raised("QuipuRefusesChanges", at(leader));

@@ -1,4 +1,4 @@
-/** The worst day: a cell under load archives its logs, loses a leader, and then every disk. Only the archive is left. */
+/** The worst day: a cluster under load archives its logs, loses a leader, and then every disk. Only the archive is left. */
 import path from "node:path";
 import { rmSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";
@@ -6,8 +6,8 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
-import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;
@@ -30,15 +30,17 @@ async function when(read: () => Promise<number>, holds: (value: number) => boole
   }
 }
 
-test("a cell whose disks are all gone comes back from its archive", { timeout: 400_000 }, async () => {
+test("a cluster whose disks are all gone comes back from its archive", { timeout: 400_000 }, async () => {
   const archive = path.join(root, "archive");
-  const directory = path.join(root, "cell");
+  const directory = path.join(root, "cluster");
   const extraArguments = ["--shards", "4", "--archive", archive];
-  const cell = await LocalCell.prepare({ directory, nodes: 3, startTimeoutMs, extraArguments });
-  stops.push(() => cell.killNow());
-  await cell.startAll();
-  const [first, second, third] = cell.nodes as readonly [LocalNode, LocalNode, LocalNode];
-  const client = await connect(`quipu://${cell.nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`);
+  const cluster = await LocalCluster.prepare({ directory, nodes: 3, startTimeoutMs, extraArguments });
+  stops.push(() => cluster.killNow());
+  await cluster.startAll();
+  const [first, second, third] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
+  const client = await connect(
+    `quipu://${cluster.nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`,
+  );
   stops.push(() => client.close().catch(() => undefined));
   for (const key of accounts) await client.counter(key).set(100n);
   const made = await runCli(["backup", "create", "--to", archive, "--endpoint", first.server.httpUrl]);
@@ -72,7 +74,7 @@ test("a cell whose disks are all gone comes back from its archive", { timeout: 4
       (seconds) => seconds * 1000 < performance.now() - writtenMs - 1_500,
     );
   }
-  cell.killNow();
+  cluster.killNow();
   rmSync(directory, { recursive: true, force: true });
 
   const data = path.join(root, "restored");

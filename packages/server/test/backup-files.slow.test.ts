@@ -7,7 +7,7 @@ import type { BackupDescription } from "@quipu/backup";
 import type { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { chunksOf } from "@quipu/testkit/fixtures/written-cell";
+import { chunksOf } from "@quipu/testkit/fixtures/written-cluster";
 import { describe, expect, test } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
@@ -85,7 +85,7 @@ test("a sound part is not called damaged if it has no key, or a later format", a
 });
 
 const description: BackupDescription = {
-  cell: "7",
+  cluster: "7",
   cutMs: 1_700_000_000_000,
   map: { epoch: 1, ranges: [[0, 0, 16_383]] },
   shards: [{ shard: 0, position: 9, stateHash: "0" }],
@@ -106,7 +106,7 @@ describe.each([
       remove: (name) => Promise.resolve(void contents.delete(name)),
       list: (prefix) => Promise.resolve([...contents.keys()].filter((name) => name.startsWith(prefix))),
     };
-    const place = { blobs, key: withKey, cell: "7" };
+    const place = { blobs, key: withKey, cluster: "7" };
     const writer = new BackupFiles(place).create("1.0.0", new Date(0));
     await writer.write("state", chunksOf(...chunks));
     await writer.finish(description);

@@ -1,5 +1,5 @@
 /**
- * Backups from the command line: of a cell of three real nodes under load, to a directory and to an S3-compatible store. Each is
+ * Backups from the command line: of a cluster of three real nodes under load, to a directory and to an S3-compatible store. Each is
  * restored into a single server, which other nodes could join.
  */
 import path from "node:path";
@@ -12,8 +12,8 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
-import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const startTimeoutMs = 60_000;
@@ -51,17 +51,17 @@ function transfer(client: Client): () => Promise<number> {
   };
 }
 
-async function startCell(): Promise<LocalCell> {
+async function startCluster(): Promise<LocalCluster> {
   const extraArguments = ["--shards", "4"];
-  const cell = await LocalCell.prepare({
-    directory: path.join(root, "cell"),
+  const cluster = await LocalCluster.prepare({
+    directory: path.join(root, "cluster"),
     nodes: 3,
     startTimeoutMs,
     extraArguments,
   });
-  stops.push(() => cell.killNow());
-  await cell.startAll();
-  return cell;
+  stops.push(() => cluster.killNow());
+  await cluster.startAll();
+  return cluster;
 }
 
 async function startRestored(data: string): Promise<ChildServer> {
@@ -75,10 +75,10 @@ async function sumOf(client: Client): Promise<bigint> {
   return balances.reduce((sum: bigint, balance) => sum + BigInt(balance as bigint), 0n);
 }
 
-describe.skipIf(swiftMissing() !== undefined)("a cell under load", () => {
+describe.skipIf(swiftMissing() !== undefined)("a cluster under load", () => {
   test("is backed up to a directory and to an S3-compatible store, and restored", { timeout: 400_000 }, async () => {
-    const cell = await startCell();
-    const [first] = cell.nodes as readonly [LocalNode];
+    const cluster = await startCluster();
+    const [first] = cluster.nodes as readonly [LocalNode];
     const { httpUrl, respPort } = first.server;
     const client = await connect(`quipu://127.0.0.1:${respPort}`);
     stops.push(() => client.close());

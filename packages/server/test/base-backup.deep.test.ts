@@ -1,11 +1,11 @@
-/** A server with --archive makes sure that there is a backup of its own cell, with which its archive begins. */
+/** A server with --archive makes sure that there is a backup of its own cluster, with which its archive begins. */
 import path from "node:path";
 import { cpSync, rmSync } from "node:fs";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { askCell } from "../src/api/endpoint.ts";
+import { askCluster } from "../src/api/endpoint.ts";
 import { BackupFiles } from "../src/backup/backup-files.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
@@ -13,7 +13,7 @@ import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-directory.ts";
 import type { QuipuNode } from "../src/node/node.ts";
-import { ReplicaFiles } from "../src/replica-cell/replica-files.ts";
+import { ReplicaFiles } from "../src/replica-cluster/replica-files.ts";
 import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
@@ -49,24 +49,24 @@ async function add(node: QuipuNode, key: string, by: bigint): Promise<bigint> {
   }
 }
 
-/** Id of the cell with the most ancestors. */
-async function latestCell(from: string): Promise<string | undefined> {
-  const backups = [...(await new BackupFiles(placeOf(from)).catalog()).cells.values()].flat();
-  const all = backups.map(({ description: { cell, ancestors = [] } }) => ({ cell, restores: ancestors.length }));
-  return all.toSorted((left, right) => left.restores - right.restores).at(-1)?.cell;
+/** Id of the cluster with the most ancestors. */
+async function latestCluster(from: string): Promise<string | undefined> {
+  const backups = [...(await new BackupFiles(placeOf(from)).catalog()).clusters.values()].flat();
+  const all = backups.map(({ description: { cluster, ancestors = [] } }) => ({ cluster, restores: ancestors.length }));
+  return all.toSorted((left, right) => left.restores - right.restores).at(-1)?.cluster;
 }
 
 async function restore(from: string, data: string): Promise<void> {
-  const choice = new RestoreChoice(placeOf(from), { from, cell: await latestCell(from) });
+  const choice = new RestoreChoice(placeOf(from), { from, cluster: await latestCluster(from) });
   await choice.use(({ backup }) => restoreInto({ data, skip: 0 }, backup));
 }
 
-test("what a restored cell archives can be restored again, without a backup by hand", async () => {
+test("what a restored cluster archives can be restored again, without a backup by hand", async () => {
   const from = path.join(root, "twice");
   const archive = { place: from, keyFile: undefined };
   const files = new BackupFiles(placeOf(from));
-  let data = path.join(root, "cell 0");
-  const cells = new Set<string | undefined>();
+  let data = path.join(root, "cluster 0");
+  const clusters = new Set<string | undefined>();
   for (let life = 1; life <= 3; life++) {
     const node = await openNodeIn(data, { archive });
     // Until there is a backup, everything since the start could be lost.
@@ -77,15 +77,15 @@ test("what a restored cell archives can be restored again, without a backup by h
     await until(async () => (await figure(node, "quipu_archive_lag_seconds")) < 6);
     expect(await add(node, "key", 1n)).toBe(BigInt(2 * life));
     await node.close();
-    cells.add(await latestCell(from));
+    clusters.add(await latestCluster(from));
     rmSync(data, { recursive: true });
-    data = path.join(root, `cell ${life}`);
+    data = path.join(root, `cluster ${life}`);
     await restore(from, data);
   }
-  expect(cells.size).toBe(3);
+  expect(clusters.size).toBe(3);
 });
 
-test("numbers that a later cell has given out are not given out again, also after a restore to the time before it", async () => {
+test("numbers that a later cluster has given out are not given out again, also after a restore to the time before it", async () => {
   const from = path.join(root, "numbers");
   const archive = { place: from, keyFile: undefined };
   const files = new BackupFiles(placeOf(from));
@@ -94,7 +94,7 @@ test("numbers that a later cell has given out are not given out again, also afte
     string,
     string,
   ];
-  const restoreTo = (data: string, wish: { at?: number; cell?: string | undefined } = {}): Promise<string> =>
+  const restoreTo = (data: string, wish: { at?: number; cluster?: string | undefined } = {}): Promise<string> =>
     new RestoreChoice(placeOf(from), { from, ...wish }).use(async (chosen) => {
       await restoreInto({ data, skip: 10 }, chosen.backup, chosen.later);
       return chosen.moment;
@@ -113,10 +113,10 @@ test("numbers that a later cell has given out are not given out again, also afte
     await client.close();
     expect(await add(node, "invoice:2026", 41n)).toBe(41n);
   });
-  const cell = await latestCell(from);
+  const cluster = await latestCluster(from);
   const at = Date.parse(await restoreTo(second));
   await liveIn(second, async (node) => expect(await add(node, "invoice:2026", 100n)).toBe(151n));
-  await restoreTo(third, { cell, at });
+  await restoreTo(third, { cluster, at });
   await liveIn(third, async (node) => expect(await add(node, "invoice:2026", 1n)).toBe(162n));
 });
 
@@ -130,7 +130,7 @@ test("a replica archives from the moment when it has taken over", async () => {
   const files = new BackupFiles(placeOf(from));
   await archiveNow(replica);
   expect(await files.ids()).toEqual([]);
-  await askCell(`http://127.0.0.1:${replica.endpoints.http.port}`, { type: "promoteReplica", force: true }, {});
+  await askCluster(`http://127.0.0.1:${replica.endpoints.http.port}`, { type: "promoteReplica", force: true }, {});
   await until(async () => (await add(replica, "key", 1n).catch(() => 0n)) > 5n);
   await until(async () => {
     await archiveNow(replica);
@@ -235,7 +235,7 @@ test("a replica that is stopped while it takes over goes on with that, and never
   await second.close();
 });
 
-test("a cell that was replaced says so, and its successor can be restored from the same place", async () => {
+test("a cluster that was replaced says so, and its successor can be restored from the same place", async () => {
   const from = path.join(root, "shared");
   const archive = { place: from, keyFile: undefined };
   const files = new BackupFiles(placeOf(from));
@@ -244,7 +244,7 @@ test("a cell that was replaced says so, and its successor can be restored from t
   await archiveNow(first);
   await until(async () => (await files.ids()).length === 1);
   const second = await replicaOf(first, path.join(root, "successor"), { archive });
-  await askCell(httpOf(second), { type: "promoteReplica", force: true }, {});
+  await askCluster(httpOf(second), { type: "promoteReplica", force: true }, {});
   expect(healthOf(first.status())).toMatchObject({
     acceptsChanges: false,
     sentence: expect.stringContaining("took over"),

@@ -25,7 +25,7 @@ interface Looked {
   readonly made: number;
 }
 
-/** What a server of cell 7 does at its start. The server itself cannot be read, so each backup that it begins ends with a warning. */
+/** What a server of cluster 7 does at its start. The server itself cannot be read, so each backup that it begins ends with a warning. */
 async function lookAt(blobs: BlobStore, options: Partial<BaseBackupOptions> = {}): Promise<Looked> {
   const warnings: string[] = [];
   let made = 0;
@@ -36,28 +36,28 @@ async function lookAt(blobs: BlobStore, options: Partial<BaseBackupOptions> = {}
     made++;
     return Promise.reject(new QuipuError("NOT_READY", "the server starts"));
   };
-  const source: BackupSource = { cell: unreadable, openState: unreadable, readLog: () => expect.unreachable() };
+  const source: BackupSource = { cluster: unreadable, openState: unreadable, readLog: () => expect.unreachable() };
   const place = { blobs, key: undefined };
-  const base = new BaseBackup({ place, cell: "7", source, isMaker: () => true, log, ...options });
+  const base = new BaseBackup({ place, cluster: "7", source, isMaker: () => true, log, ...options });
   base.look();
   await until(() => warnings.length > 0 || base.missingMs === 0);
   return { base, warnings, made };
 }
 
-/** A place with a backup of the cell, and these pieces of its only shard. */
+/** A place with a backup of the cluster, and these pieces of its only shard. */
 async function placeWith(
   name: string,
-  cell: string,
+  cluster: string,
   pieces: readonly (readonly [after: number, end: number])[],
   backupKey?: BackupKey,
 ): Promise<DirectoryStore> {
   const blobs = new DirectoryStore(path.join(root, name));
   const place = { blobs, key: backupKey };
   await new BackupFiles(place).create("1.0.0", new Date(cutMs)).finish({
-    ...{ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] } },
+    ...{ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] } },
     shards: [{ shard: 0, position: 8, stateHash: "0" }],
   });
-  const sink = new ArchiveFiles({ ...place, cell }).sink(1);
+  const sink = new ArchiveFiles({ ...place, cluster }).sink(1);
   for (const [after, end] of pieces) {
     const chunk = new ChunkBuilder();
     chunk.record(lsn(end), Buffer.from("x"));
@@ -67,7 +67,7 @@ async function placeWith(
   return blobs;
 }
 
-test("a backup of the same cell is enough if the archive goes on from it", async () => {
+test("a backup of the same cluster is enough if the archive goes on from it", async () => {
   const blobs = await placeWith("sound", "7", [[8, 40]]);
   expect(await lookAt(blobs)).toMatchObject({ made: 0, warnings: [] });
   expect(await lookAt(await placeWith("other", "8", [[8, 40]]))).toMatchObject({ made: 1 });
@@ -132,7 +132,7 @@ test.each([
     base.look();
     return warnings.length > 0;
   });
-  expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cell")]);
+  expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cluster")]);
   expect(base.missingMs).toBeGreaterThanOrEqual(afterMs);
 });
 

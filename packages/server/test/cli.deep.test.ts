@@ -7,7 +7,7 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const root = temporaryDirectory();
 const started: ChildServer[] = [];

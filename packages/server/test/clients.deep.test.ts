@@ -8,7 +8,7 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const run = promisify(execFile);
 const repository = path.resolve(import.meta.dirname, "../../..");

@@ -1,85 +1,94 @@
-/**
- * Redis Cluster clients with nodes that listen for clients on their own machine only, while the other nodes know them by an address of the
- * network. So a client learns of one node, which forwards the commands of shards that it has no replica of.
- */
+/** Real processes: a node without replicas of most shards serves every key, while nodes that have them are killed. */
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { Cluster } from "ioredis";
-import { createCluster } from "redis";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell } from "../src/local-cell/local-cell.ts";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const startTimeoutMs = 60_000;
-const cells: LocalCell[] = [];
+const clusters: LocalCluster[] = [];
 afterEach(() => {
-  for (const cell of cells.splice(0)) cell.killNow();
+  for (const cluster of clusters.splice(0)) cluster.killNow();
 });
 
-const keys = Array.from({ length: 40 }, (_, number) => `stock:${number}`);
+const ask = ({ server }: LocalNode, ...words: readonly string[]): Promise<unknown> =>
+  RawConnection.askOnce(server.respPort, ...words);
 
-interface CountingClient {
-  readonly incr: (key: string) => Promise<unknown>;
-  readonly close: () => void;
+async function operate({ server }: LocalNode, ...words: readonly string[]): Promise<void> {
+  const endMs = performance.now() + startTimeoutMs;
+  for (;;) {
+    const { code, stderr } = await runCli([...words, "--endpoint", server.httpUrl]);
+    if (code === 0) return;
+    if (performance.now() > endMs) throw new Error(stderr);
+  }
 }
 
-async function clientsOf(port: number): Promise<readonly CountingClient[]> {
-  const io = new Cluster([{ host: "127.0.0.1", port }], { slotsRefreshTimeout: 10_000, slotsRefreshInterval: 200 });
-  io.on("error", () => {});
-  await expect.poll(() => io.status, { timeout: startTimeoutMs }).toBe("ready");
-  const node = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${port}` }] });
-  node.on("error", () => {});
-  await node.connect();
-  return [
-    { incr: (key) => io.incr(key), close: () => io.disconnect() },
-    { incr: (key) => node.incr(key), close: () => node.destroy() },
-  ];
-}
+const keys = Array.from({ length: 20 }, (_, number) => `stock:${number}`);
 
-test("clients of every node reach every key, also while shards move", { timeout: 400_000 }, async () => {
-  const cell = await LocalCell.prepare({
-    directory: temporaryDirectory(),
-    nodes: 4,
-    startTimeoutMs,
-    extraArguments: ["--shards", "4", "--log-level", "error"],
-    // An address of this machine that Quipu takes for one of the network.
-    addressSeenBy: (_viewer, _target, port) => `127.1:${port}`,
-  });
-  cells.push(cell);
-  await cell.startAll();
-  const move = async (shard: string, to: string): Promise<void> => {
-    const words = ["shards", "move", shard, "--to", to, "--endpoint", cell.node("n1").server.httpUrl];
-    const moved = async (): Promise<string> => (await runCli(words)).stderr;
-    await expect.poll(moved, { timeout: 2 * startTimeoutMs }).toBe("");
-  };
-  await move("1", "n1,n2,n3");
-  await move("2", "n2,n3,n4");
+test(
+  "all keys work through a node that has one shard of four, while the others are killed",
+  { timeout: 400_000 },
+  async () => {
+    const extraArguments = ["--shards", "4"];
+    const cluster = await LocalCluster.prepare({
+      directory: temporaryDirectory(),
+      nodes: 4,
+      startTimeoutMs,
+      extraArguments,
+    });
+    clusters.push(cluster);
+    await cluster.startAll();
+    const guest = cluster.nodes[3] as LocalNode;
+    for (const shard of ["1", "2", "3"]) await operate(guest, "shards", "move", shard, "--to", "n1,n2,n3");
 
-  for (const { server } of cell.nodes) {
-    const info = (await RawConnection.askOnce(server.clusterPort, "CLUSTER", "INFO")) as string;
-    expect(info).toContain("cluster_state:ok");
-    expect(info).toContain("cluster_known_nodes:1");
-  }
-  const clients = (await Promise.all(cell.nodes.map(({ server }) => clientsOf(server.clusterPort)))).flat();
-  let isOver = false;
-  const rounds = clients.map(async ({ incr }) => {
-    let round = 0;
-    for (; !isOver; round++) for (const key of keys) await incr(key);
-    return round;
-  });
-  const counted = Promise.all(rounds);
-  const moves = async (): Promise<void> => {
-    await move("1", "n2,n3,n4");
-    await move("2", "n1,n2,n4");
-    await move("1", "n1,n3,n4");
-  };
-  await Promise.race([moves(), counted]);
-  isOver = true;
-  const total = (await counted).reduce((sum, each) => sum + each, 0);
-  expect(total).toBeGreaterThan(clients.length);
-  for (const { server } of cell.nodes) {
-    expect(await RawConnection.askOnce(server.respPort, "MGET", ...keys)).toEqual(keys.map(() => String(total)));
-  }
-  for (const client of clients) client.close();
-});
+    const wanted = new Map(keys.map((key) => [key, 0]));
+    let isOver = false;
+    let errors = 0;
+    // Each addition has an id and is repeated until it has a reply, so the counters must be exact.
+    const client = async (number: number): Promise<void> => {
+      for (let request = 0; !isOver; request++) {
+        const key = keys[(request * 7 + number) % keys.length] as string;
+        const id = `${number}-${request}`;
+        for (let isDone = false; !isDone;) {
+          try {
+            const reply = await ask(guest, "Q.ONCE", id, "INCR", key);
+            isDone = typeof reply === "number";
+            if (!isDone) errors += 1;
+          } catch {
+            errors += 1;
+          }
+        }
+        wanted.set(key, (wanted.get(key) as number) + 1);
+      }
+    };
+    const clients = Array.from({ length: 8 }, (_, number) => client(number));
+    for (const node of cluster.nodes.slice(0, 3)) {
+      await node.server.stop("SIGKILL");
+      await new Promise((resolve) => setTimeout(resolve, 2_000));
+      await node.server.restart();
+    }
+    isOver = true;
+    await Promise.all(clients);
+    // A host that dies is replaced by another one, which knows the outcomes.
+    expect(errors).toBe(0);
+    const expected = keys.map((key) => String(wanted.get(key)));
+    for (const node of cluster.nodes) expect(await ask(node, "MGET", ...keys)).toEqual(expected);
+
+    expect(await ask(guest, "DBSIZE")).toBe(keys.length);
+    expect(((await ask(guest, "KEYS", "stock:*")) as readonly string[]).length).toBe(keys.length);
+    expect(
+      await ask(guest, "Q.TRANSACTION", "ADD", "stock:1", "1", "ADD", "stock:2", "1", "ADD", "stock:3", "1"),
+    ).toHaveLength(3);
+    // Counters that break a rule are found on all shards.
+    await ask(guest, "SET", "debt:1", "-1");
+    await ask(guest, "SET", "debt:2", "-1");
+    await ask(guest, "SET", "debt:3", "-1");
+    await ask(guest, "SET", "debt:4", "-1");
+    const refused = { text: expect.stringContaining("4 counters break the rule") as string };
+    expect(await ask(guest, "Q.RULE", "SET", "debt:", "MIN", "0")).toMatchObject(refused);
+    // Figures of other nodes are up to a second old.
+    const keyspace = (): Promise<unknown> => ask(guest, "INFO", "keyspace");
+    await expect.poll(keyspace, { timeout: 10_000 }).toContain(`keys=${keys.length + 4}`);
+  },
+);

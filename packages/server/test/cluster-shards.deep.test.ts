@@ -1,82 +1,105 @@
-/**
- * Redis Cluster clients with a cell of several shards, whose leaders are spread: there are several masters, and each key is
- * reported once.
- */
+/** A real cluster with several shards: what operators see, and that it survives kills. */
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { Cluster } from "ioredis";
-import { createCluster } from "redis";
-import { afterAll, beforeAll, expect, test } from "vitest";
-import { LocalCell } from "../src/local-cell/local-cell.ts";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { afterEach, expect, test } from "vitest";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
+import type { ClusterShardStatus } from "../src/status/node-status.ts";
 
-const directory = temporaryDirectory();
-const patienceMs = 60_000;
-const shardCount = 6;
-let cell: LocalCell;
-
-beforeAll(async () => {
-  cell = await LocalCell.start({
-    directory,
-    nodes: 3,
-    extraArguments: ["--shards", String(shardCount), "--log-level", "error"],
-    startTimeoutMs: patienceMs,
-  });
-}, 2 * patienceMs);
-
-afterAll(async () => {
-  await cell.stop("SIGKILL");
+/** Long enough for a busy machine. */
+const startTimeoutMs = 60_000;
+const clusters: LocalCluster[] = [];
+afterEach(() => {
+  for (const cluster of clusters.splice(0)) cluster.killNow();
 });
 
-const keys = Array.from({ length: 300 }, (_, index) => `key:${index}`);
+const ask = ({ server }: LocalNode, ...words: readonly string[]): Promise<unknown> =>
+  RawConnection.askOnce(server.respPort, ...words);
 
-/** Leadership is spread soon after the start, and after a node returns. */
-async function untilSpread(cluster: Cluster): Promise<void> {
-  const masters = async (): Promise<number> => {
-    const slots = (await cluster.nodes("all")[0]?.cluster("SLOTS")) ?? [];
-    return new Set(slots.map(([, , master]) => master?.[1])).size;
-  };
-  await expect.poll(masters, { timeout: patienceMs, interval: 200 }).toBe(3);
-  cluster.refreshSlotsCache();
-  await expect.poll(() => cluster.nodes("master").length, { timeout: patienceMs }).toBe(3);
+/** Repeats `quipu shards` at this node until `holds` returns true. */
+async function whenShards(
+  { server }: LocalNode,
+  holds: (shards: readonly ClusterShardStatus[]) => boolean,
+): Promise<readonly ClusterShardStatus[]> {
+  const endMs = performance.now() + startTimeoutMs;
+  for (;;) {
+    const { code, stdout, stderr } = await runCli(["shards", "--endpoint", server.httpUrl, "--output", "json"]);
+    expect(code, stderr).toBe(0);
+    const shards = JSON.parse(stdout) as readonly ClusterShardStatus[];
+    if (holds(shards)) return shards;
+    if (performance.now() > endMs) throw new Error(`waited in vain; last seen: ${stdout}`);
+  }
 }
 
-test("several masters together report each key once", { timeout: 4 * patienceMs }, async () => {
-  const cluster = new Cluster([{ host: "127.0.0.1", port: cell.node("n3").server.clusterPort }], {
-    slotsRefreshTimeout: 10_000,
-    slotsRefreshInterval: 500,
-  });
-  cluster.on("error", () => {});
-  await untilSpread(cluster);
-  expect(await Promise.all(keys.map((key) => cluster.incr(key)))).toEqual(keys.map(() => 1));
-  const masters = cluster.nodes("master");
-  // While leadership moves, both nodes may leave a shard's keys to the other.
-  const sum = async (): Promise<number> =>
-    (await Promise.all(masters.map((master) => master.dbsize()))).reduce((total, size) => total + size, 0);
-  await expect.poll(sum, { timeout: patienceMs, interval: 200 }).toBe(keys.length);
-  const told = async (): Promise<readonly string[]> =>
-    (await Promise.all(masters.map((master) => master.keys("*")))).flat().toSorted();
-  await expect.poll(told, { timeout: patienceMs, interval: 200 }).toEqual(keys.toSorted());
-  const scanned = async (): Promise<readonly string[]> => {
-    const found: string[] = [];
-    for (const master of masters) {
-      for await (const page of master.scanStream({ count: 50 })) found.push(...(page as string[]));
-    }
-    return found.toSorted();
+/** True if this many nodes lead the same number of shards each. */
+const isSpread =
+  (nodes: number) =>
+  (shards: readonly ClusterShardStatus[]): boolean => {
+    const leaders = [...new Set(shards.map(({ leader }) => leader))];
+    const counts = leaders.map((name) => shards.filter(({ leader }) => leader === name).length);
+    return !leaders.includes(null) && leaders.length === nodes && new Set(counts).size === 1;
   };
-  await expect.poll(scanned, { timeout: patienceMs, interval: 200 }).toEqual(keys.toSorted());
-  const other = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${cell.node("n1").server.clusterPort}` }] });
-  other.on("error", () => {});
-  await other.connect();
-  expect(other.masters.length).toBe(3);
-  expect(await Promise.all(keys.map((key) => other.get(key)))).toEqual(keys.map(() => "1"));
-  other.destroy();
-  // With one master less, its slots belong to the others, and nothing is lost.
-  const victim = cell.node("n2");
-  await victim.server.stop("SIGKILL");
-  await expect
-    .poll(() => Promise.all(keys.map((key) => cluster.get(key))).catch(String), { timeout: patienceMs, interval: 100 })
-    .toEqual(keys.map(() => "1"));
-  await expect.poll(() => cluster.nodes("master").length, { timeout: patienceMs }).toBe(2);
-  await victim.server.restart();
-  await untilSpread(cluster);
-  cluster.disconnect();
-});
+
+test(
+  "six shards on three nodes: leaders are spread, keys work everywhere, engines can be switched, kills lose nothing",
+  {
+    timeout: 400_000,
+  },
+  async () => {
+    const cluster = await LocalCluster.prepare({
+      directory: temporaryDirectory(),
+      nodes: 3,
+      startTimeoutMs,
+      extraArguments: ["--shards", "6"],
+    });
+    clusters.push(cluster);
+    await cluster.startAll();
+    const [first, second, third] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
+    const shards = await whenShards(first, isSpread(3));
+    expect(shards.map(({ shard, slots, replicas }) => ({ shard, slots, replicas }))[5]).toEqual({
+      shard: 5,
+      slots: [{ first: 13_654, last: 16_383 }],
+      replicas: ["n1", "n2", "n3"],
+    });
+    const keys = Array.from({ length: 30 }, (_, i) => `key ${i}`);
+    const addAll = (node: LocalNode): Promise<readonly unknown[]> =>
+      Promise.all(keys.map((key) => ask(node, "INCR", key)));
+    expect(await addAll(first)).toEqual(keys.map(() => 1));
+    const switched = await runCli(["engine", "switch", "multi-paxos", "--endpoint", second.server.httpUrl]);
+    expect(switched.stdout, switched.stderr).toContain("6 shards of 6 switched to multi-paxos");
+    expect(await addAll(second)).toEqual(keys.map(() => 2));
+    await third.server.stop("SIGKILL");
+    await whenShards(first, isSpread(2));
+    expect(await addAll(first)).toEqual(keys.map(() => 3));
+    await third.server.restart();
+    expect(await addAll(third)).toEqual(keys.map(() => 4));
+    const status = await cluster.status([third]);
+    expect(status?.shards).toHaveLength(6);
+    expect(status?.shards.reduce((sum, each) => sum + each.keys, 0)).toBe(keys.length);
+  },
+);
+
+test(
+  "a node that waits for its cluster returns an error instead of an empty list of transactions",
+  { timeout: 90_000 },
+  async () => {
+    const directory = temporaryDirectory();
+    const cluster = await LocalCluster.prepare({
+      directory,
+      nodes: 3,
+      startTimeoutMs,
+      extraArguments: ["--shards", "2"],
+    });
+    clusters.push(cluster);
+    const [alone] = cluster.nodes as readonly [LocalNode];
+    // Runs until the end of the test.
+    alone.server.restart().catch(() => {});
+    const transactions = async (...words: readonly string[]): Promise<string> => {
+      const { stdout, stderr } = await runCli(["transactions", ...words, "--endpoint", alone.server.httpUrl]);
+      return stdout + stderr;
+    };
+    await expect.poll(() => transactions(), { timeout: startTimeoutMs }).not.toContain("no server listens");
+    expect(await transactions()).toContain("this node is still starting");
+    expect(await transactions("resolve", "1-2-3-4")).toContain("this node is still starting");
+  },
+);

@@ -48,7 +48,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
     trustClock: false,
     logLevel: "info",
     adminSecrets: [],
-    cell: undefined,
+    cluster: undefined,
     shards: undefined,
     replicas: undefined,
     commitProtocol: "two",
@@ -117,7 +117,7 @@ test("variables that Kubernetes and Docker create for a service named quipu are 
 
 test("the peer port may be set before there are peers", () => {
   const early = { data: "d", "peer-port": "7381", "peer-bind": "10.0.0.1" };
-  expect(loadConfiguration({ flags: early, environment: {} }).cell).toBeUndefined();
+  expect(loadConfiguration({ flags: early, environment: {} }).cluster).toBeUndefined();
   expect(refusal({ "peer-port": "70000" }).message).toMatch(/^--peer-port: "70000" is not valid/);
 });
 
@@ -214,52 +214,52 @@ test("docs/configuration.md lists every setting, and no other", () => {
   for (const name of reservedNames) expect(page).toContain(`\`${name}\``);
 });
 
-describe("a cell", () => {
+describe("a cluster", () => {
   const secret = fileWith("secret", `${token}\n`);
   const peers = "n1=10.0.0.1:7381,n2=[fd00::2]:7381,n3=n3.example.org:7391";
-  const flags = { name: "n2", "cell-peers": peers, "cell-secret-file": secret };
-  const load = (changes: Record<string, unknown> = {}): Configuration["cell"] =>
-    loadConfiguration({ flags: { data: "d", ...flags, ...changes }, environment: {} }).cell;
+  const flags = { name: "n2", "cluster-peers": peers, "cluster-secret-file": secret };
+  const load = (changes: Record<string, unknown> = {}): Configuration["cluster"] =>
+    loadConfiguration({ flags: { data: "d", ...flags, ...changes }, environment: {} }).cluster;
 
   test("uses the certificates of --tls also between nodes, and reports missing files", async () => {
     const { directory } = await testCertificates(path.join(root, "certificates"), "n1", "n2");
-    const cell = load({ tls: directory("n1") });
-    expect(cell?.tls?.directory).toBe(directory("n1"));
+    const cluster = load({ tls: directory("n1") });
+    expect(cluster?.tls?.directory).toBe(directory("n1"));
     expect(load({ tls: directory("n1"), "peer-tls": directory("n2") })?.tls?.directory).toBe(directory("n2"));
     rmSync(path.join(directory("n1"), "ca.crt"));
     expect(refusal({ ...flags, tls: directory("n1") }).message).toMatch(/has no ca\.crt/);
   });
 
   test("reads name, addresses and secret, without the line break at the end of the secret file", () => {
-    const cell = load();
-    expect([...(cell?.peers ?? [])]).toEqual([
+    const cluster = load();
+    expect([...(cluster?.peers ?? [])]).toEqual([
       ["n1", { host: "10.0.0.1", port: 7381 }],
       ["n2", { host: "fd00::2", port: 7381 }],
       ["n3", { host: "n3.example.org", port: 7391 }],
     ]);
-    expect(new TextDecoder().decode(cell?.secret)).toBe(token);
+    expect(new TextDecoder().decode(cluster?.secret)).toBe(token);
   });
 
-  test("listens for other nodes on every address, or only on loopback if --cell-peers uses loopback", () => {
+  test("listens for other nodes on every address, or only on loopback if --cluster-peers uses loopback", () => {
     expect(load()?.listen).toEqual({ host: "0.0.0.0", port: 7381 });
-    expect(load({ "cell-peers": "n1=127.0.0.1:1,n2=127.0.0.1:2" })?.listen).toEqual({ host: "127.0.0.1", port: 2 });
+    expect(load({ "cluster-peers": "n1=127.0.0.1:1,n2=127.0.0.1:2" })?.listen).toEqual({ host: "127.0.0.1", port: 2 });
     expect(load({ "peer-port": 9, "peer-bind": "10.0.0.2" })?.listen).toEqual({ host: "10.0.0.2", port: 9 });
   });
 
   test.each([
-    [{ "cell-peers": "n1=h:1,n2" }, /names no node: expected name=host:port/],
-    [{ "cell-peers": "n1=h:1,n2=h:x" }, /is no address: expected host:port/],
-    [{ "cell-peers": "n1=h:1,n2=h:1" }, /n1 and n2 have the same address h:1/],
-    [{ "cell-peers": "n2=h:1,n2=h:2" }, /n2 is named twice/],
-    [{ "cell-peers": "n 2=h:1" }, /is no name/],
-    [{ name: "n9" }, /--name n9 is not among --cell-peers: n1, n2, n3/],
-    [{ name: undefined }, /--name is required with --cell-peers: which of n1, n2, n3/],
-    [{ "cell-secret-file": undefined }, /a cell needs a secret.*--cell-secret-file or QUIPU_CELL_SECRET/],
-    [{ "cell-secret-file": "/nowhere" }, /cannot read the secret file \/nowhere/],
-    [{ "cell-secret-file": fileWith("short", "abc") }, /has 3 bytes, at least 16/],
+    [{ "cluster-peers": "n1=h:1,n2" }, /names no node: expected name=host:port/],
+    [{ "cluster-peers": "n1=h:1,n2=h:x" }, /is no address: expected host:port/],
+    [{ "cluster-peers": "n1=h:1,n2=h:1" }, /n1 and n2 have the same address h:1/],
+    [{ "cluster-peers": "n2=h:1,n2=h:2" }, /n2 is named twice/],
+    [{ "cluster-peers": "n 2=h:1" }, /is no name/],
+    [{ name: "n9" }, /--name n9 is not among --cluster-peers: n1, n2, n3/],
+    [{ name: undefined }, /--name is required with --cluster-peers: which of n1, n2, n3/],
+    [{ "cluster-secret-file": undefined }, /a cluster needs a secret.*--cluster-secret-file or QUIPU_CLUSTER_SECRET/],
+    [{ "cluster-secret-file": "/nowhere" }, /cannot read the secret file \/nowhere/],
+    [{ "cluster-secret-file": fileWith("short", "abc") }, /has 3 bytes, at least 16/],
     [
-      { "cell-peers": undefined, "cell-secret-file": undefined },
-      /--name is a setting of a cell; also set --cell-secret/,
+      { "cluster-peers": undefined, "cluster-secret-file": undefined },
+      /--name is a setting of a cluster; also set --cluster-secret/,
     ],
     [{ join: "10.0.0.1" }, /--join: "10.0.0.1" is no address: expected host:port/],
     [{ advertise: "a b" }, /--advertise: "a b" is no address/],
@@ -272,7 +272,7 @@ describe("a cell", () => {
   });
 
   test("needs only the secret, with which other nodes can join", () => {
-    const alone = { name: undefined, "cell-peers": undefined };
+    const alone = { name: undefined, "cluster-peers": undefined };
     expect(load(alone)).toMatchObject({ name: undefined, join: [], listen: { host: "0.0.0.0", port: 7381 } });
     expect(load({ ...alone, "resp-port": 7389 })?.listen.port).toBe(7391);
     expect(load({ ...alone, advertise: "db1.example.org", label: "zone=b,disk=ssd" })).toMatchObject({
@@ -294,8 +294,11 @@ describe("a cell", () => {
   });
 
   test("reads its secret from the environment, not from a flag", () => {
-    const others = { ...flags, "cell-secret-file": undefined };
-    const { cell } = loadConfiguration({ flags: { data: "d", ...others }, environment: { QUIPU_CELL_SECRET: token } });
-    expect(new TextDecoder().decode(cell?.secret)).toBe(token);
+    const others = { ...flags, "cluster-secret-file": undefined };
+    const { cluster } = loadConfiguration({
+      flags: { data: "d", ...others },
+      environment: { QUIPU_CLUSTER_SECRET: token },
+    });
+    expect(new TextDecoder().decode(cluster?.secret)).toBe(token);
   });
 });

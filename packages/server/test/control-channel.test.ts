@@ -3,7 +3,7 @@ import type { QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { expect, test } from "vitest";
 import type { NodeReport } from "../src/api/node-report.ts";
-import { ControlChannel } from "../src/cell/control-channel.ts";
+import { ControlChannel } from "../src/cluster/control-channel.ts";
 
 const idleClock = {
   monotonicMs: () => 0,

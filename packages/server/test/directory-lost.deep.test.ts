@@ -1,15 +1,15 @@
 /**
- * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cell exits and
+ * Removes the data directory of real processes while they run. A single server rejects changes; a node of a cluster exits and
  * can return.
  */
 import path from "node:path";
 import { renameSync, rmSync } from "node:fs";
-import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import { expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
-import type { LocalNode } from "../src/local-cell/local-cell.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
+import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 
@@ -55,30 +55,30 @@ test(
 );
 
 test(
-  "a node of a cell exits, the others continue, and after a restart it has all data",
+  "a node of a cluster exits, the others continue, and after a restart it has all data",
   { timeout: 180_000 },
   async () => {
-    const cell = await ChaosCell.start(path.join(root, "cell"), 3);
+    const cluster = await ChaosCluster.start(path.join(root, "cluster"), 3);
     try {
       for (const lost of [".", "wal", "store", "metadata"]) {
-        const victim = await cell.leader();
-        const other = cell.nodes.find((node) => node !== victim) as LocalNode;
+        const victim = await cluster.leader();
+        const other = cluster.nodes.find((node) => node !== victim) as LocalNode;
         await ask(victim.server, "INCR", "orders");
         rmSync(path.join(victim.dataDirectory, lost), { recursive: true });
         const { code, stderr } = await victim.server.exited;
         expect(code).toBe(1);
         expect(stderr).toContain("DATA_DIRECTORY_LOST");
-        await cell.until("a change at another node", async () =>
+        await cluster.until("a change at another node", async () =>
           typeof (await ask(other.server, "INCR", "orders")) === "number" ? true : undefined,
         );
         const orders = await ask(other.server, "GET", "orders");
         await victim.server.restart();
-        await cell.whenWhole();
+        await cluster.whenWhole();
         expect(await ask(victim.server, "GET", "orders")).toBe(orders);
       }
-      await cell.whenEqual();
+      await cluster.whenEqual();
     } finally {
-      await cell.dispose();
+      await cluster.dispose();
     }
   },
 );

@@ -1,19 +1,19 @@
 /**
- * Live engine switches of a cell of real processes: under load, with kills during a switch, to etcd and ZooKeeper, and
+ * Live engine switches of a cluster of real processes: under load, with kills during a switch, to etcd and ZooKeeper, and
  * refused ones.
  */
 import { existsSync } from "node:fs";
 import { startEtcd } from "@quipu/processes";
 import { checkHistory } from "@quipu/simulator";
 import { runChaos } from "@quipu/testkit/chaos/chaos";
-import { ChaosCell } from "@quipu/testkit/chaos/chaos-cell";
+import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { type Fault, faults } from "@quipu/testkit/chaos/faults";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { Services } from "@quipu/testkit/services";
 import { describe, expect, test } from "vitest";
-import { LocalCell } from "../src/local-cell/local-cell.ts";
+import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const named = (name: string): Fault => faults.find((fault) => fault.name === name) as Fault;
 
@@ -40,10 +40,10 @@ function switchTo(engine: string): Fault {
   return {
     name: `to ${engine}`,
     weight: 0,
-    run: async ({ cell, services, note }) => {
+    run: async ({ cluster, services, note }) => {
       const endpoints = services?.endpoints[engine as "etcd"];
-      note(await cell.ask({ type: "switchEngine", engine, endpoints }));
-      const statuses = await Promise.all(cell.nodes.map((node) => cell.status(node)));
+      note(await cluster.ask({ type: "switchEngine", engine, endpoints }));
+      const statuses = await Promise.all(cluster.nodes.map((node) => cluster.status(node)));
       expect(statuses.map((status) => status?.engine)).toContain(engine);
     },
   };
@@ -95,22 +95,22 @@ describe.skipIf(!hasServices && !isRequired)("with etcd and ZooKeeper", () => {
 });
 
 test.skipIf(!hasServices && !isRequired)(
-  "a second cell cannot use the same prefix in etcd; if etcd is down, the cell reports endpoint and cause",
+  "a second cluster cannot use the same prefix in etcd; if etcd is down, the cluster reports endpoint and cause",
   { timeout: 120_000 },
   async () => {
     const etcd = await startEtcd({ members: 1 });
     const extraArguments = ["--engine", "etcd", "--endpoints", etcd.endpoints.join(",")];
-    const cell = await LocalCell.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
-    const other = await LocalCell.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
+    const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
+    const other = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 1, extraArguments });
     try {
-      await cell.startAll();
-      const endpoint = cell.nodes[0]?.server.httpUrl ?? "";
+      await cluster.startAll();
+      const endpoint = cluster.nodes[0]?.server.httpUrl ?? "";
       const ready = async (): Promise<string> => {
         const response = await fetch(`${endpoint}/readyz`);
         return `${response.status} ${await response.text()}`;
       };
       expect(await ready()).toMatch(/^200/u);
-      const refusal = /\/quipu\/ belongs to cell [\da-f]{12}, this is cell [\da-f]{12}: choose another prefix/u;
+      const refusal = /\/quipu\/ belongs to cluster [\da-f]{12}, this is cluster [\da-f]{12}: choose another prefix/u;
       await expect(other.startAll()).rejects.toThrow(refusal);
       await etcd.kill(0);
       const said = /the service that stores the log: etcd http:\/\/127\.0\.0\.1:\d+: .*ECONNREFUSED/u;
@@ -122,7 +122,7 @@ test.skipIf(!hasServices && !isRequired)(
       await etcd.restart(0);
       await expect.poll(ready, { timeout: 30_000 }).toMatch(/^200/u);
     } finally {
-      cell.killNow();
+      cluster.killNow();
       other.killNow();
       await etcd.stop();
     }
@@ -135,9 +135,9 @@ describe("on request", () => {
     { timeout: 120_000 },
     async () => {
       const settings = ["--etcd-endpoints", "http://127.0.0.1:1"];
-      const cell = await ChaosCell.start(temporaryDirectory(), 3, settings);
+      const cluster = await ChaosCluster.start(temporaryDirectory(), 3, settings);
       try {
-        const [node] = cell.nodes;
+        const [node] = cluster.nodes;
         const endpoint = ["--endpoint", node?.server.httpUrl ?? ""];
         const cli = (...words: readonly string[]): ReturnType<typeof runCli> =>
           runCli(["engine", ...words, ...endpoint]);
@@ -149,7 +149,7 @@ describe("on request", () => {
         });
         const local = await cli("switch", "local");
         expect(local.code).not.toBe(0);
-        expect(local.stderr).toContain("this cell has 3 that vote");
+        expect(local.stderr).toContain("this cluster has 3 that vote");
         const unnamed = await cli("switch", "zookeeper", "--endpoints", "127.0.0.1:1");
         expect(unnamed.stderr).toContain("--zookeeper-endpoints");
         const foreign = await cli("switch", "etcd", "--endpoints", "http://127.0.0.1:2");
@@ -158,43 +158,47 @@ describe("on request", () => {
         expect(absent.stderr).toMatch(/127\.0\.0\.1:1.*ECONNREFUSED.*NOQUORUM/u);
         const unknown = await cli("switch", "chalk");
         expect(unknown.stderr).toContain("raft, multi-paxos");
-        expect((await cell.status(node as NonNullable<typeof node>))?.chain).toHaveLength(1);
+        expect((await cluster.status(node as NonNullable<typeof node>))?.chain).toHaveLength(1);
         const switched = await cli("switch", "multi-paxos");
         expect(switched.stdout).toMatch(/^from raft to multi-paxos at position \d+; longest time .*: \d+ ms/u);
         expect((await cli("list")).stdout).toMatch(/^\* multi-paxos/mu);
       } finally {
-        await cell.dispose();
+        await cluster.dispose();
       }
     },
   );
 
-  test("a cell of one node starts on its own disk, and moves to raft when it grows", { timeout: 120_000 }, async () => {
-    const options = { directory: temporaryDirectory(), nodes: 3, founders: 1 };
-    const cell = await LocalCell.prepare({
-      ...options,
-      argumentsOf: (name) => (name === "n1" ? ["--engine", "local"] : []),
-    });
-    try {
-      await cell.startFounders(1);
-      const [one, two] = cell.nodes;
-      const ask = (node: typeof one, ...words: readonly string[]): Promise<unknown> =>
-        RawConnection.askOnce(node?.server.respPort ?? 0, ...words);
-      expect(await ask(one, "INCR", "a")).toBe(1);
-      const cli = (...words: readonly string[]): ReturnType<typeof runCli> =>
-        runCli([...words, "--endpoint", one?.server.httpUrl ?? ""]);
-      expect((await cli("engine", "list")).stdout).toMatch(/^\* local/mu);
-      for (const node of cell.nodes.slice(1)) {
-        expect((await cli("cell", "add", `${node.name}=127.0.0.1:${node.peerPort}`)).code).toBe(0);
+  test(
+    "a cluster of one node starts on its own disk, and moves to raft when it grows",
+    { timeout: 120_000 },
+    async () => {
+      const options = { directory: temporaryDirectory(), nodes: 3, founders: 1 };
+      const cluster = await LocalCluster.prepare({
+        ...options,
+        argumentsOf: (name) => (name === "n1" ? ["--engine", "local"] : []),
+      });
+      try {
+        await cluster.startFounders(1);
+        const [one, two] = cluster.nodes;
+        const ask = (node: typeof one, ...words: readonly string[]): Promise<unknown> =>
+          RawConnection.askOnce(node?.server.respPort ?? 0, ...words);
+        expect(await ask(one, "INCR", "a")).toBe(1);
+        const cli = (...words: readonly string[]): ReturnType<typeof runCli> =>
+          runCli([...words, "--endpoint", one?.server.httpUrl ?? ""]);
+        expect((await cli("engine", "list")).stdout).toMatch(/^\* local/mu);
+        for (const node of cluster.nodes.slice(1)) {
+          expect((await cli("cluster", "add", `${node.name}=127.0.0.1:${node.peerPort}`)).code).toBe(0);
+        }
+        const started = cluster.nodes.slice(1).map(({ server }) => server.restart());
+        // The log moves by itself as soon as other nodes vote.
+        await expect.poll(async () => (await cli("engine", "list")).stdout, { timeout: 60_000 }).toMatch(/^\* raft/mu);
+        await Promise.all(started);
+        expect(await ask(two, "INCR", "a")).toBe(2);
+        expect(await ask(one, "GET", "a")).toBe("2");
+        expect((await cli("status")).stdout).not.toContain("warning");
+      } finally {
+        await cluster.stop("SIGKILL");
       }
-      const started = cell.nodes.slice(1).map(({ server }) => server.restart());
-      // The log moves by itself as soon as other nodes vote.
-      await expect.poll(async () => (await cli("engine", "list")).stdout, { timeout: 60_000 }).toMatch(/^\* raft/mu);
-      await Promise.all(started);
-      expect(await ask(two, "INCR", "a")).toBe(2);
-      expect(await ask(one, "GET", "a")).toBe("2");
-      expect((await cli("status")).stdout).not.toContain("warning");
-    } finally {
-      await cell.stop("SIGKILL");
-    }
-  });
+    },
+  );
 });

@@ -1,23 +1,23 @@
-/** A reader of events in a cell of real processes, while the node that serves it is killed again and again. */
+/** A reader of events in a cluster of real processes, while the node that serves it is killed again and again. */
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { EventStream } from "./event-stream.ts";
 
 /** Long enough for a busy machine. */
 const patienceMs = 60_000;
-const cells: LocalCell[] = [];
+const clusters: LocalCluster[] = [];
 afterEach(() => {
-  for (const cell of cells.splice(0)) cell.killNow();
+  for (const cluster of clusters.splice(0)) cluster.killNow();
 });
 
 test("nothing is missed and nothing comes twice", { timeout: 300_000 }, async () => {
-  const cell = await LocalCell.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: patienceMs });
-  cells.push(cell);
-  await cell.startAll();
-  const nodes = cell.nodes as readonly LocalNode[];
+  const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: patienceMs });
+  clusters.push(cluster);
+  await cluster.startAll();
+  const nodes = cluster.nodes as readonly LocalNode[];
   const node = (at: number): LocalNode => nodes[at % nodes.length] as LocalNode;
   const keys = Array.from({ length: 5 }, (_, i) => `stock:${i}`);
   const counts = new Map<string, number>();

@@ -5,7 +5,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect, type Client } from "quipudb-client";
 import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
 import { afterAll, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const impatient = { backoffFirstMs: 0, backoffMaxMs: 20, requestTimeoutMs: 0 } as const;
 const root = temporaryDirectory();

@@ -43,7 +43,7 @@ test("it answers, says what it waits for, and can be stopped", async () => {
   expect(JSON.parse(await ask("/v1/cluster"))).toMatchObject({
     ready: false,
     engine: "none",
-    cell: null,
+    cluster: null,
     waitingFor: expect.stringContaining("ECONNREFUSED") as unknown,
   });
   abortion.abort();

@@ -4,7 +4,7 @@ import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { ask, eventually, Load, startFront, statusOf } from "./front-processes.ts";
 
 describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {

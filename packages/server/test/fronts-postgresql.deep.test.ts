@@ -5,7 +5,7 @@ import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes"
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { ask, eventually, Load, startFront, statusOf } from "./front-processes.ts";
 
 describe.skipIf(postgresMissing() !== undefined)("fronts of a PostgreSQL", { timeout: 120_000 }, () => {

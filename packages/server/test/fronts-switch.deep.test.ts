@@ -4,7 +4,7 @@ import { etcdMissing, type LocalService, startEtcd, startZooKeeper, zooKeeperMis
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { ask, eventually, Load, startFront, statusOf } from "./front-processes.ts";
 
 /** The node has not applied all of its records yet. */
@@ -71,7 +71,7 @@ describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine sw
     expect(await ask(two, "GET", "moved")).toBe(sum);
     for (const engine of ["raft", "multi-paxos", "local"]) {
       const { code, stderr } = await runCli(["engine", "switch", engine, "--endpoint", one.httpUrl]);
-      expect(stderr).toContain("for other engines, start a cell");
+      expect(stderr).toContain("for other engines, start a cluster");
       expect(code).not.toBe(0);
     }
     const foreign = ["--endpoints", "127.0.0.1:1", "--endpoint", one.httpUrl];

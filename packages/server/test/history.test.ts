@@ -1,4 +1,4 @@
-/** Histories from backups and archived logs: where they begin, gaps, splits, other cells. */
+/** Histories from backups and archived logs: where they begin, gaps, splits, other clusters. */
 import path from "node:path";
 import type { BackupDescription, FoundHistory } from "@quipu/backup";
 import { ByteWriter, lsn } from "@quipu/core";
@@ -52,7 +52,7 @@ class Shard {
       writer.bytesWithLength(record);
     }
     const end = this.machine.appliedLsn;
-    const files = new ArchiveFiles({ ...this.#place, cell: this.#place.cell });
+    const files = new ArchiveFiles({ ...this.#place, cluster: this.#place.cluster });
     await files.sink(1).write(this.#shard, { after: this.#archived, end }, [writer.copy()]);
     this.forget();
   }
@@ -79,7 +79,7 @@ class Shard {
       })(),
     );
     const description: BackupDescription = {
-      cell: this.#place.cell,
+      cluster: this.#place.cluster,
       ancestors: this.#place.ancestors,
       cutMs: machine.logTimeMs,
       map: { epoch: 1, ranges: [[this.#shard, 0, slotCount - 1]] },
@@ -93,15 +93,15 @@ interface Place {
   readonly name: string;
   readonly blobs: DirectoryStore;
   readonly key: undefined;
-  readonly cell: string;
+  readonly cluster: string;
   readonly ancestors?: readonly string[];
 }
 
-const placeOf = (name: string, cell: string = "7"): Place => ({
+const placeOf = (name: string, cluster: string = "7"): Place => ({
   name,
   blobs: new DirectoryStore(path.join(root, name)),
   key: undefined,
-  cell,
+  cluster,
 });
 
 function read(place: Place, sinceMinute = 0, untilMinute = 1_000, limit = 50): Promise<FoundHistory> {
@@ -112,7 +112,7 @@ function read(place: Place, sinceMinute = 0, untilMinute = 1_000, limit = 50): P
 const steps = ({ changes }: FoundHistory): string[] =>
   changes.map(({ cause, before, after }) => `${cause.type} ${String(before)} -> ${String(after)}`);
 
-test("without a backup, a history begins with the first record of the cell", async () => {
+test("without a backup, a history begins with the first record of the cluster", async () => {
   const place = placeOf("beginning");
   const shard = new Shard(place);
   shard.write(1, add(5));
@@ -230,7 +230,7 @@ test("a place without a backup and without the first record says what is missing
   await expect(read(place)).rejects.toThrow("nothing has no backup");
 });
 
-test("a history follows its key to the shard that gets it, and to a restored cell", async () => {
+test("a history follows its key to the shard that gets it, and to a restored cluster", async () => {
   const place = placeOf("split");
   const shard = new Shard(place);
   shard.write(1, add(5));
@@ -247,18 +247,18 @@ test("a history follows its key to the shard that gets it, and to a restored cel
   await child.archive();
   expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8"]);
 
-  const restored = new Shard({ ...place, cell: "8", ancestors: ["7"] });
+  const restored = new Shard({ ...place, cluster: "8", ancestors: ["7"] });
   restored.write(5, add(7));
   await restored.backup(5);
   restored.write(6, add(1));
   await restored.archive();
   const whole = ["add 5 -> 6", "add 6 -> 8", "unknown 8 -> 7", "add 7 -> 8"];
-  expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
+  expect(steps(await read({ ...place, cluster: "8" }))).toEqual(whole);
   // Another application in the same place has a counter of the same name.
-  const other = new Shard({ ...place, cell: "9" });
+  const other = new Shard({ ...place, cluster: "9" });
   other.write(7, add(100));
   await other.backup(7);
-  expect(steps(await read({ ...place, cell: "8" }))).toEqual(whole);
+  expect(steps(await read({ ...place, cluster: "8" }))).toEqual(whole);
   const query = { database: 0, key, sinceMs: 0, untilMs: Infinity, limit: 10 };
-  await expect(readHistory({ ...place, cell: undefined }, query)).rejects.toThrow("several cells");
+  await expect(readHistory({ ...place, cluster: undefined }, query)).rejects.toThrow("several clusters");
 });

@@ -26,9 +26,9 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       http = await testApplication(replica);
       close = () => replica.close();
     } else {
-      const cell = await shardedReplica();
-      http = await testApplication(cell.router);
-      close = () => cell.close();
+      const cluster = await shardedReplica();
+      http = await testApplication(cluster.router);
+      close = () => cluster.close();
     }
   });
   afterAll(async () => {

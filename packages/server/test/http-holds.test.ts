@@ -9,11 +9,11 @@ let close: () => void;
 
 describe.each(["one shard", "five shards"])("%s", (shards) => {
   beforeAll(async () => {
-    const cell = shards === "one shard" ? undefined : await shardedReplica();
-    const replica = cell === undefined ? await memoryReplica() : undefined;
-    http = await testApplication(cell?.router ?? (replica as NonNullable<typeof replica>));
+    const cluster = shards === "one shard" ? undefined : await shardedReplica();
+    const replica = cluster === undefined ? await memoryReplica() : undefined;
+    http = await testApplication(cluster?.router ?? (replica as NonNullable<typeof replica>));
     close = () => {
-      cell?.close();
+      cluster?.close();
       replica?.close();
     };
     await http.send("PUT", "/v1/counters/stock:7", { value: "5" });

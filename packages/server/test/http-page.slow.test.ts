@@ -1,5 +1,5 @@
 /** The files of the page, and what it reads: `GET /v1/overview` and the amounts of a counter, on a real node with users. */
-import type { CellSection, CountersSection, HoldsSection, Overview } from "@quipu/page";
+import type { ClusterSection, CountersSection, HoldsSection, Overview } from "@quipu/page";
 import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, expect, test } from "vitest";
 import { EventStream } from "./event-stream.ts";
@@ -60,7 +60,7 @@ test("a page sees what its user may see, and only what has changed", async () =>
   await until(() => counters(all)?.scarce?.length === 2 && last(all, "holds")?.oldest.length === 1);
   expect(last(all, "user")).toEqual({ name: "admin", isAdmin: true, read: [""], write: [""] });
   expect(last(all, "health")).toMatchObject({ level: "good", remedies: [] });
-  expect(last(all, "cell")).toMatchObject({ respPort: server.respPort, keys: 3 } satisfies Partial<CellSection>);
+  expect(last(all, "cluster")).toMatchObject({ respPort: server.respPort, keys: 3 } satisfies Partial<ClusterSection>);
   expect(counters(all)?.scarce).toEqual([
     { database: 0, key: "stock:1", value: "5", left: "2", end: "minimum" },
     { database: 0, key: "stock:2", value: "5", left: "5", end: "minimum" },

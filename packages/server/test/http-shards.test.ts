@@ -1,4 +1,4 @@
-/** POST /v1/transactions with several shards: an idempotency key is valid for the whole cell. */
+/** POST /v1/transactions with several shards: an idempotency key is valid for the whole cluster. */
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import type { OutcomeValue } from "@quipu/state";
@@ -11,13 +11,13 @@ import { Metrics } from "../src/metrics/metrics.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
 
-let cell: ShardedReplica;
+let cluster: ShardedReplica;
 let application: HttpApplication;
 
 beforeAll(async () => {
-  cell = await shardedReplica();
+  cluster = await shardedReplica();
   application = await createHttpApplication({
-    replica: cell.router,
+    replica: cluster.router,
     users: new Users([]),
     status: () => ({}) as NodeStatus,
     metrics: new Metrics(),
@@ -30,7 +30,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await application.close();
-  cell.close();
+  cluster.close();
 });
 
 /** Adds 1 to each counter. */
@@ -46,7 +46,7 @@ async function addTo(
 }
 
 async function valueOf(key: string): Promise<OutcomeValue> {
-  const { outcome } = await submit(cell.router, { type: "get", database: 0, key: new TextEncoder().encode(key) });
+  const { outcome } = await submit(cluster.router, { type: "get", database: 0, key: new TextEncoder().encode(key) });
   return outcome;
 }
 
@@ -70,7 +70,7 @@ test("finds a reply that Q.ONCE has stored", async () => {
   const operations = ["early", "early-too"].map((key) => ({ type: "add", ...named(key), delta: 1 }) as const);
   const command = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
   const id = new TextEncoder().encode("order-2");
-  await submit(cell.router, { type: "once", id, retentionMs: 1_000_000, bornAtMs: null, command });
+  await submit(cluster.router, { type: "once", id, retentionMs: 1_000_000, bornAtMs: null, command });
   const results = ["early", "early-too"].map((key) => ({ key, value: "1" }));
   expect((await addTo("order-2", ["early", "early-too"])).body).toEqual({ results });
   expect(await valueOf("early")).toEqual({ type: "integer", value: 1 });

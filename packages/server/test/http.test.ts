@@ -51,7 +51,7 @@ const status: NodeStatus = {
       longestCheckpointSliceMs: 0.5,
     },
   ],
-  cell: null,
+  cluster: null,
   limits: { keysMax: 10 },
 };
 
@@ -68,7 +68,7 @@ const open: ListedTransaction = {
 };
 
 const withoutHash: NodeStatus = { ...status, shards: status.shards.map((shard) => ({ ...shard, stateHash: null })) };
-const noCell = (): Promise<never> => Promise.reject(new QuipuError("INVALID_ARGUMENT", "not a cell"));
+const noCluster = (): Promise<never> => Promise.reject(new QuipuError("INVALID_ARGUMENT", "not a cluster"));
 
 let replica: Replica;
 let options: HttpDoorOptions;
@@ -87,7 +87,7 @@ beforeAll(async () => {
     // Hashes take time, so only the route that shows them asks for them.
     status: (isHashed) => (isHashed === true ? status : withoutHash),
     metrics,
-    operate: noCell,
+    operate: noCluster,
     backup: () => undefined,
     transactions: () => ({
       list: () => [open],

@@ -7,7 +7,7 @@ import { type CliResult, runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const directory = temporaryDirectory();
 const quipu = path.resolve(import.meta.dirname, "../bin/quipu");

@@ -70,7 +70,7 @@ test("a loading node is alive but not ready, and tells Redis clients to wait", a
   expect((await fetch(`${httpUrl}/metrics`)).status).toBe(200);
   expect(await (await fetch(`${httpUrl}/v1/cluster`)).json()).toMatchObject({
     ready: false,
-    cell: { waitingFor: "its log" },
+    cluster: { waitingFor: "its log" },
   });
   expect((await fetch(`${httpUrl}/v1/counters/a`)).status).toBe(503);
   // The Redis port opens a moment after the HTTP port.

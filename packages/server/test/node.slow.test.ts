@@ -48,17 +48,20 @@ test("after a restart, a node continues with the same state and the next incarna
   await second.close();
 });
 
-test("a single server is a cell of one node, and may have several shards with transactions over them", async () => {
+test("a single server is a cluster of one node, and may have several shards with transactions over them", async () => {
   const first = await open("sharded", { shards: 4 });
   const client = await connect(respUrl(first));
   const names = Array.from({ length: 16 }, (_, index) => `account:${index}`);
   await client.transaction((t) => names.map((name) => t.add(name, 5n)));
   await client.transaction((t) => [t.add("account:0", -3n), t.add("account:9", 3n)]);
   await client.close();
-  const { cell, shards } = first.status();
+  const { cluster, shards } = first.status();
   expect(shards.map(({ shard }) => shard)).toEqual([0, 1, 2, 3]);
-  expect(cell).toMatchObject({ leader: "n1", nodes: [{ node: 1, standing: "voter", isReady: true, address: null }] });
-  expect(cell?.shards.map(({ leader }) => leader)).toEqual(["n1", "n1", "n1", "n1"]);
+  expect(cluster).toMatchObject({
+    leader: "n1",
+    nodes: [{ node: 1, standing: "voter", isReady: true, address: null }],
+  });
+  expect(cluster?.shards.map(({ leader }) => leader)).toEqual(["n1", "n1", "n1", "n1"]);
   expect(healthOf(first.status()).sentence).toBe("The server is healthy: it accepts reads and changes.");
   await first.close();
 

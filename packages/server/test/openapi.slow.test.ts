@@ -148,7 +148,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   listRules: [{ query: { prefix: "api:" } }],
   deleteCounter: [{ path: { key: "new" }, headers: { "idempotency-key": "d" } }],
   cluster: [{}],
-  changeCell: [{ body: { type: "transfer", to: "absent" }, status: 400 }],
+  changeCluster: [{ body: { type: "transfer", to: "absent" }, status: 400 }],
   listTransactions: [{}],
   resolveTransaction: [{ path: { id: "1-1-1-1" }, status: 404 }],
   putUser: [

@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { stop as stopEsbuild, transform } from "esbuild";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const application = temporaryDirectory();

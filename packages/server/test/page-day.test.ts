@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { submit } from "../src/common/promise-caller.ts";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import type { HistoryQuestion } from "../src/history/history-reader.ts";
-import { eventsBetween } from "../src/page/cell-events.ts";
+import { eventsBetween } from "../src/page/cluster-events.ts";
 import { Curve } from "../src/page/curve.ts";
 import { Day } from "../src/page/day.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";
@@ -201,22 +201,22 @@ test("an archive that cannot be read is asked again a minute later, and the char
   expect(day.counters.curveOf(mug).isReading).toBe(true);
 });
 
-interface Cell {
+interface Cluster {
   readonly engine?: string;
   readonly away?: readonly string[];
   readonly names?: readonly string[];
   readonly leaders?: readonly (string | null)[];
 }
 
-function statusOf({ engine = "raft", away = [], names = ["n1", "n2", "n3"], leaders = ["n1"] }: Cell): NodeStatus {
+function statusOf({ engine = "raft", away = [], names = ["n1", "n2", "n3"], leaders = ["n1"] }: Cluster): NodeStatus {
   const nodes = names.map((name) => {
     return { name, isReachable: !away.includes(name), isReady: !away.includes(name), standing: "voter", through: null };
   });
   const shards = leaders.map((leader, shard) => ({ shard, leader }));
-  return { ready: true, engine, shards: [], cell: { name: "n1", nodes, shards } } as unknown as NodeStatus;
+  return { ready: true, engine, shards: [], cluster: { name: "n1", nodes, shards } } as unknown as NodeStatus;
 }
 
-test.each<[what: string, before: Cell, after: Cell, events: readonly string[]]>([
+test.each<[what: string, before: Cluster, after: Cluster, events: readonly string[]]>([
   ["nothing", {}, {}, []],
   ["a leader dies", {}, { away: ["n1"], leaders: ["n2"] }, ["n1 is not reachable", "n2 leads now"]],
   [

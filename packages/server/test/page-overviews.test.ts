@@ -1,5 +1,5 @@
 /** What the page costs the node, and that it shows nothing old. */
-import { cellEngines, type Overview } from "@quipu/page";
+import { clusterEngines, type Overview } from "@quipu/page";
 import { WriteTimes } from "@quipu/shard";
 import type { CounterMachine, Operation } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
@@ -13,7 +13,16 @@ import { everyone, User } from "../src/users/rights.ts";
 import { HandClock } from "./hand-clock.ts";
 
 const status = {
-  ...{ version: "0.1.0", node: 1, ready: true, overloaded: false, engine: "local", chain: [], shards: [], cell: null },
+  ...{
+    version: "0.1.0",
+    node: 1,
+    ready: true,
+    overloaded: false,
+    engine: "local",
+    chain: [],
+    shards: [],
+    cluster: null,
+  },
   endpoints: { resp: { host: "127.0.0.1", port: 7379 } },
 } as unknown as NodeStatus;
 
@@ -154,8 +163,8 @@ test("admins see transactions that should have ended, and only those", async () 
   expect(sections(reader).transactions).toEqual([{ id: "1-1-1-2", state: "prepared", ageMs: 20_000, shards: [0, 1] }]);
 });
 
-test("the page offers every engine that a cell can use", () => {
-  expect(["local", ...cellEngines]).toEqual(engineNames);
+test("the page offers every engine that a cluster can use", () => {
+  expect(["local", ...clusterEngines]).toEqual(engineNames);
 });
 
 test("a user gets three quarters of the places for pages, and gets them back when it closes some", async () => {

@@ -8,17 +8,17 @@ function commandsFor(away: readonly string[]): readonly string[] {
     const isThere = !away.includes(name);
     return { name, isReachable: isThere, isReady: isThere, standing: "voter", through: null };
   });
-  const cell = { name: "n1", nodes, shards: [{ shard: 0, leader: "n1" }] };
-  const status = { ready: true, engine: "raft", shards: [], cell } as unknown as NodeStatus;
+  const cluster = { name: "n1", nodes, shards: [{ shard: 0, leader: "n1" }] };
+  const status = { ready: true, engine: "raft", shards: [], cluster } as unknown as NodeStatus;
   return healthSection(status).remedies.map(({ command, asksNode }) => `${command}${asksNode ? " @" : ""}`);
 }
 
 test("a lost node can be replaced while there is a majority; without one, only a recovery helps", () => {
   expect(commandsFor([])).toEqual([]);
-  expect(commandsFor(["n2"])).toEqual(["quipu start --data DIR", "quipu cell replace n2 @"]);
+  expect(commandsFor(["n2"])).toEqual(["quipu start --data DIR", "quipu cluster replace n2 @"]);
   expect(commandsFor(["n2", "n3"])).toEqual([
     "quipu start --data DIR",
     "quipu start --data DIR",
-    "quipu cell recover --data DIR",
+    "quipu cluster recover --data DIR",
   ]);
 });

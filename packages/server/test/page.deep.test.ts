@@ -8,13 +8,13 @@ import { until } from "@quipu/testkit/fixtures/until";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { LocalCell, type LocalNode } from "../src/local-cell/local-cell.ts";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 /** Long enough for a busy machine. */
 const patienceMs = 60_000;
 let browser: Browser;
-let cell: LocalCell;
+let cluster: LocalCluster;
 
 beforeAll(async () => {
   browser = await chromium.launch({
@@ -22,16 +22,16 @@ beforeAll(async () => {
     // Chromium's sandbox does not work for root.
     args: process.getuid?.() === 0 ? ["--no-sandbox"] : [],
   });
-  cell = await LocalCell.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: patienceMs });
-  await cell.startAll();
+  cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: patienceMs });
+  await cluster.startAll();
 }, 120_000);
 
 afterAll(async () => {
   await browser?.close();
-  cell?.killNow();
+  cluster?.killNow();
 });
 
-const nodeAt = (index: number): LocalNode => cell.nodes[index] as LocalNode;
+const nodeAt = (index: number): LocalNode => cluster.nodes[index] as LocalNode;
 
 function ask(...words: readonly string[]): Promise<unknown> {
   return RawConnection.askOnce(nodeAt(0).server.respPort, ...words);
@@ -72,7 +72,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await ask("Q.HOLD", "cart:1", "600000", "OWNER", "anna", "ADD", "stock:shirt", "-4");
   await ask("Q.HOLD", "cart:2", "600000", "OWNER", "ben", "ADD", "stock:shirt", "-1");
   const page = await visit(nodeAt(1).server.httpUrl);
-  await page.getByRole("heading", { name: "The cell is healthy: all 3 nodes are ready." }).waitFor();
+  await page.getByRole("heading", { name: "The cluster is healthy: all 3 nodes are ready." }).waitFor();
   await row(page, "Least left", "stock:shirt").getByText("none").waitFor();
   await page.getByRole("button", { name: "anna" }).click();
   expect(await row(page, "Open holds", "cart:2").count()).toBe(0);
@@ -224,7 +224,7 @@ test("a dead node: the others say which command mends it, and its own page leads
   await nodeAt(2).server.stop("SIGKILL");
   const { name } = nodeAt(2);
   await watching.getByRole("heading", { name: `but ${name} is not reachable` }).waitFor();
-  await watching.getByText(`quipu cell replace ${name}`).waitFor();
+  await watching.getByText(`quipu cluster replace ${name}`).waitFor();
   await dying.getByRole("alert").getByText("This node does not answer since").waitFor();
   const link = dying.getByRole("link", { name: nodeAt(0).name, exact: true });
   expect(await link.getAttribute("href")).toBe(`${nodeAt(0).server.httpUrl}/`);
@@ -247,9 +247,9 @@ test("an admin switches the engine and drains a node; the events are listed, and
   await page.getByRole("img", { name: /Chart; last: commands \d/ }).waitFor();
 
   await page.getByRole("button", { name: "Drain n3" }).click();
-  expect(await dialog.locator("code").innerText()).toBe(`quipu cell drain n3 --endpoint ${endpoint}`);
+  expect(await dialog.locator("code").innerText()).toBe(`quipu cluster drain n3 --endpoint ${endpoint}`);
   await dialog.getByRole("button", { name: "Drain", exact: true }).click();
-  await dialog.getByRole("status").getByText("Before you switch it off: quipu cell remove n3").waitFor();
+  await dialog.getByRole("status").getByText("Before you switch it off: quipu cluster remove n3").waitFor();
   await dialog.getByRole("button", { name: "Close" }).click();
   await row(page, "Nodes", "n3").getByText("drained").waitFor();
   // On a phone, too, each button is whole.
@@ -266,5 +266,5 @@ test("an admin switches the engine and drains a node; the events are listed, and
 test("quipu top prints the same once, if nobody looks", async () => {
   const { code, stdout } = await runCli(["top", "--endpoint", nodeAt(0).server.httpUrl]);
   expect(code).toBe(0);
-  expect(stdout).toMatch(/^The cell [^]*\nn1 +(?:leader|voter)/);
+  expect(stdout).toMatch(/^The cluster [^]*\nn1 +(?:leader|voter)/);
 });

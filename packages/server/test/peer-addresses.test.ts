@@ -1,7 +1,7 @@
 /** Which addresses a node uses for others if the roster and its own list differ. */
 import { beforeEach, describe, expect, test } from "vitest";
 import type { Roster } from "../src/api/roster.ts";
-import { PeerAddresses } from "../src/cell/peer-addresses.ts";
+import { PeerAddresses } from "../src/cluster/peer-addresses.ts";
 
 const at = (port: number): { readonly host: string; readonly port: number } => ({ host: "10.0.0.1", port });
 const roster = (...nodes: readonly (readonly [name: string, port: number])[]): Roster => ({

@@ -1,10 +1,10 @@
 /** What the planner is told of the nodes' reports, and what it refuses to operators. */
-import type { CellNode } from "@quipu/cluster";
+import type { ClusterNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import type { NodeReport } from "../src/api/node-report.ts";
-import { type CellSight, CellWatch } from "../src/cell/planning/cell-watch.ts";
-import { operatePlanning } from "../src/cell/planning/planning-operations.ts";
+import { type ClusterSight, ClusterWatch } from "../src/cluster/planning/cluster-watch.ts";
+import { operatePlanning } from "../src/cluster/planning/planning-operations.ts";
 
 const idle = { busyPercent: 50, memoryMebibytes: 100, memoryMebibytesMax: 1_000, led: [], busiest: [], remarks: [] };
 
@@ -13,7 +13,7 @@ function report(node: number, change: Partial<NodeReport>): readonly [string, No
   return [`n${node}`, { ...known, ...change } as unknown as NodeReport];
 }
 
-function sightOf(...reports: readonly (readonly [string, NodeReport])[]): CellSight {
+function sightOf(...reports: readonly (readonly [string, NodeReport])[]): ClusterSight {
   const address = { host: "127.0.0.1", port: 1 };
   const roster = [1, 2, 3].map((node) => ({ name: `n${node}`, node, address, labels: [`zone=z${node}`, "size=2"] }));
   return {
@@ -34,7 +34,7 @@ describe("what the planner sees", () => {
   const second = report(2, { loads: [[1, 400]], unserved: [1] });
 
   test("is put together from the reports of all nodes", () => {
-    const watch = new CellWatch();
+    const watch = new ClusterWatch();
     const sight = sightOf(first, second);
     watch.look(1_000, sight);
     const seen = watch.see(5_000, sight);
@@ -57,7 +57,7 @@ describe("what the planner sees", () => {
   });
 
   test("has the load of each half after a split, and says until when that is uncertain", () => {
-    const watch = new CellWatch();
+    const watch = new ClusterWatch();
     watch.look(0, { ...sightOf(report(1, { loads: [[0, 8_000]] })), shards: [0] });
     const loads: NodeReport["loads"] = [
       [0, 3_000],
@@ -85,7 +85,7 @@ describe("what the planner sees", () => {
   });
 
   test("says since when a node is away, also after a short return", () => {
-    const watch = new CellWatch();
+    const watch = new ClusterWatch();
     const without = sightOf(first);
     watch.look(0, sightOf(first, second));
     watch.look(10_000, without);
@@ -98,7 +98,7 @@ describe("what the planner sees", () => {
 
   test("is nothing while a node that can be reached has not told about its work", () => {
     const sight = sightOf(first, report(2, { work: undefined }));
-    expect(new CellWatch().see(0, sight)).toBeUndefined();
+    expect(new ClusterWatch().see(0, sight)).toBeUndefined();
   });
 });
 
@@ -112,12 +112,12 @@ test("each report is read once, however many shards there are", () => {
     },
   });
   const sight = { ...sightOf([name, counted]), shards: Array.from({ length: 1_000 }, (_, shard) => shard) };
-  expect(new CellWatch().see(0, sight)?.shards.get(999)?.serving).toEqual([1]);
+  expect(new ClusterWatch().see(0, sight)?.shards.get(999)?.serving).toEqual([1]);
   expect(reads).toBe(1);
 });
 
-test("limits that the cell cannot keep are refused", async () => {
-  const node = { placements: { replicas: 3 } } as unknown as CellNode;
+test("limits that the cluster cannot keep are refused", async () => {
+  const node = { placements: { replicas: 3 } } as unknown as ClusterNode;
   const ask = (min: number, max: number): Promise<unknown> =>
     operatePlanning(node, { type: "autoscale", limits: { min, max, calmSeconds: 1 } }, { wallMs: () => 0 });
   await expect(ask(5, 4)).rejects.toThrow("--min 5 is above --max 4");

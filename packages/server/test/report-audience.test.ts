@@ -1,10 +1,10 @@
-/** Which nodes hear how another one is: all of a small cell at once, those of a large one in turn. */
+/** Which nodes hear how another one is: all of a small cluster at once, those of a large one in turn. */
 import { expect, test } from "vitest";
-import { reportAudience } from "../src/cell/report-audience.ts";
+import { reportAudience } from "../src/cluster/report-audience.ts";
 
 const names = (count: number): readonly string[] => Array.from({ length: count }, (_, i) => `n${i + 1}`);
 
-test("a small cell hears every report", () => {
+test("a small cluster hears every report", () => {
   expect(reportAudience(names(8), "n1", 5)).toEqual(names(8));
 });
 

@@ -5,19 +5,24 @@ import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { describe, expect, test } from "vitest";
-import type { ClusterNode, ClusterShard, ClusterView } from "../src/resp/base/cluster-view.ts";
+import type { RedisClusterNode, RedisClusterShard, RedisClusterView } from "../src/resp/base/cluster-view.ts";
 
 const everySlot = [{ first: 0, last: slotCount - 1 }];
 
-function node(name: string, port: number, isOnline = true): ClusterNode {
+function node(name: string, port: number, isOnline = true): RedisClusterNode {
   return { name, id: name.repeat(20), host: "127.0.0.1", port, isOnline, position: 7 };
 }
 
-function shard(leader: string | undefined, servedBy: readonly string[], ranges = everySlot, term = 1): ClusterShard {
+function shard(
+  leader: string | undefined,
+  servedBy: readonly string[],
+  ranges = everySlot,
+  term = 1,
+): RedisClusterShard {
   return { ranges, leader, term, servedBy };
 }
 
-async function openClusterDoor(view: () => ClusterView): Promise<RawClient> {
+async function openRedisClusterDoor(view: () => RedisClusterView): Promise<RawClient> {
   const { client } = await openTestDoor({ cluster: view });
   return client();
 }
@@ -72,7 +77,7 @@ describe("a cluster of one", () => {
     const hasMetItself = (nodes: string): boolean =>
       / 127\.0\.0\.1:\S+ myself/.test(nodes) && !nodes.includes("handshake");
     while (!hasMetItself(await redis.ask("CLUSTER NODES")));
-    const ours = await openClusterDoor(() => ({
+    const ours = await openRedisClusterDoor(() => ({
       self: "ab",
       nodes: [node("ab", 7382)],
       shards: [shard("ab", ["ab"])],
@@ -99,7 +104,7 @@ describe("several nodes", () => {
 
   test("nodes that lead a shard are masters; the others are replicas", async () => {
     const shards = [shard("aa", all, low, 3), shard("bb", all, high, 5)];
-    const client = await openClusterDoor(() => ({ self: "cc", nodes, shards }));
+    const client = await openRedisClusterDoor(() => ({ self: "cc", nodes, shards }));
     const [aa, bb, cc] = all.map((name) => name.repeat(20));
     const lines = [
       `${aa} 127.0.0.1:1@0 master - 0 0 3 connected 0-8191`,
@@ -122,7 +127,7 @@ describe("several nodes", () => {
     const without = [node("aa", 1, false), ...nodes.slice(1)];
     for (const self of ["bb", "cc"]) {
       const shards = [shard("aa", ["cc", "bb"])];
-      const client = await openClusterDoor(() => ({ self, nodes: without, shards }));
+      const client = await openRedisClusterDoor(() => ({ self, nodes: without, shards }));
       const text = await client.ask("CLUSTER NODES");
       expect(text).toMatch(/:1@0 master,fail - 0 0 0 disconnected\n/);
       expect(text).toMatch(/:2@0 (myself,)?master - 0 0 1 connected 0-16383\n/);
@@ -132,12 +137,12 @@ describe("several nodes", () => {
 
   test("only commands for slots that this node does not serve get MOVED", async () => {
     let servedBy: readonly string[] = ["aa", "bb"];
-    const view = (): ClusterView => ({
+    const view = (): RedisClusterView => ({
       self: "cc",
       nodes,
       shards: [shard("aa", all, low), shard("bb", servedBy, high)],
     });
-    const client = await openClusterDoor(view);
+    const client = await openRedisClusterDoor(view);
     const [here, there] = ["b", "a"];
     expect([slotOf(here) < 8192, slotOf(there) >= 8192]).toEqual([true, true]);
     const moved = `-MOVED ${slotOf(there)} 127.0.0.1:2\r\n`;
@@ -162,8 +167,8 @@ describe("several nodes", () => {
   });
 
   test("a node that listens on every address announces the one that the client used", async () => {
-    const self: ClusterNode = { ...node("aa", 1), host: "0.0.0.0" };
-    const client = await openClusterDoor(() => ({ self: "aa", nodes: [self], shards: [shard("aa", ["aa"])] }));
+    const self: RedisClusterNode = { ...node("aa", 1), host: "0.0.0.0" };
+    const client = await openRedisClusterDoor(() => ({ self: "aa", nodes: [self], shards: [shard("aa", ["aa"])] }));
     expect(await client.ask("CLUSTER NODES")).toContain(" 127.0.0.1:1@0 myself,master ");
   });
 });

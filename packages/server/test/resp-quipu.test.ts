@@ -280,7 +280,7 @@ describe("the command table", () => {
     "client|setname client|setinfo client|no-evict client|reply client|kill dbsize flushdb flushall wait get set setnx " +
     "setex psetex getset getdel getex mget mset msetnx incr decr incrby decrby incrbyfloat increx del unlink exists " +
     "type touch expire pexpire expireat pexpireat ttl pttl expiretime pexpiretime persist keys scan randomkey multi " +
-    "exec discard watch unwatch q.bound q.once q.readmode q.session q.cell q.batch";
+    "exec discard watch unwatch q.bound q.once q.readmode q.session q.cluster q.batch";
 
   test("contains all documented commands, and COMMAND, INFO and DOCS describe them", async () => {
     const caller = await connected();

@@ -1,4 +1,4 @@
-/** What a restore takes if a place has several backups, also of several cells or with wrong dates. */
+/** What a restore takes if a place has several backups, also of several clusters or with wrong dates. */
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn } from "@quipu/core";
@@ -16,7 +16,7 @@ const beginMs = Date.parse("2025-12-24T08:00:00Z");
 const momentOf = (hours: number): string => new Date(beginMs + hours * hourMs).toISOString();
 
 interface Life {
-  readonly cell: string;
+  readonly cluster: string;
   /** Hours. It has one backup, from its beginning. Without `until`, nothing was archived after it. */
   readonly from: number;
   readonly until?: number;
@@ -35,14 +35,14 @@ async function placeOf(name: string, lives: readonly Life[]): Promise<Filled> {
   const place = { blobs: new DirectoryStore(path.join(root, name)), key: undefined };
   const files = new BackupFiles(place);
   const ids: string[] = [];
-  for (const { cell, from, until, ahead = 0, position = 8 } of lives) {
+  for (const { cluster, from, until, ahead = 0, position = 8 } of lives) {
     const cutMs = beginMs + from * hourMs;
     const writer = files.create("1.0.0", new Date(cutMs + ahead * hourMs));
     const shards = [{ shard: 0, position, stateHash: "0" }];
-    await writer.finish({ cell, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
+    await writer.finish({ cluster, cutMs, map: { epoch: 1, ranges: [[0, 0, 16_383]] }, shards });
     ids.push(writer.id);
     if (until === undefined) continue;
-    const sink = new ArchiveFiles({ ...place, cell }).sink(1);
+    const sink = new ArchiveFiles({ ...place, cluster }).sink(1);
     const chunk = new ChunkBuilder();
     chunk.record(lsn(40), Buffer.from("x"));
     await sink.write(0, { after: 8, end: 40 }, [chunk.take()]);
@@ -51,37 +51,37 @@ async function placeOf(name: string, lives: readonly Life[]): Promise<Filled> {
   return { place, files, ids };
 }
 
-const production: Life = { cell: "1", from: 0, until: 10 };
-const drill: Life = { cell: "2", from: 3, until: 4 };
+const production: Life = { cluster: "1", from: 0, until: 10 };
+const drill: Life = { cluster: "2", from: 3, until: 4 };
 
-/** Resolves to the cell and the moment. */
+/** Resolves to the cluster and the moment. */
 function chosenFrom({ place }: Filled, wish: Omit<RestoreWish, "from"> = {}): Promise<string> {
   const choice = new RestoreChoice(place, { from: "/backups", ...wish });
-  return choice.use(({ backup, moment }) => Promise.resolve(`${backup.description.cell} ${moment}`));
+  return choice.use(({ backup, moment }) => Promise.resolve(`${backup.description.cluster} ${moment}`));
 }
 
 test.each([
   ["a drill that ran at the same time", drill],
-  ["a server that began later, perhaps on an empty disk", { cell: "2", from: 11, until: 12 }],
-  ["one without an archive", { cell: "2", from: 11 }],
-])("a restore asks which cell is meant if the place also has %s", async (name, other) => {
+  ["a server that began later, perhaps on an empty disk", { cluster: "2", from: 11, until: 12 }],
+  ["one without an archive", { cluster: "2", from: 11 }],
+])("a restore asks which cluster is meant if the place also has %s", async (name, other) => {
   const filled = await placeOf(name, [production, other]);
   const error = await chosenFrom(filled).catch((cause: unknown) => cause as Error);
   expect(error).toMatchObject({ code: "INVALID_CONFIGURATION" });
   expect(String(error).split("\n  ").slice(1)).toEqual([
-    expect.stringContaining(`--cell 1: from ${momentOf(0)} to ${momentOf(10)}`),
-    expect.stringContaining(`--cell 2: from ${momentOf(other.from)}`),
+    expect.stringContaining(`--cluster 1: from ${momentOf(0)} to ${momentOf(10)}`),
+    expect.stringContaining(`--cluster 2: from ${momentOf(other.from)}`),
   ]);
-  await expect(chosenFrom(filled, { at: Date.parse(momentOf(2)) })).rejects.toThrow("several cells");
-  expect(await chosenFrom(filled, { cell: "1" })).toBe(`1 ${momentOf(10)}`);
-  await expect(chosenFrom(filled, { cell: "3" })).rejects.toThrow("no backup of cell 3");
-  await expect(chosenFrom(filled, { cell: "2", backup: filled.ids[0] ?? "" })).rejects.toThrow("is of cell 1");
+  await expect(chosenFrom(filled, { at: Date.parse(momentOf(2)) })).rejects.toThrow("several clusters");
+  expect(await chosenFrom(filled, { cluster: "1" })).toBe(`1 ${momentOf(10)}`);
+  await expect(chosenFrom(filled, { cluster: "3" })).rejects.toThrow("no backup of cluster 3");
+  await expect(chosenFrom(filled, { cluster: "2", backup: filled.ids[0] ?? "" })).rejects.toThrow("is of cluster 1");
 });
 
-test("a cell whose backups are lost is a reason to ask too", async () => {
+test("a cluster whose backups are lost is a reason to ask too", async () => {
   const filled = await placeOf("lost", [production, drill]);
   await filled.files.remove(filled.ids[0] ?? "");
-  await expect(chosenFrom(filled)).rejects.toThrow("--cell 1: an archive, but no backup");
+  await expect(chosenFrom(filled)).rejects.toThrow("--cluster 1: an archive, but no backup");
 });
 
 test.each([
@@ -89,8 +89,8 @@ test.each([
   ["its own date is in the past", 0, -1_000],
 ])("the backup with the highest position is the newest one, also if %s", async (name, first, second) => {
   const filled = await placeOf(name, [
-    { cell: "1", from: 0, ahead: first },
-    { cell: "1", from: 1, ahead: second, position: 20 },
+    { cluster: "1", from: 0, ahead: first },
+    { cluster: "1", from: 1, ahead: second, position: 20 },
   ]);
   expect(await chosenFrom(filled)).toBe(`1 ${momentOf(1)}`);
   expect(await chosenFrom(filled, { at: Date.parse(momentOf(0)) })).toBe(`1 ${momentOf(0)}`);
@@ -99,11 +99,11 @@ test.each([
 test.each([
   ["a part of another backup", { parts: [{ name: "parts/20200101T000000Z-000000/shard-0/state/000000", bytes: 1 }] }],
   ["a file outside the place", { parts: [{ name: "parts/ID/shard-0/state/../../../../../secret", bytes: 1 }] }],
-  ["an archive outside the place", { cell: "../../elsewhere" }],
+  ["an archive outside the place", { cluster: "../../elsewhere" }],
   ["no map", { map: {} }],
 ])(
   "a forged manifest that names %s is damaged",
-  async (name, { parts = [], ...forged }: { parts?: unknown[]; cell?: string; map?: object }) => {
+  async (name, { parts = [], ...forged }: { parts?: unknown[]; cluster?: string; map?: object }) => {
     const { files, place, ids } = await placeOf(name, [production]);
     const [id = ""] = ids;
     const manifest = await files.manifest(id);
@@ -130,26 +130,26 @@ test("numbers in a backup from after the end of the archive are not given out ag
       Promise.resolve(later.map(({ description }) => new Date(description.cutMs).toISOString())),
     );
   };
-  const first: Life = { cell: "1", from: 0, until: 1 };
-  expect(await laterThan(await placeOf("archived", [first, { cell: "1", from: 0.8, position: 20 }]))).toEqual([]);
-  const lives = [first, { cell: "1", from: 0.8, position: 20 }, { cell: "1", from: 5, position: 90 }];
+  const first: Life = { cluster: "1", from: 0, until: 1 };
+  expect(await laterThan(await placeOf("archived", [first, { cluster: "1", from: 0.8, position: 20 }]))).toEqual([]);
+  const lives = [first, { cluster: "1", from: 0.8, position: 20 }, { cluster: "1", from: 5, position: 90 }];
   expect(await laterThan(await placeOf("switched off", lives))).toEqual([momentOf(5)]);
 });
 
 test("without an archive, a restore to a moment names the backup before it", async () => {
-  const filled = await placeOf("no archive", [{ cell: "1", from: 0 }]);
+  const filled = await placeOf("no archive", [{ cluster: "1", from: 0 }]);
   const error = await chosenFrom(filled, { at: Date.parse(momentOf(1)) }).catch((cause: unknown) => cause as Error);
   const [, backup = ""] = /use --backup (\S+) without --at/.exec(String(error)) ?? [];
   expect(await chosenFrom(filled, { backup })).toBe(`1 ${momentOf(0)}`);
 });
 
-test("if a cell was set back to an older copy, the operator chooses between its two histories", async () => {
+test("if a cluster was set back to an older copy, the operator chooses between its two histories", async () => {
   const filled = await placeOf("set back", [
-    { cell: "1", from: 0, position: 900 },
-    { cell: "1", from: 5, position: 600 },
+    { cluster: "1", from: 0, position: 900 },
+    { cluster: "1", from: 5, position: 600 },
   ]);
   const [before, after] = filled.ids as [string, string];
   await expect(chosenFrom(filled)).rejects.toThrow(new RegExp(`--backup ${before}.*--backup ${after}`, "s"));
-  await expect(chosenFrom(filled, { cell: "1" })).rejects.toThrow("both histories");
+  await expect(chosenFrom(filled, { cluster: "1" })).rejects.toThrow("both histories");
   expect(await chosenFrom(filled, { backup: after })).toBe(`1 ${momentOf(5)}`);
 });

@@ -1,4 +1,4 @@
-/** A node reads from the archive up to when its cell can be restored, whichever node has archived it. */
+/** A node reads from the archive up to when its cluster can be restored, whichever node has archived it. */
 import path from "node:path";
 import { ChunkBuilder } from "@quipu/backup";
 import { lsn, QuipuError } from "@quipu/core";
@@ -14,10 +14,10 @@ const cutMs = Date.parse("2026-12-24T18:00:00Z");
 
 test("the moment follows the archive, and stands still when a shard is not archived or the place is away", async () => {
   const place = { blobs: new DirectoryStore(path.join(temporaryDirectory(), "place")), key: undefined };
-  const backUp = (cell: string, atMs: number): Promise<void> =>
+  const backUp = (cluster: string, atMs: number): Promise<void> =>
     new BackupFiles(place).create("1.0.0", new Date(atMs)).finish({
       ...{
-        cell,
+        cluster,
         cutMs: atMs,
         map: {
           epoch: 1,
@@ -30,7 +30,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
       shards: [0, 1].map((shard) => ({ shard, position: 8, stateHash: "0" })),
     });
   const archive = async (shard: number, after: number, end: number, untilMs: number): Promise<void> => {
-    const sink = new ArchiveFiles({ ...place, cell: "7" }).sink(shard + 1);
+    const sink = new ArchiveFiles({ ...place, cluster: "7" }).sink(shard + 1);
     const chunk = new ChunkBuilder();
     chunk.record(lsn(end), Buffer.from("x"));
     await sink.write(shard, { after, end }, [chunk.take()]);
@@ -83,7 +83,7 @@ test("the moment follows the archive, and stands still when a shard is not archi
 
   // The moment advances, but a restore would refuse to go there without --at.
   await archive(2, 2 ** 36, 2 ** 36 + 1, cutMs + 15_000);
-  await new ArchiveFiles({ ...place, cell: "7" }).sink(9).write(0, { after: 20, end: 22 }, []);
+  await new ArchiveFiles({ ...place, cluster: "7" }).sink(9).write(0, { after: 20, end: 22 }, []);
   await readAgain();
   expect(watch.point).toMatchObject({
     restorableMs: cutMs + 15_000,

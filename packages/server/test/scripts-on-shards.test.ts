@@ -34,9 +34,10 @@ class FullDoor extends PassingDoor {
 
 describe.each(["one shard", "several shards"])("%s", (shards) => {
   async function open(isFull = false): Promise<() => Promise<RawClient>> {
-    const cell = shards === "one shard" ? undefined : await shardedReplica();
-    afterTest(() => cell?.close());
-    const wrap = (replica: CounterDoor) => (isFull ? new FullDoor(cell?.router ?? replica) : (cell?.router ?? replica));
+    const cluster = shards === "one shard" ? undefined : await shardedReplica();
+    afterTest(() => cluster?.close());
+    const wrap = (replica: CounterDoor) =>
+      isFull ? new FullDoor(cluster?.router ?? replica) : (cluster?.router ?? replica);
     return (await openTestDoor({}, { wrap: wrap as never })).client;
   }
 

@@ -155,16 +155,16 @@ test("the commands of scripts read their words, and answer, as the same commands
   expect(called).toBeGreaterThan(120);
 });
 
-describe("in a cell with several shards", () => {
-  async function openCell(): Promise<RawClient> {
-    const cell = await shardedReplica();
-    afterTest(() => cell.close());
-    const { client } = await openTestDoor({}, { wrap: () => cell.router as never });
+describe("in a cluster with several shards", () => {
+  async function openCluster(): Promise<RawClient> {
+    const cluster = await shardedReplica();
+    afterTest(() => cluster.close());
+    const { client } = await openTestDoor({}, { wrap: () => cluster.router as never });
     return client();
   }
 
   test("the keys of a script are on one shard", async () => {
-    const client = await openCell();
+    const client = await openCluster();
     const sum = `EVAL "return redis.call('INCR', KEYS[1]) + redis.call('INCR', KEYS[2])" 2`;
     expect(await client.ask(`${sum} a b`)).toMatch(/^-CROSSSLOT /);
     expect(await client.ask("EXISTS a b")).toBe(":0\r\n");
@@ -172,7 +172,7 @@ describe("in a cell with several shards", () => {
   });
 
   test("SCRIPT LOAD makes a script known for all keys", async () => {
-    const client = await openCell();
+    const client = await openCluster();
     const hash = (await client.ask(`SCRIPT LOAD "return redis.call('INCR', KEYS[1])"`)).split("\r\n")[1] ?? "";
     expect(await client.ask(`SCRIPT EXISTS ${hash} ${"0".repeat(40)}`)).toBe("*2\r\n:1\r\n:0\r\n");
     for (let key = 0; key < 20; key++) expect(await client.ask(`EVALSHA ${hash} 1 key${key}`)).toBe(":1\r\n");
@@ -183,7 +183,7 @@ describe("in a cell with several shards", () => {
   });
 
   test("a MULTI has scripts on several shards, and each is done whole or not at all", async () => {
-    const client = await openCell();
+    const client = await openCluster();
     const keys = Array.from({ length: 8 }, (_, index) => `key${index}`);
     const fails = `EVAL "redis.call('INCR', KEYS[1]) error('no')" 1 key3`;
     client.lines("MULTI", ...keys.map((key) => `EVAL "return redis.call('INCR', KEYS[1])" 1 ${key}`), fails, "EXEC");

@@ -10,11 +10,11 @@ import { Users } from "../src/users/users.ts";
 
 async function portOf(shards: string): Promise<number> {
   if (shards === "one shard") return (await openTestDoor()).port;
-  const cell = await shardedReplica();
+  const cluster = await shardedReplica();
   const door = await startRespDoor({
-    replica: cell.router,
+    replica: cluster.router,
     users: new Users([]),
-    clock: cell.clock,
+    clock: cluster.clock,
     random: new SeededRandom(1),
     bind: "127.0.0.1",
     port: 0,
@@ -23,7 +23,7 @@ async function portOf(shards: string): Promise<number> {
   });
   afterTest(async () => {
     await door.close();
-    cell.close();
+    cluster.close();
   });
   return door.port;
 }

@@ -1,4 +1,4 @@
-/** Whole nodes take over the settings of their cell, or are refused. */
+/** Whole nodes take over the settings of their cluster, or are refused. */
 import path from "node:path";
 import { cpSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -9,7 +9,7 @@ import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { askCell } from "../src/api/endpoint.ts";
+import { askCluster } from "../src/api/endpoint.ts";
 import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
@@ -37,10 +37,10 @@ async function start(name: string, flags: Flags): Promise<QuipuNode> {
   return { ...node, close };
 }
 
-/** The flags of the first node of a cell, and of one that joins it. */
-async function cellFlags(): Promise<readonly [Flags, Flags]> {
+/** The flags of the first node of a cluster, and of one that joins it. */
+async function clusterFlags(): Promise<readonly [Flags, Flags]> {
   const [first, second] = [await freePort(), await freePort()];
-  const common = { "cell-secret": "a secret of more than sixteen bytes", advertise: "127.0.0.1" };
+  const common = { "cluster-secret": "a secret of more than sixteen bytes", advertise: "127.0.0.1" };
   return [
     { ...common, "peer-port": first },
     { ...common, "peer-port": second, join: `127.0.0.1:${first}` },
@@ -57,7 +57,7 @@ async function connectTo({ endpoints }: QuipuNode, password?: string): Promise<(
   return async (line) => JSON.stringify(await connection.ask(...line.split(" ")).catch(String));
 }
 
-test("a node that joins with the secrets alone archives, sends warnings and has the limits of its cell", async () => {
+test("a node that joins with the secrets alone archives, sends warnings and has the limits of its cluster", async () => {
   const warnings: string[] = [];
   const receiver = createServer((request, response) => {
     void request.toArray().then((parts) => response.writeHead(204).end(() => warnings.push(parts.join(""))));
@@ -71,14 +71,14 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   const secrets = { ...login, ...webhookSecret, "archive-key-file": keyFile };
   const webhook = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/private-path`;
   const limits = { "allow-flush": true, "max-clients": 77, "client-memory-mebibytes": 9 };
-  const [ofFirst, ofSecond] = await cellFlags();
+  const [ofFirst, ofSecond] = await clusterFlags();
   const first = await start("n1", { ...ofFirst, ...secrets, ...limits, archive, webhook, shards: 2 });
 
   await expect(start("n2", ofSecond)).rejects.toThrow(
     /no --admin-secret-file.*no --archive-key-file.*no --webhook-secret-file/,
   );
   // It was refused before it became a member.
-  expect(first.status().cell?.nodes).toHaveLength(1);
+  expect(first.status().cluster?.nodes).toHaveLength(1);
 
   const second = await start("n2", { ...ofSecond, ...secrets });
   expect(JSON.stringify(second.status())).not.toContain("private-path");
@@ -87,13 +87,13 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   expect(await ask("CONFIG GET maxmemory-clients")).toContain(String(9 * 1024 * 1024));
   await expect.poll(() => ask("FLUSHALL"), patience).toContain("OK");
   // Only a third voter lets the second one lead.
-  const [, ofThird] = await cellFlags();
+  const [, ofThird] = await clusterFlags();
   await start("n3", { ...ofThird, ...secrets, join: ofSecond["join"] });
   const leaders = async (): Promise<unknown> => {
-    await askCell(httpOf(first), { type: "drain", name: "n1", isCancelled: false }, { QUIPU_TOKEN: token }).catch(
+    await askCluster(httpOf(first), { type: "drain", name: "n1", isCancelled: false }, { QUIPU_TOKEN: token }).catch(
       String,
     );
-    return first.status().cell?.shards.filter(({ leader }) => leader === "n1" || leader === null);
+    return first.status().cluster?.shards.filter(({ leader }) => leader === "n1" || leader === null);
   };
   await expect.poll(leaders, patience).toEqual([]);
   for (const line of ["Q.RULE SET stock: WARN BELOW 10", "SET stock:1 50", "SET stock:1 5"]) await ask(line);
@@ -117,7 +117,7 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
 }, 120_000);
 
 test("a change reaches a node that runs, and its open connections; at its next start it needs the secret", async () => {
-  const [ofFirst, ofSecond] = await cellFlags();
+  const [ofFirst, ofSecond] = await clusterFlags();
   await start("a1", { ...ofFirst, "allowed-hosts": "app.example.com" });
   const second = await start("a2", ofSecond);
   const ask = await connectTo(second);
@@ -127,7 +127,7 @@ test("a change reaches a node that runs, and its open connections; at its next s
   expect((await fromPage("https://app.example.com")).status).toBe(200);
   expect((await fromPage("https://other.example.com")).status).toBe(403);
 
-  const [, ofThird] = await cellFlags();
+  const [, ofThird] = await clusterFlags();
   const archive = path.join(root, "later archive");
   const third = await start("a3", {
     ...ofThird,
@@ -141,15 +141,17 @@ test("a change reaches a node that runs, and its open connections; at its next s
   expect(await (await connectTo(second, token))("GET a")).toBe('"1"');
   await expect.poll(() => second.status().archive, patience).toBeDefined();
   expect(sentenceOf(second)).toContain("this node has no --admin-secret-file");
-  await expect.poll(() => sentenceOf(third), patience).toContain("The setting login of the cell does not fit n1, n2");
+  await expect
+    .poll(() => sentenceOf(third), patience)
+    .toContain("The setting login of the cluster does not fit n1, n2");
 
   await second.close();
   await expect(start("a2", ofSecond)).rejects.toThrow("no --admin-secret-file");
   expect((await start("a2", { ...ofSecond, ...login })).status().settings?.warnings).toEqual([]);
 }, 120_000);
 
-test("a node that has the archive only from its cell keeps its log from the start", async () => {
-  const [flags] = await cellFlags();
+test("a node that has the archive only from its cluster keeps its log from the start", async () => {
+  const [flags] = await clusterFlags();
   const [archive, keyFile] = [path.join(root, "kept archive"), path.join(root, "kept key")];
   writeFileSync(keyFile, "k".repeat(64), { mode: 0o600 });
   const withKey = { ...flags, "archive-key-file": keyFile };
@@ -176,8 +178,8 @@ test("a node that has the archive only from its cell keeps its log from the star
   expect(await (await fetch(`${httpOf(again)}/metrics`)).text()).toContain("\nquipu_archive_gaps_total 0\n");
 }, 120_000);
 
-test("a node without credentials for the bucket of its cell is refused", async () => {
-  const [flags] = await cellFlags();
+test("a node without credentials for the bucket of its cluster is refused", async () => {
+  const [flags] = await clusterFlags();
   onTestFinished(() => void vi.unstubAllEnvs());
   const nothing = path.join(root, "no such file");
   const environment = {
@@ -191,25 +193,25 @@ test("a node without credentials for the bucket of its cell is refused", async (
   await expect(start("s1", flags)).rejects.toThrow(/s3:\/\/bucket\/shop.*set AWS_ACCESS_KEY_ID/);
 });
 
-test("a node without certificates is refused by a cell with TLS", async () => {
-  const [ofFirst, ofSecond] = await cellFlags();
+test("a node without certificates is refused by a cluster with TLS", async () => {
+  const [ofFirst, ofSecond] = await clusterFlags();
   const tls = (await testCertificates(path.join(root, "certificates"), "n1")).directory("n1");
   await start("t1", { ...ofFirst, tls });
   await expect(start("t2", ofSecond)).rejects.toThrow(/uses TLS.*--tls/);
 });
 
-test("a standby needs a login like the cell that it follows, and says that it would not archive", async () => {
+test("a standby needs a login like the cluster that it follows, and says that it would not archive", async () => {
   const first = await start("followed", { ...login, archive: path.join(root, "of the followed") });
   vi.stubEnv("QUIPU_TOKEN", token);
   onTestFinished(() => void vi.unstubAllEnvs());
-  const [ofStandby] = await cellFlags();
+  const [ofStandby] = await clusterFlags();
   const flags = { ...ofStandby, "replica-of": httpOf(first) };
   await expect(start("standby", flags)).rejects.toThrow("no --admin-secret-file");
   const standby = await start("standby", { ...flags, ...login });
-  expect(sentenceOf(standby)).toMatch(/^This cell follows .* The setting archive was /);
-  await askCell(httpOf(standby), { type: "promoteReplica", force: true }, { QUIPU_TOKEN: token });
-  // The new cell has stored its settings, so it lets nodes in that have the secret.
-  const [, ofNext] = await cellFlags();
+  expect(sentenceOf(standby)).toMatch(/^This cluster follows .* The setting archive was /);
+  await askCluster(httpOf(standby), { type: "promoteReplica", force: true }, { QUIPU_TOKEN: token });
+  // The new cluster has stored its settings, so it lets nodes in that have the secret.
+  const [, ofNext] = await clusterFlags();
   const next = await start("next", { ...ofNext, ...login, join: `127.0.0.1:${String(ofStandby["peer-port"])}` });
   expect(sentenceOf(next)).toContain("The setting archive was ");
 }, 120_000);

@@ -1,4 +1,4 @@
-/** Which settings a cell has after the start of a node, and which nodes it refuses. */
+/** Which settings a cluster has after the start of a node, and which nodes it refuses. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
@@ -42,7 +42,7 @@ const everything = { ...secrets, ...plain, archive: "s3://backups/shop", webhook
 type Flags = Readonly<Record<string, unknown>>;
 
 function own(flags: Flags): OwnSettings {
-  const environment = { QUIPU_CELL_SECRET: "a secret of more than sixteen bytes" };
+  const environment = { QUIPU_CLUSTER_SECRET: "a secret of more than sixteen bytes" };
   return ownSettingsOf(loadConfiguration({ flags: { data: "d", ...flags }, environment }));
 }
 
@@ -71,7 +71,7 @@ test.each([
   ["admin-secret-file", "login", "another-token-of-an-admin"],
   ["archive-key-file", "archive", "x".repeat(64)],
   ["webhook-secret-file", "webhook", `whsec_${Buffer.alloc(32, 8).toString("base64")}`],
-])("a node without the cell's --%s is refused with that name", (flag, name, other) => {
+])("a node without the cluster's --%s is refused with that name", (flag, name, other) => {
   expect(refusalOf(full.values, own({ ...secrets, [flag]: undefined }))).toContain(`this node has no --${flag}`);
   const wrong = { ...everything, [flag]: secretFile(`other-${flag}`, other) };
   expect(refusalOf(full.values, own(wrong))).toMatch(new RegExp(`another --${flag}.*--change-settings ${name}$`));
@@ -80,14 +80,14 @@ test.each([
   expect(warned(changed, secrets)).toEqual([name]);
 });
 
-test("a node may demand more TLS than its cell, but not less", async () => {
+test("a node may demand more TLS than its cluster, but not less", async () => {
   const tls = (await testCertificates(path.join(root, "tls"), "n1")).directory("n1");
   const levels = [{}, { tls, "tls-optional": true }, { tls }, { tls, "require-client-certificates": true }];
-  for (const [ofCell, cell] of levels.entries()) {
+  for (const [ofCluster, cluster] of levels.entries()) {
     for (const [ofNode, node] of levels.entries()) {
-      const stored = after(noSettings, cell);
-      expect(refusalOf(stored.values, own(node))?.includes("needs --tls") ?? false).toBe(ofNode < ofCell);
-      expect(warned(stored, node)).toEqual(ofNode === ofCell ? [] : ["tls"]);
+      const stored = after(noSettings, cluster);
+      expect(refusalOf(stored.values, own(node))?.includes("needs --tls") ?? false).toBe(ofNode < ofCluster);
+      expect(warned(stored, node)).toEqual(ofNode === ofCluster ? [] : ["tls"]);
     }
   }
 });
@@ -109,7 +109,7 @@ test("founders add what the first of them lacked, until an operator has changed 
   expect(after(changed, everything, "7", true)).toEqual(changed);
 });
 
-test("a restored cell keeps login and limits, but writes to no archive or webhook until it is told", () => {
+test("a restored cluster keeps login and limits, but writes to no archive or webhook until it is told", () => {
   const login = { "admin-secret-file": secrets["admin-secret-file"] };
   expect(refusalOf(after(full, {}, "8").values, own({}))).toContain("no --admin-secret-file");
   const restored = after(full, login, "8");
@@ -131,7 +131,7 @@ test("a single server has its flags, but does not lose login or archive without 
 });
 
 test("flags that make no sense are refused before the start", () => {
-  expect(() => own({ "change-settings": "bind" })).toThrow('"bind" is not a setting of the cell');
+  expect(() => own({ "change-settings": "bind" })).toThrow('"bind" is not a setting of the cluster');
   expect(() => own({ ...secrets, "change-settings": "archive" })).toThrow("there is no --archive");
   expect(() => own({ ...secrets, "change-settings": "webhook" })).toThrow("there is no --webhook");
 });

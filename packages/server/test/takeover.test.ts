@@ -1,12 +1,12 @@
-/** When a replica takes the first cell for lost, and what it keeps of its files if a renewal fails. */
+/** When a replica takes the first cluster for lost, and what it keeps of its files if a renewal fails. */
 import path from "node:path";
 import type { BackupSource } from "@quipu/backup";
 import { type Clock, QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { FirstCell } from "../src/replica-cell/first-cell.ts";
-import { ReplicaFiles } from "../src/replica-cell/replica-files.ts";
+import { FirstCluster } from "../src/replica-cluster/first-cluster.ts";
+import { ReplicaFiles } from "../src/replica-cluster/replica-files.ts";
 
 const root = temporaryDirectory();
 
@@ -29,9 +29,9 @@ function hastyClock(): Pick<Clock, "setTimer" | "monotonicMs"> {
 function serves(errors: (QuipuError | undefined)[], changedMs: (nowMs: number) => number = () => 0): Promise<boolean> {
   const clock = hastyClock();
   const unused = (): Promise<never> => Promise.reject(new Error("not asked"));
-  const first = new FirstCell({
+  const first = new FirstCluster({
     name: "http://first",
-    source: { cell: unused, nodes: unused },
+    source: { cluster: unused, nodes: unused },
     environment: {},
     clock,
   });
@@ -48,31 +48,31 @@ function serves(errors: (QuipuError | undefined)[], changedMs: (nowMs: number) =
 
 const noQuorum = new QuipuError("NOQUORUM", "no leader is known");
 
-test("a cell that has an election, or one bad node, is not lost", async () => {
+test("a cluster that has an election, or one bad node, is not lost", async () => {
   expect(await serves([noQuorum, noQuorum, undefined])).toBe(true);
 });
 
-test("a cell that fails for seconds, and sends no changes, is lost", async () => {
+test("a cluster that fails for seconds, and sends no changes, is lost", async () => {
   expect(await serves([noQuorum])).toBe(false);
 });
 
-test("a cell whose changes are still coming is not lost", async () => {
+test("a cluster whose changes are still coming is not lost", async () => {
   await expect(serves([noQuorum], (nowMs) => nowMs)).rejects.toThrow("changes are still coming");
 });
 
-test("a cell that refuses the token is not lost", async () => {
+test("a cluster that refuses the token is not lost", async () => {
   await expect(serves([new QuipuError("UNAUTHENTICATED", "wrong token")])).rejects.toThrow("still runs");
 });
 
 test("a new copy stays if what is older cannot be removed", async () => {
   async function* nothing(): AsyncGenerator<Uint8Array, void> {}
   const source: BackupSource = {
-    cell: () => Promise.resolve({ cell: "7", map: { epoch: 1, ranges: [[0, 0, 16_383]] } }),
+    cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges: [[0, 0, 16_383]] } }),
     openState: () => Promise.resolve({ position: 8, stateHash: "0", logTimeMs: 1, chunks: nothing() }),
     readLog: nothing,
   };
   const files = new ReplicaFiles(path.join(root, "renewed"));
   const trim = vi.spyOn(ArchiveFiles.prototype, "trim").mockRejectedValue(new Error("EIO"));
   await expect(files.copy(source).finally(() => trim.mockRestore())).rejects.toThrow("EIO");
-  expect((await files.stored())?.description.cell).toBe("7");
+  expect((await files.stored())?.description.cluster).toBe("7");
 });

@@ -5,7 +5,7 @@ import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 
 const directory = temporaryDirectory();
 

@@ -7,7 +7,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect, QuipuError } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { changedReplica } from "./changed-replica.ts";
 
 describe("Q.TRANSACTION", () => {

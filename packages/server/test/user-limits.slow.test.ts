@@ -234,7 +234,7 @@ async function manyUsers(count: number, prefixBytes: number): Promise<Users> {
 test("a user that does not fit into the list is refused, and gets no token", async () => {
   const users = await manyUsers(1, 1024 * 1024 - 300);
   await expect(users.put("a", { read: [], write: ["a:"], isAdmin: false })).rejects.toThrow(
-    "the cell cannot store its users, so nothing was changed",
+    "the cluster cannot store its users, so nothing was changed",
   );
 });
 

@@ -189,23 +189,23 @@ test("holds are not released if another user could have made them", async () => 
 });
 
 test("without any limit, a user gets only its share of the keys of a shard", async () => {
-  const cell = await shardedReplica();
+  const cluster = await shardedReplica();
   const users = new Users([adminSecret]);
-  const stop = users.follow(cell.router, cell.clock);
+  const stop = users.follow(cluster.router, cluster.clock);
   const limits = { ...defaultLimits, keysMax: 40 };
   const controller = new LimitController({
-    replica: cell.router,
-    clock: cell.clock,
+    replica: cluster.router,
+    clock: cluster.clock,
     users,
     log: silentLog,
     isInCharge: () => true,
     limits,
   });
-  afterTest(() => [stop(), controller.close(), cell.close()].at(0));
+  afterTest(() => [stop(), controller.close(), cluster.close()].at(0));
   for (const [name, prefix] of Object.entries({ a: "{t}a", all: "", b: "{t}b" }))
     await users.put(name, { read: [], write: [prefix], isAdmin: false });
   for (const key of [...Array.from({ length: 30 }, (_, n) => `{t}a${n}`), "{t}b"]) {
-    await submit(cell.router, { type: "add", database: 0, key: new TextEncoder().encode(key), delta: 1 });
+    await submit(cluster.router, { type: "add", database: 0, key: new TextEncoder().encode(key), delta: 1 });
   }
   await until(() => users.get("a").exhausted.length > 0);
   expect(users.list().map(({ exhausted }) => exhausted)).toEqual([["keys"], [], []]);

@@ -5,8 +5,8 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test } from "vitest";
-import { ChildServer } from "../src/local-cell/child-server.ts";
-import { LocalCell } from "../src/local-cell/local-cell.ts";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const root = temporaryDirectory();
 const withBug = {
@@ -53,11 +53,11 @@ test("a single server starts although its only shard stops in the replay, and go
   expect(await quipu(server, "status")).toMatchObject({ code: 0 });
 });
 
-test("a cell serves its other shard, and voids the command only when every node answers", async () => {
-  const directory = path.join(root, "cell");
-  const cell = await LocalCell.start({ directory, nodes: 3, extraArguments: ["--shards", "2"], ...withBug });
-  onTestFinished(() => cell.killNow());
-  const [first, second, third] = cell.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
+test("a cluster serves its other shard, and voids the command only when every node answers", async () => {
+  const directory = path.join(root, "cluster");
+  const cluster = await LocalCluster.start({ directory, nodes: 3, extraArguments: ["--shards", "2"], ...withBug });
+  onTestFinished(() => cluster.killNow());
+  const [first, second, third] = cluster.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
   await expect.poll(() => ask(first, "SET", "b", "5"), patience).toContain("OK");
   await expect.poll(() => ask(first, "INCR", "{b}poison"), patience).toContain("INDOUBT");
   const words = [...(await advisedWords(second)), "--accept-loss"];
@@ -70,19 +70,19 @@ test("a cell serves its other shard, and voids the command only when every node 
     await expect.poll(() => ask(server, "MGET", "a", "b"), patience).toBe('["1","5"]');
     expect(await ask(server, "KEYS", "*poison")).toBe("[]");
   }
-  await expect.poll(async () => (await quipu(third, "status")).stdout, patience).toContain("The cell is healthy");
+  await expect.poll(async () => (await quipu(third, "status")).stdout, patience).toContain("The cluster is healthy");
 });
 
 test("a node that is lost for good can be taken out while shard 0 is stopped, and then the command is voided", async () => {
-  const cell = await LocalCell.start({ directory: path.join(root, "lost"), nodes: 3, ...withBug });
-  onTestFinished(() => cell.killNow());
-  const [first, , third] = cell.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
-  // This request succeeds when the cell has listed its nodes.
-  await expect.poll(async () => (await quipu(first, "cell", "promote", "n3")).code, patience).toBe(0);
+  const cluster = await LocalCluster.start({ directory: path.join(root, "lost"), nodes: 3, ...withBug });
+  onTestFinished(() => cluster.killNow());
+  const [first, , third] = cluster.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
+  // This request succeeds when the cluster has listed its nodes.
+  await expect.poll(async () => (await quipu(first, "cluster", "promote", "n3")).code, patience).toBe(0);
   await ask(first, "INCR", "{b}poison");
   const words = [...(await advisedWords(first)), "--accept-loss"];
   await third.stop("SIGKILL");
-  await expect.poll(() => quipu(first, "cell", "replace", "n3"), patience).toMatchObject({ code: 0 });
+  await expect.poll(() => quipu(first, "cluster", "replace", "n3"), patience).toMatchObject({ code: 0 });
   await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
   await expect.poll(() => ask(first, "DBSIZE"), patience).toBe("0");
 });

@@ -1,10 +1,10 @@
 /** The leader voids a command only if every member answers that it has not applied it. */
-import type { CellNode } from "@quipu/cluster";
+import type { ClusterNode } from "@quipu/cluster";
 import { emptyConfiguration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
-import type { ReplicaProgress } from "../src/api/cell-requests.ts";
-import { voidCommand, voidCommandInService } from "../src/cell/stopped-replicas.ts";
+import type { ReplicaProgress } from "../src/api/cluster-requests.ts";
+import { voidCommand, voidCommandInService } from "../src/cluster/stopped-replicas.ts";
 
 const stoppedAt = (position: number, command: string | null): ReplicaProgress => {
   const what = command === null ? "the removal of expired entries" : `command ${command} (add)`;
@@ -20,7 +20,7 @@ async function tryVoid(others: readonly (ReplicaProgress | undefined)[], acceptL
     view: { member: voters[0], configuration: { ...emptyConfiguration, voters } },
     openShards: { find: () => undefined },
     metadata: { get: () => Promise.resolve(undefined), compareAndSet: () => Promise.resolve(++writes > 0) },
-  } as unknown as CellNode;
+  } as unknown as ClusterNode;
   const members = {
     nameOf: (member: MemberId) => `n${voters.indexOf(member) + 1}`,
     ask(member: MemberId) {
@@ -70,7 +70,7 @@ test.each([
       retire: () => (stored === "retire" ? Promise.resolve(void done.push("retire")) : away()),
       registers: { get: () => Promise.resolve(void done.push("decide")), compareAndSet: away },
     },
-  } as unknown as CellNode;
+  } as unknown as ClusterNode;
   const request = { type: "voidCommand", shard: 0, command: "7/2", acceptLoss: true, othersAreLost: true } as const;
   await expect(voidCommandInService(node, request)).rejects.toMatchObject({
     code: "NOQUORUM",

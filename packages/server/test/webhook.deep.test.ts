@@ -1,4 +1,4 @@
-/** The receiver in docs/guides/live-counters.md gets every warning of a cell, while it and the leader are killed. */
+/** The receiver in docs/guides/live-counters.md gets every warning of a cluster, while it and the leader are killed. */
 import path from "node:path";
 import { readFileSync, writeFileSync } from "node:fs";
 import { freePort, ServerProcess } from "@quipu/processes";
@@ -6,7 +6,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";
 import { afterEach, expect, test } from "vitest";
-import { LocalCell } from "../src/local-cell/local-cell.ts";
+import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
 const patienceMs = 60_000;
@@ -51,15 +51,17 @@ test("no warning is lost with the leader or the receiver", { timeout: 300_000 },
   };
 
   const extraArguments = ["--webhook", url, "--webhook-secret-file", secretFile, "--shards", "2"];
-  const cell = await LocalCell.prepare({
-    directory: path.join(directory, "cell"),
+  const cluster = await LocalCluster.prepare({
+    directory: path.join(directory, "cluster"),
     nodes: 3,
     startTimeoutMs: patienceMs,
     extraArguments,
   });
-  stops.push(() => cell.killNow());
-  await cell.startAll();
-  const client = await connect(`quipu://${cell.nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`);
+  stops.push(() => cluster.killNow());
+  await cluster.startAll();
+  const client = await connect(
+    `quipu://${cluster.nodes.map(({ server }) => `127.0.0.1:${server.respPort}`).join(",")}`,
+  );
   stops.push(() => client.close().catch(() => undefined));
   await client.setRule("stock:", { warnBelow: 100 });
   const keys = Array.from({ length: 20 }, (_, index) => `stock:${index}`);
@@ -78,7 +80,7 @@ test("no warning is lost with the leader or the receiver", { timeout: 300_000 },
   await until(() => warned().size > 0, patienceMs);
   await first.stop("SIGKILL");
   await crossAll(2);
-  const leader = await cell.leader();
+  const leader = await cluster.leader();
   await leader?.server.stop("SIGKILL");
   await crossAll(3);
   receive();

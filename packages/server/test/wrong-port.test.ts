@@ -10,7 +10,7 @@ import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { readSecretFile } from "../src/config/cell-settings.ts";
+import { readSecretFile } from "../src/config/cluster-settings.ts";
 import { HeldPort } from "../src/http/held-port.ts";
 import { startHttpDoor } from "../src/http/http-door.ts";
 import { Metrics } from "../src/metrics/metrics.ts";

@@ -26,7 +26,7 @@ export {
 export type {
   ArchiveMutation,
   BackupMutation,
-  CellMutation,
+  ClusterMutation,
   CheckpointerMutation,
   EventMutation,
   FoundingMutation,

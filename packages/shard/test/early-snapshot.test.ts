@@ -6,7 +6,7 @@ import { Shard, type SnapshotLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
-import { CellLog, CommonLog } from "./cell-log.ts";
+import { ClusterLog, CommonLog } from "./cluster-log.ts";
 
 test("a state store that is recent enough is not replaced, even if a snapshot is offered early", async () => {
   const clock = new ManualClock();
@@ -22,7 +22,7 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
   const complete = (action: () => void): void => queueMicrotask(action);
   let store = new SimulatedKeyValueStore({ random: new SeededRandom(1), complete, pageEntries: 5 });
   let incarnation = 0;
-  const start = async (log: CellLog): Promise<Shard> => {
+  const start = async (log: ClusterLog): Promise<Shard> => {
     const shard = new Shard({
       shard: 0,
       log,
@@ -41,7 +41,7 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
     await clock.settle();
     return shard;
   };
-  const logBefore = new CellLog(common);
+  const logBefore = new ClusterLog(common);
   const before = await start(logBefore);
   before.door.submit(new RecordingCaller(), 1, {
     type: "add",
@@ -56,7 +56,7 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
   const { appliedLsn } = before.machine;
   store = store.crash("none");
   logBefore.connected = false;
-  const log = new CellLog(common);
+  const log = new ClusterLog(common);
   log.start = appliedLsn;
   const after = await start(log);
   expect(after.status).toMatchObject({ phase: "serving", snapshotsInstalled: 0 });

@@ -5,12 +5,12 @@ import { Replica } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
-import { CellLog, CommonLog } from "./cell-log.ts";
+import { ClusterLog, CommonLog } from "./cluster-log.ts";
 
 /** A batch with an addition, a read, a command that is too large, and another read. Its record may be in the log. */
 async function mixedBatchUnderWay(): Promise<{ clock: ManualClock; replica: Replica; caller: RecordingCaller }> {
   const clock = new ManualClock();
-  const log = new CellLog(new CommonLog());
+  const log = new ClusterLog(new CommonLog());
   const replica = new Replica({
     log,
     machine: new CounterMachine(),

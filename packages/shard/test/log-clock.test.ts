@@ -141,7 +141,7 @@ describe("after a start", () => {
   });
 });
 
-describe("after all nodes of a cell were down", () => {
+describe("after all nodes of a cluster were down", () => {
   const floorMs = 1_700_000_000_000;
 
   /** How far each node's clock is ahead of the log, and whether the first node trusts its clock. */
@@ -170,9 +170,9 @@ describe("after all nodes of a cell were down", () => {
   });
 });
 
-describe("in a cell whose log has no records for two seconds", () => {
+describe("in a cluster whose log has no records for two seconds", () => {
   /** Nodes with correct clocks that have run for a while, and how far the log time of each is behind. */
-  function cellOf(count: number): {
+  function clusterOf(count: number): {
     readonly clock: ManualClock;
     readonly write: (node: number, latencyMs: number) => void;
     readonly writeTogether: (latencyMs: number) => void;
@@ -209,7 +209,7 @@ describe("in a cell whose log has no records for two seconds", () => {
   }
 
   test("log time is correct again at once, and runs at the normal speed, if one node writes continuously", () => {
-    const { write, behindMs } = cellOf(2);
+    const { write, behindMs } = clusterOf(2);
     write(0, 2_000);
     expect(behindMs()).toBeLessThan(10);
     for (let count = 0; count < 12_000; count++) write(0, 5);
@@ -217,7 +217,7 @@ describe("in a cell whose log has no records for two seconds", () => {
   });
 
   test("the same if all nodes had records in progress, whichever writes next", () => {
-    const { write, writeTogether, behindMs } = cellOf(3);
+    const { write, writeTogether, behindMs } = clusterOf(3);
     for (const node of [0, 1, 2, 0]) {
       writeTogether(2_000);
       for (let count = 0; count < 100; count++) write(node, 5);
@@ -226,7 +226,7 @@ describe("in a cell whose log has no records for two seconds", () => {
   });
 
   test("if all clocks are set back by a minute, log time follows, even with one record in two seconds", () => {
-    const { clock, write, behindMs } = cellOf(2);
+    const { clock, write, behindMs } = clusterOf(2);
     for (let count = 0; count < 50; count++) write(count % 2, secondMs);
     clock.wallOffsetMs -= minuteMs;
     for (let count = 0; count < 400; count++) write(count % 2, 2 * secondMs);

@@ -25,7 +25,7 @@ export interface MemoryShards extends ShardSet {
 export interface MemoryShardsOptions {
   readonly limits?: Partial<ReplicaLimits>;
   readonly machine?: MachineOptions;
-  /** True: other nodes may write to the logs too, as in a cell. This is the default. */
+  /** True: other nodes may write to the logs too, as in a cluster. This is the default. */
   readonly isShared?: boolean;
 }
 

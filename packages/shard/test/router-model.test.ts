@@ -33,7 +33,7 @@ class Steps {
   #number = 0;
 
   /**
-   * `only`: in a cell whose number of shards changes. "keys": several keys in a command, and each transaction has one operation. "whole":
+   * `only`: in a cluster whose number of shards changes. "keys": several keys in a command, and each transaction has one operation. "whole":
    * commands on whole databases, and no transactions over shards, for which they would have to wait.
    */
   constructor(random: SeededRandom, database: number, only?: "keys" | "whole") {

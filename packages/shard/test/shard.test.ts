@@ -7,7 +7,7 @@ import { Shard, type ShardOptions, type SnapshotLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
-import { CellLog, CommonLog } from "./cell-log.ts";
+import { ClusterLog, CommonLog } from "./cluster-log.ts";
 
 type Handler = (from: never, message: never) => void;
 
@@ -52,7 +52,7 @@ class World {
 
 class Node {
   readonly world: World;
-  readonly log: CellLog;
+  readonly log: ClusterLog;
   readonly store: SimulatedKeyValueStore;
   readonly shard: Shard;
   readonly fatal: unknown[] = [];
@@ -62,7 +62,7 @@ class Node {
 
   constructor(world: World, member: number, options: Partial<ShardOptions>) {
     this.world = world;
-    this.log = new CellLog(world.common);
+    this.log = new ClusterLog(world.common);
     const complete = (action: () => void): void => queueMicrotask(action);
     this.store = new SimulatedKeyValueStore({ random: new SeededRandom(member), complete, pageEntries: 5 });
     this.shard = new Shard({

@@ -1,11 +1,11 @@
-/** The clock of one node is wrong by hours: keys of the cell must not expire by it. */
+/** The clock of one node is wrong by hours: keys of the cluster must not expire by it. */
 import { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { Replica } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
-import { CellLog, CommonLog } from "./cell-log.ts";
+import { ClusterLog, CommonLog } from "./cluster-log.ts";
 
 const hourMs = 3_600_000;
 
@@ -18,7 +18,7 @@ class World {
   async start(node: number, aheadMs = 0): Promise<Replica> {
     const { clock } = this;
     const replica = new Replica({
-      log: new CellLog(this.common),
+      log: new ClusterLog(this.common),
       machine: new CounterMachine(),
       clock: {
         monotonicMs: () => clock.monotonicMs(),
@@ -154,7 +154,7 @@ test("on every node, the TTL of a key decreases without writes", async () => {
   }
 });
 
-test("an election of three seconds does not change the cell's time", async () => {
+test("an election of three seconds does not change the cluster's time", async () => {
   const world = new World();
   const one = await world.start(1);
   const two = await world.start(2);

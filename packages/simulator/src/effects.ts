@@ -7,7 +7,7 @@ export type Effect =
   | "shard split"
   | "shard moved"
   | "planner changed a placement"
-  | "node left the cell"
+  | "node left the cluster"
   | "log switched"
   | "backup restored"
   | "archive complete"

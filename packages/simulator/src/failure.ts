@@ -20,7 +20,7 @@ export type CheckName =
   | "fatal-without-fault"
   | "not-live"
   | "threw"
-  // Of a cell: what Raft promises, seen from outside.
+  // Of a cluster: what Raft promises, seen from outside.
   | "election-safety"
   | "log-matching"
   | "leader-completeness"

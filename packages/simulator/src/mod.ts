@@ -1,4 +1,4 @@
-/** Deterministic simulation: a replica on a faulty disk and clock, a cell of whole nodes on a faulty network. */
+/** Deterministic simulation: a replica on a faulty disk and clock, a cluster of whole nodes on a faulty network. */
 export {
   type CrashKeeps,
   type DiskFault,
@@ -14,16 +14,16 @@ export {
 export { type CheckName, SimulationFailure } from "./failure.ts";
 export { Trace } from "./trace.ts";
 export { parseStoredSeeds, type StoredSeed, storedSeedLine } from "./run/stored-seeds.ts";
-export { CellCoverage, type CellState } from "./cell/cell-state.ts";
-export { type CellMutationCase, cellMutationCases } from "./cell/mutations.ts";
+export { ClusterCoverage, type ClusterState } from "./cluster/cluster-state.ts";
+export { type ClusterMutationCase, clusterMutationCases } from "./cluster/mutations.ts";
 export { catchMutation, type MutationResult } from "./run/catch-mutation.ts";
-export type { CellMutationSet } from "./cell/mutation-set.ts";
-export { NotLinearizableFailure } from "./cell/observations.ts";
-export { type CellResult, CellSimulation, type CellSimulationOptions } from "./run/simulation.ts";
-export { settingsOfSeed } from "./cell/draw-settings.ts";
-export { EffectSummary } from "./cell/features.ts";
+export type { ClusterMutationSet } from "./cluster/mutation-set.ts";
+export { NotLinearizableFailure } from "./cluster/observations.ts";
+export { type ClusterResult, ClusterSimulation, type ClusterSimulationOptions } from "./run/simulation.ts";
+export { settingsOfSeed } from "./cluster/draw-settings.ts";
+export { EffectSummary } from "./cluster/features.ts";
 export type { Effect } from "./effects.ts";
-export { type CellSwarm, noFeatures } from "./cell/swarm.ts";
+export { type ClusterSwarm, noFeatures } from "./cluster/swarm.ts";
 export {
   type Decision,
   runTextbook,
@@ -50,7 +50,12 @@ export { searchLinearization, type SearchOptions } from "./linearizability/searc
 export { drawTimeline, type TimelineOptions } from "./linearizability/timeline.ts";
 export type { NotLinearizable, Verdict } from "./linearizability/verdict.ts";
 export { checkWitness, type WitnessOptions } from "./linearizability/witness.ts";
-export { ModelCluster, type ModelServiceFaults, type ModelServiceOptions, noFaults } from "./external/model-service.ts";
+export {
+  ModelEnsemble,
+  type ModelServiceFaults,
+  type ModelServiceOptions,
+  noFaults,
+} from "./external/model-service.ts";
 export {
   type ExternalSimulationOptions,
   type ExternalSimulationResult,
@@ -59,5 +64,5 @@ export {
 export { freeShareOf } from "./scale/background.ts";
 export { type BackgroundCosts, backgroundCosts, type ScaleCosts, scaleCosts } from "./scale/costs.ts";
 export { type EveningOutOptions, type EveningOutResult, evenOutAfterLoss } from "./scale/evening-out.ts";
-export { type ModelCellOptions, type ModelCellResult, runModelCell } from "./scale/model-cell.ts";
+export { type ModelClusterOptions, type ModelClusterResult, runModelCluster } from "./scale/model-cluster.ts";
 export { placeEvenly } from "./scale/placement.ts";

@@ -1,8 +1,8 @@
 /** The search for a seed that catches a deliberate bug accepts only the check that is named for the bug. */
 import { expect, test } from "vitest";
-import { catchMutation, type CellMutationCase, noFeatures } from "../src/mod.ts";
+import { catchMutation, type ClusterMutationCase, noFeatures } from "../src/mod.ts";
 
-const unsynced: CellMutationCase = {
+const unsynced: ClusterMutationCase = {
   name: "acknowledge-before-sync",
   mutations: { log: "acknowledge-before-sync" },
   swarm: { ...noFeatures, nodes: 1, goes: 20 },

@@ -1,9 +1,9 @@
 /** Every feature still takes effect in the runs that draw it. The seeds are fresh, and no check may fail in them. */
 import { freshSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
-import { isPossible } from "../src/cell/features.ts";
+import { isPossible } from "../src/cluster/features.ts";
 import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
-import { expectCellToHold } from "./cell-runs.ts";
+import { expectClusterToHold } from "./cluster-runs.ts";
 
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
@@ -20,7 +20,7 @@ let seed = first;
 test.each(summary.rows)("$effect", async (row) => {
   const isEnough = (): boolean => row.runs >= Math.max(runsMin, shareMin * row.possibleRuns);
   for (const last = seed + drawsMax; !isEnough() && row.possibleRuns < runsMax && seed < last; seed++) {
-    if (isPossible[row.effect](settingsOfSeed(seed))) summary.add(await expectCellToHold(seed));
+    if (isPossible[row.effect](settingsOfSeed(seed))) summary.add(await expectClusterToHold(seed));
   }
   expect(isEnough(), `seeds from ${first} on:\n${summary.table()}`).toBe(true);
 });

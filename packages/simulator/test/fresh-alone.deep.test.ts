@@ -1,6 +1,6 @@
 /** Nodes that are alone on fresh seeds, with whatever features the seeds draw. */
 import { test } from "vitest";
-import { expectFreshSeedsToHold } from "./cell-runs.ts";
+import { expectFreshSeedsToHold } from "./cluster-runs.ts";
 
 test("no check fails, and faults meet the node while it starts, serves and writes a checkpoint", async () => {
   await expectFreshSeedsToHold({

@@ -1,8 +1,8 @@
-/** The model of docs/scale.md: each part of a write is counted where it happens, and the cell keeps the rules of a real one. */
+/** The model of docs/scale.md: each part of a write is counted where it happens, and the cluster keeps the rules of a real one. */
 import { describe, expect, test } from "vitest";
 import type { ScaleCosts } from "../src/scale/costs.ts";
 import { evenOutAfterLoss } from "../src/scale/evening-out.ts";
-import { runModelCell } from "../src/scale/model-cell.ts";
+import { runModelCluster } from "../src/scale/model-cluster.ts";
 import { placeEvenly } from "../src/scale/placement.ts";
 
 /** Powers of two: the bits of each sum say which parts are in it. */
@@ -26,7 +26,7 @@ describe("one caller waits for each part of the way once", () => {
   const one = { callers: 1, shards: 1, costs, asksLeader: true };
 
   test("alone: until the record is on disk", () => {
-    expect(runModelCell({ ...one, nodes: 1 }).p50Ms * 1000).toBe(2 * 4096 + 1 + 2 + 1024 + 128 + 256);
+    expect(runModelCluster({ ...one, nodes: 1 }).p50Ms * 1000).toBe(2 * 4096 + 1 + 2 + 1024 + 128 + 256);
   });
 
   test("of three nodes: until the first of two followers has it on disk", () => {
@@ -35,32 +35,32 @@ describe("one caller waits for each part of the way once", () => {
     // The packet of its last answer is paid for with the next one.
     const followerUs = 32 + 32 + 4 + 128 + 256;
     const answerUs = 32;
-    expect(runModelCell({ ...one, nodes: 3 }).p50Ms * 1000).toBe(4 * 4096 + leaderUs + followerUs + answerUs);
+    expect(runModelCluster({ ...one, nodes: 3 }).p50Ms * 1000).toBe(4 * 4096 + leaderUs + followerUs + answerUs);
   });
 
   test("and until that follower has copied its command", () => {
-    const msOf = (copyUs: number): number => runModelCell({ ...one, nodes: 3, costs: { ...costs, copyUs } }).p50Ms;
+    const msOf = (copyUs: number): number => runModelCluster({ ...one, nodes: 3, costs: { ...costs, copyUs } }).p50Ms;
     expect(msOf(1_000) - msOf(0)).toBeCloseTo(1);
   });
 });
 
 test("commands that come while a record is under way share the next one", () => {
-  const few = runModelCell({ nodes: 3, shards: 1, costs, callers: 3 });
-  const many = runModelCell({ nodes: 3, shards: 1, costs, callers: 300 });
+  const few = runModelCluster({ nodes: 3, shards: 1, costs, callers: 3 });
+  const many = runModelCluster({ nodes: 3, shards: 1, costs, callers: 300 });
   expect(many.perSecond).toBeGreaterThan(50 * few.perSecond);
   expect(many.nodeUs).toBeLessThan(few.nodeUs / 20);
 });
 
 test("a busy node waits for the group commit, and one with few records under way does not", () => {
   const cpuOf = (callers: number, turnUs: number): number =>
-    runModelCell({ nodes: 3, shards: 12, costs: { ...costs, turnUs }, callers }).nodeUs;
+    runModelCluster({ nodes: 3, shards: 12, costs: { ...costs, turnUs }, callers }).nodeUs;
   expect(cpuOf(9, 500)).toBe(cpuOf(9, 0));
   expect(cpuOf(90, 500)).toBeGreaterThan(cpuOf(90, 0));
 });
 
 test("processes get no more time than their machine has, and use it when there is work", () => {
   for (const sharedCores of [1, 2]) {
-    const { perSecond, nodeUs } = runModelCell({ nodes: 3, shards: 12, costs, callers: 600, sharedCores });
+    const { perSecond, nodeUs } = runModelCluster({ nodes: 3, shards: 12, costs, callers: 600, sharedCores });
     const usedCores = (perSecond * (nodeUs + costs.clientUs)) / 1e6;
     expect(usedCores).toBeGreaterThan(0.9 * sharedCores);
     expect(usedCores).toBeLessThan(1.02 * sharedCores);
@@ -69,8 +69,8 @@ test("processes get no more time than their machine has, and use it when there i
 
 test("the same seed gives the same result", () => {
   const options = { nodes: 5, shards: 20, costs, callers: 100 };
-  expect(runModelCell(options)).toEqual(runModelCell(options));
-  expect(runModelCell({ ...options, seed: 2 })).not.toEqual(runModelCell(options));
+  expect(runModelCluster(options)).toEqual(runModelCluster(options));
+  expect(runModelCluster({ ...options, seed: 2 })).not.toEqual(runModelCluster(options));
 });
 
 test("replicas and leaders are spread evenly, and every node has the first shard", () => {

@@ -1,8 +1,8 @@
 /** The settings that seeds draw, and those that stored seeds fix. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { isPossible } from "../src/cell/features.ts";
-import { cellMutationCases, parseStoredSeeds, settingsOfSeed } from "../src/mod.ts";
+import { isPossible } from "../src/cluster/features.ts";
+import { clusterMutationCases, parseStoredSeeds, settingsOfSeed } from "../src/mod.ts";
 
 const drawn = Array.from({ length: 2_000 }, (_, seed) => settingsOfSeed(seed));
 const testdata = (name: string): string => readFileSync(new URL(`../testdata/${name}`, import.meta.url), "utf8");
@@ -20,19 +20,19 @@ test("every two features meet in some seed, except that a service loses batches 
   expect(apart).toEqual([
     "shard moved / lost batches refused",
     "planner changed a placement / lost batches refused",
-    "node left the cell / lost batches refused",
+    "node left the cluster / lost batches refused",
     "log switched / lost batches refused",
     "archive complete / lost batches refused",
   ]);
 });
 
 test("stored seeds fix every setting, so that they stay the same runs when seeds draw something else", () => {
-  for (const { seed, name, swarm } of parseStoredSeeds(testdata("cell-seeds.txt"))) {
-    expect(settingsOfSeed(seed, swarm), `add the new setting to "${name}" in cell-seeds.txt`).toEqual(swarm);
+  for (const { seed, name, swarm } of parseStoredSeeds(testdata("cluster-seeds.txt"))) {
+    expect(settingsOfSeed(seed, swarm), `add the new setting to "${name}" in cluster-seeds.txt`).toEqual(swarm);
   }
 });
 
 test("every mutation has a stored seed", () => {
   const stored = Object.keys(JSON.parse(testdata("mutation-seeds.json")) as object);
-  expect(stored, "run: npm run sim -- --mutations --update").toEqual(cellMutationCases.map(({ name }) => name));
+  expect(stored, "run: npm run sim -- --mutations --update").toEqual(clusterMutationCases.map(({ name }) => name));
 });

@@ -2,9 +2,9 @@
 import { freshSeed } from "@quipu/processes/testing";
 import { test } from "vitest";
 import { noFeatures } from "../src/mod.ts";
-import { expectCellToHold } from "./cell-runs.ts";
+import { expectClusterToHold } from "./cluster-runs.ts";
 
 test.each([{}, { changesRules: true }, { usesHashes: true }])("no check fails with %o", async (features) => {
   const seed = freshSeed(`short alone ${Object.keys(features).join()}`);
-  await expectCellToHold(seed, { ...noFeatures, ...features, nodes: 1, goes: 40 });
+  await expectClusterToHold(seed, { ...noFeatures, ...features, nodes: 1, goes: 40 });
 });

@@ -1,9 +1,9 @@
 /** A short run of all workloads at once, on a fresh seed: one node, whose shards are split meanwhile. */
 import { freshSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
-import { workloadNames } from "../src/cell/features.ts";
+import { workloadNames } from "../src/cluster/features.ts";
 import { noFeatures } from "../src/mod.ts";
-import { expectCellToHold } from "./cell-runs.ts";
+import { expectClusterToHold } from "./cluster-runs.ts";
 
 test("no check fails, shards are split, and transactions go over shards", async () => {
   const features = {
@@ -16,7 +16,7 @@ test("no check fails, shards are split, and transactions go over shards", async 
   // Without crashes, so that the run is short and has its effects with every seed.
   const calm = { nodes: 1, livesMax: 1, orderlyStops: 0, wallJumps: 0, switches: 0, checkpointIntervalMs: 5_000 };
   const load = { clients: 5, goes: 50, thinkUs: 20_000 };
-  const { effects } = await expectCellToHold(freshSeed("short mix"), { ...features, ...calm, ...load });
+  const { effects } = await expectClusterToHold(freshSeed("short mix"), { ...features, ...calm, ...load });
   expect(effects.get("shard split"), effects.text).toBeGreaterThan(0);
   expect(effects.get("transaction over shards"), effects.text).toBeGreaterThan(0);
 });

@@ -1,11 +1,11 @@
 /** The trace of a run: another seed is another run, and every line counts in the hash. */
 import { expect, test } from "vitest";
-import { CellSimulation, Trace } from "../src/mod.ts";
+import { ClusterSimulation, Trace } from "../src/mod.ts";
 
 test("another seed is another run, and every line counts in the hash", async () => {
   const traces = [new Trace({ keepLines: true }), new Trace({ keepLines: true })] as const;
-  await new CellSimulation({ seed: 31, swarm: { nodes: 1 }, trace: traces[0] }).run();
-  await new CellSimulation({ seed: 32, swarm: { nodes: 1 }, trace: traces[1] }).run();
+  await new ClusterSimulation({ seed: 31, swarm: { nodes: 1 }, trace: traces[0] }).run();
+  await new ClusterSimulation({ seed: 32, swarm: { nodes: 1 }, trace: traces[1] }).run();
   expect(traces[0].hash()).not.toBe(traces[1].hash());
   const [replayed, shortened] = [new Trace(), new Trace()];
   for (const line of traces[0].lines) replayed.add(line);

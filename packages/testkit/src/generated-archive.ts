@@ -36,7 +36,7 @@ export async function generateArchive(directory: string, archive: GeneratedArchi
     remove: (name) => store.remove(name),
     list: (prefix) => store.list(prefix),
   };
-  const files = new ArchiveFiles({ blobs, key: undefined, cell: "a1" });
+  const files = new ArchiveFiles({ blobs, key: undefined, cluster: "a1" });
   const sink = files.sink(1);
   const { additions, hotKey, rareKey, rareChanges } = archive;
   const names = Buffer.from(Array.from({ length: otherKeys }, (_, key) => nameOf(key)).join(""));

@@ -1,4 +1,4 @@
-/** Measures the longest time without a successful write, which is what users of a cell notice. */
+/** Measures the longest time without a successful write, which is what users of a cluster notice. */
 
 export class WriteGaps {
   readonly #nowMs: () => number;

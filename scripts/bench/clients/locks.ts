@@ -6,7 +6,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import zookeeper, { type Client } from "node-zookeeper-client";
 import { connect } from "quipudb-client";
-import { quipuAddress } from "../peers/quipu-cell.ts";
+import { quipuAddress } from "../peers/quipu-cluster.ts";
 import type { CountingClient } from "./counting-client.ts";
 
 const waitMsMax = 60_000;

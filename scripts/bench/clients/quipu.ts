@@ -1,6 +1,6 @@
 /** The SDK: one client, sessions, batches. */
 import { connect, QuipuError } from "quipudb-client";
-import { quipuAddress } from "../peers/quipu-cell.ts";
+import { quipuAddress } from "../peers/quipu-cluster.ts";
 import { type CountingClient, UnknownOutcome } from "./counting-client.ts";
 
 export async function openQuipu(ports: readonly number[]): Promise<CountingClient> {

@@ -5,7 +5,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { spread } from "../pairs.ts";
 import { residentMegabytes } from "../process-usage.ts";

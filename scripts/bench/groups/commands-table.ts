@@ -6,7 +6,7 @@ import path from "node:path";
 import * as processes from "@quipu/processes";
 import pg from "pg";
 import { type Client, connect } from "quipudb-client";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { type BenchOptions, print } from "../report.ts";
 
 const program = path.resolve(import.meta.dirname, "../../../packages/server/bin/quipu");

@@ -4,7 +4,7 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { FailoverLoad } from "../failover-load.ts";
-import { type Engine, type QuipuCell, startCell } from "../peers/quipu-cell.ts";
+import { type Engine, type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { startEtcd, startZooKeeper } from "../peers/services.ts";
 import { type BenchOptions, print } from "../report.ts";
 
@@ -14,7 +14,7 @@ const repetitions = 100;
 const quietMs = 500;
 
 export async function benchmarkEngineSwitch({ nodes, scale }: BenchOptions): Promise<void> {
-  if (nodes < 3) throw new Error("engine-switch needs a cell: --nodes 3 or 5");
+  if (nodes < 3) throw new Error("engine-switch needs a cluster: --nodes 3 or 5");
   const services = [
     { name: "etcd", peer: await startEtcd() },
     { name: "zookeeper", peer: await startZooKeeper() },
@@ -23,24 +23,30 @@ export async function benchmarkEngineSwitch({ nodes, scale }: BenchOptions): Pro
     `--${name}-endpoints`,
     peer.ports.map((port) => `127.0.0.1:${port}`).join(","),
   ]);
-  const cell = await startCell(nodes, undefined, 1, settings);
+  const cluster = await startCluster(nodes, undefined, 1, settings);
   try {
-    print(`\n### ${cell.name}: time without a successful write in a switch, ms (one SDK client, 16 callers)\n`);
+    print(`\n### ${cluster.name}: time without a successful write in a switch, ms (one SDK client, 16 callers)\n`);
     print("| switch | times | p50 | p99 | maximum | target p99 |\n|---|--:|--:|--:|--:|--:|");
     const raft: Engine = { name: "raft" };
     const times = Math.max(2, Math.round(repetitions * scale));
-    await alternate(cell, raft, { name: "multi-paxos" }, times, "< 250");
+    await alternate(cluster, raft, { name: "multi-paxos" }, times, "< 250");
     for (const { name, peer } of services) {
-      await alternate(cell, raft, { name, ports: peer.ports }, Math.max(2, Math.round(times / 5)), "< 1,000");
+      await alternate(cluster, raft, { name, ports: peer.ports }, Math.max(2, Math.round(times / 5)), "< 1,000");
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
     for (const { peer } of services) await peer.stop();
   }
 }
 
-async function alternate(cell: QuipuCell, one: Engine, other: Engine, times: number, target: string): Promise<void> {
-  const load = await FailoverLoad.start(cell.ports, `switch:${one.name}-${other.name}`);
+async function alternate(
+  cluster: QuipuCluster,
+  one: Engine,
+  other: Engine,
+  times: number,
+  target: string,
+): Promise<void> {
+  const load = await FailoverLoad.start(cluster.ports, `switch:${one.name}-${other.name}`);
   const gapsMs = new Map<string, number[]>();
   const add = (name: string, gapMs: number): void => void gapsMs.set(name, [...(gapsMs.get(name) ?? []), gapMs]);
   for (let round = 0; round < times; round++) {
@@ -50,11 +56,11 @@ async function alternate(cell: QuipuCell, one: Engine, other: Engine, times: num
     add(`nothing happens, on ${(round % 2 === 0 ? one : other).name}`, load.longestGapMs);
     const [from, to] = round % 2 === 0 ? [one, other] : [other, one];
     load.mark();
-    await cell.switchEngine(to);
+    await cluster.switchEngine(to);
     await pause(quietMs);
     add(`${from.name} → ${to.name}`, load.longestGapMs);
   }
-  if (times % 2 === 1) await cell.switchEngine(one);
+  if (times % 2 === 1) await cluster.switchEngine(one);
   await load.stop();
   for (const [name, gaps] of gapsMs) {
     const sorted = gaps.toSorted((left, right) => left - right);

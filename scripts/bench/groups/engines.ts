@@ -1,10 +1,10 @@
 /**
- * The SDK on cells with different engines: Multi-Paxos beside Raft; a log on etcd and on ZooKeeper beside a client that uses a
+ * The SDK on clusters with different engines: Multi-Paxos beside Raft; a log on etcd and on ZooKeeper beside a client that uses a
  * lock per key on the same service; and one on PostgreSQL beside a row there. The runs are interleaved, and all counters are checked.
  */
 import { type ClientLoad, runLoad } from "../load-report.ts";
 import { interleaved } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { type Peer, startEtcd, startPostgresWithReplica, startZooKeeper } from "../peers/services.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 import type { ClientKind } from "../clients/open-client.ts";
@@ -21,7 +21,7 @@ export async function benchmarkServices(options: BenchOptions): Promise<void> {
 /** Group `engine-postgresql`: one node that stores its log in PostgreSQL beside `UPDATE … RETURNING` of a row on the same server. */
 export async function benchmarkPostgresql(options: BenchOptions): Promise<void> {
   const peer = await startPostgresWithReplica();
-  const front = await startCell(1, { name: "postgresql", ports: peer.ports });
+  const front = await startCluster(1, { name: "postgresql", ports: peer.ports });
   try {
     heading(`SDK on ${front.name}, ${callers} callers, the same ${peer.name} below`, "a row for each counter");
     for (const [keys, target] of [
@@ -43,8 +43,8 @@ export async function benchmarkPostgresql(options: BenchOptions): Promise<void> 
 
 /** Group `engine-paxos`: Multi-Paxos beside Raft. */
 export async function benchmarkPaxos(options: BenchOptions): Promise<void> {
-  const raft = await startCell(options.nodes);
-  const paxos = await startCell(options.nodes, { name: "multi-paxos" });
+  const raft = await startCluster(options.nodes);
+  const paxos = await startCluster(options.nodes, { name: "multi-paxos" });
   try {
     heading(`SDK on ${paxos.name}, closed loop, one client process`, "raft");
     for (const [count, keys] of [
@@ -72,22 +72,22 @@ async function besideLocks(
   options: BenchOptions,
 ): Promise<void> {
   const peer = await start();
-  const cell = await startCell(options.nodes, { name, ports: peer.ports });
+  const cluster = await startCluster(options.nodes, { name, ports: peer.ports });
   try {
-    heading(`SDK on ${cell.name}, ${callers} callers, the same ${peer.name} below`, "lock per key");
+    heading(`SDK on ${cluster.name}, ${callers} callers, the same ${peer.name} below`, "lock per key");
     for (const [keys, target] of [
       [1, "≥ 15"],
       [1000, "≥ 4"],
     ] as const) {
       const summary = await interleaved(
         options.pairs,
-        () => perSecond("sdk", cell, callers, keys, options),
+        () => perSecond("sdk", cluster, callers, keys, options),
         () => perSecond(client, peer, callers, keys, options),
       );
       row(countersText(keys), summary, target);
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
     await peer.stop();
   }
 }

@@ -4,7 +4,7 @@
  */
 import { runLoad } from "../load-report.ts";
 import { spread } from "../pairs.ts";
-import { type QuipuCell, startCell } from "../peers/quipu-cell.ts";
+import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { cpuSecondsOf } from "../process-usage.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";
 
@@ -25,9 +25,9 @@ interface Sample {
 }
 
 export async function benchmarkForwarding({ pairs, scale }: BenchOptions): Promise<void> {
-  const cell = await startCell(4, undefined, 2);
+  const cluster = await startCluster(4, undefined, 2);
   try {
-    await cell.moveShard(1, ["n1", "n2", "n3"]);
+    await cluster.moveShard(1, ["n1", "n2", "n3"]);
     const doors = [
       { name: "n1", what: "leader" },
       { name: "n2", what: "replica" },
@@ -43,7 +43,7 @@ export async function benchmarkForwarding({ pairs, scale }: BenchOptions): Promi
       // In turns, so that all have the same conditions; the first round is a warm-up.
       for (let round = 0; round <= pairs; round++) {
         for (const [at, { name }] of doors.entries()) {
-          const sample = await measure(cell, name, load, secondsPerRun * scale);
+          const sample = await measure(cluster, name, load, secondsPerRun * scale);
           if (round > 0) samples[at]?.push(sample);
         }
       }
@@ -55,15 +55,20 @@ export async function benchmarkForwarding({ pairs, scale }: BenchOptions): Promi
       }
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
 }
 
-async function measure(cell: QuipuCell, name: string, load: (typeof loads)[number], seconds: number): Promise<Sample> {
-  const node = cell.pid(name);
-  const others = cell.pids().filter((pid) => pid !== node);
+async function measure(
+  cluster: QuipuCluster,
+  name: string,
+  load: (typeof loads)[number],
+  seconds: number,
+): Promise<Sample> {
+  const node = cluster.pid(name);
+  const others = cluster.pids().filter((pid) => pid !== node);
   const before = [await cpuSecondsOf([node]), await cpuSecondsOf(others)] as const;
-  const report = await runLoad({ client: "ioredis", ports: [cell.port(name)], ...load, prefix, seconds });
+  const report = await runLoad({ client: "ioredis", ports: [cluster.port(name)], ...load, prefix, seconds });
   const after = [await cpuSecondsOf([node]), await cpuSecondsOf(others)] as const;
   // CPU seconds per million are milliseconds per thousand.
   const perThousand = (at: 0 | 1): number => (after[at] - before[at]) / (report.acknowledged / 1e6);

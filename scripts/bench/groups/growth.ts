@@ -1,18 +1,18 @@
 /**
- * Group `growth`: what it costs to move a shard with a million counters, and how long a cell takes until a node that joins has its share of the
+ * Group `growth`: what it costs to move a shard with a million counters, and how long a cluster takes until a node that joins has its share of the
  * work.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { TemporaryDirectory } from "@quipu/processes";
 import { type Client, connect } from "quipudb-client";
-import { LocalCell } from "quipudb/local-cell/local-cell";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
 import { spread } from "../pairs.ts";
-import { quipuAddress, startCell } from "../peers/quipu-cell.ts";
+import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print, withRange } from "../report.ts";
 import { type Latencies, SteadyLoad } from "../steady-load.ts";
 
 const countersMoved = 1_000_000;
-/** Counters that are written at the same time while a cell is filled. */
+/** Counters that are written at the same time while a cluster is filled. */
 const batch = 10_000;
 /** Of the load without a move. */
 const calmMs = 5_000;
@@ -29,12 +29,12 @@ export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
 
 async function benchmarkMove({ pairs, scale }: BenchOptions): Promise<void> {
   const counters = Math.round(countersMoved * scale);
-  const cell = await startCell(4, undefined, 2);
+  const cluster = await startCluster(4, undefined, 2);
   try {
-    await cell.moveShard(1, ["n1", "n2", "n3"]);
+    await cluster.moveShard(1, ["n1", "n2", "n3"]);
     // The planner would give the busy slot a shard of its own, and move that.
-    await cell.settle(3);
-    const client = await connect(quipuAddress(cell.ports), { requestTimeoutMs: 60_000 });
+    await cluster.settle(3);
+    const client = await connect(quipuAddress(cluster.ports), { requestTimeoutMs: 60_000 });
     // All have the same slot, which is in shard 1.
     await fill(client, counters, (number) => `{a}${number}`);
     const seconds: number[] = [];
@@ -49,7 +49,7 @@ async function benchmarkMove({ pairs, scale }: BenchOptions): Promise<void> {
       await pause(calmMs);
       note(calm);
       const startMs = performance.now();
-      await cell.moveShard(1, round % 2 === 0 ? ["n2", "n3", "n4"] : ["n1", "n2", "n3"]);
+      await cluster.moveShard(1, round % 2 === 0 ? ["n2", "n3", "n4"] : ["n1", "n2", "n3"]);
       seconds.push((performance.now() - startMs) / 1000);
       note(moving);
     }
@@ -67,7 +67,7 @@ async function benchmarkMove({ pairs, scale }: BenchOptions): Promise<void> {
       print(`| ${name} | ${[...rates, of(calm[at], "p99Ms", 1), of(moving[at], "p99Ms", 1)].join(" | ")} |`);
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
 }
 
@@ -81,15 +81,15 @@ async function benchmarkJoin({ pairs }: BenchOptions): Promise<void> {
 async function secondsToEven(): Promise<number> {
   const directory = new TemporaryDirectory("bench");
   const extraArguments = ["--shards", String(shardsToShare), "--log-level", "warn"];
-  const cell = await LocalCell.start({ directory: directory.path, nodes: 3, extraArguments });
-  const client = await connect(cell.url, { requestTimeoutMs: 60_000 });
+  const cluster = await LocalCluster.start({ directory: directory.path, nodes: 3, extraArguments });
+  const client = await connect(cluster.url, { requestTimeoutMs: 60_000 });
   const load = new SteadyLoad(client, "counter", 1_000);
   try {
     await pause(calmMs);
-    const joiner = await cell.prepareJoiner();
+    const joiner = await cluster.prepareJoiner();
     const startMs = performance.now();
     await joiner.server.restart();
-    while (!(await isEven(cell))) {
+    while (!(await isEven(cluster))) {
       if (performance.now() - startMs > joinMsMax) throw new Error(`not even after ${joinMsMax} ms`);
       await pause(pollMs);
     }
@@ -97,18 +97,18 @@ async function secondsToEven(): Promise<number> {
   } finally {
     await load.stop();
     await client.close();
-    await cell.stop("SIGKILL");
+    await cluster.stop("SIGKILL");
     directory.remove();
   }
 }
 
 /** All shards but the first are on some nodes, and no node has many more of them than others. */
-async function isEven(cell: LocalCell): Promise<boolean> {
-  const found = (await cell.status())?.cell;
+async function isEven(cluster: LocalCluster): Promise<boolean> {
+  const found = (await cluster.status())?.cluster;
   if (found === null || found === undefined) return false;
   const placed = found.shards.filter(({ shard }) => shard !== 0);
   if (placed.some(({ move, replicas }) => move !== null || replicas.length === found.nodes.length)) return false;
-  const counts = cell.nodes.map(({ name }) => placed.filter(({ replicas }) => replicas.includes(name)).length);
+  const counts = cluster.nodes.map(({ name }) => placed.filter(({ replicas }) => replicas.includes(name)).length);
   const average = counts.reduce((sum, count) => sum + count, 0) / counts.length;
   return counts.every((count) => Math.abs(count - average) <= evenShare * average);
 }

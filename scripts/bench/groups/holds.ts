@@ -1,11 +1,11 @@
 /**
  * Group `holds`: 64 callers hold one piece and settle it, on one counter and on 10,000. A single process beside the same in Redis
- * with Lua scripts, and a cell beside two statements in PostgreSQL with a synchronous replica. Every counter is read back.
+ * with Lua scripts, and a cluster beside two statements in PostgreSQL with a synchronous replica. Every counter is read back.
  */
 import type { ClientKind } from "../clients/open-client.ts";
 import { runLoad } from "../load-report.ts";
 import { interleaved } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas, startPostgresWithReplica } from "../peers/services.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 
@@ -14,8 +14,8 @@ const secondsPerRun = 3;
 
 export async function benchmarkHolds(options: BenchOptions): Promise<void> {
   heading("Hold and settle, 64 callers, pairs of requests", "theirs");
-  await beside(await startCell(1), await startRedisWithReplicas(0), "redis-holds", ["≥ 1.0", "≥ 1.0"], options);
-  await beside(await startCell(3), await startPostgresWithReplica(), "postgres-holds", ["≥ 5", "–"], options);
+  await beside(await startCluster(1), await startRedisWithReplicas(0), "redis-holds", ["≥ 1.0", "≥ 1.0"], options);
+  await beside(await startCluster(3), await startPostgresWithReplica(), "postgres-holds", ["≥ 5", "–"], options);
 }
 
 async function beside(

@@ -3,7 +3,7 @@ import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { columnsOf, commandColumns, type CommandRun, runCommand } from "../command-run.ts";
 import { spread } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "../peers/services.ts";
 import { cpuSecondsOf } from "../process-usage.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
@@ -38,7 +38,7 @@ export async function benchmarkImport({ pairs, scale }: BenchOptions): Promise<v
 }
 
 async function importOnce(redis: Peer, counters: number): Promise<Import> {
-  const server = await startCell(1);
+  const server = await startCluster(1);
   const state = new TemporaryDirectory("bench");
   const port = server.ports[0] ?? 0;
   const cpuSeconds = (): Promise<[number, number]> =>

@@ -1,10 +1,10 @@
-/** Group `join`: the memory of a node that joins a cell with many counters, at its highest and afterwards. */
+/** Group `join`: the memory of a node that joins a cluster with many counters, at its highest and afterwards. */
 import path from "node:path";
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { freePorts, TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { cpuSecondsOf, highestMegabytes, residentMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print } from "../report.ts";
 import { fill, sixteenByteKey } from "../sizes.ts";
@@ -22,7 +22,7 @@ export async function benchmarkJoin({ scale }: BenchOptions): Promise<void> {
     ChildServer.start({
       dataDirectory: path.join(directory.path, name),
       startTimeoutMs,
-      extraArguments: ["--cell-secret-file", secret, "--peer-port", `${peerPort}`, ...more],
+      extraArguments: ["--cluster-secret-file", secret, "--peer-port", `${peerPort}`, ...more],
     });
   const servers: ChildServer[] = [];
   try {
@@ -38,7 +38,7 @@ export async function benchmarkJoin({ scale }: BenchOptions): Promise<void> {
     const pid = joined.pid ?? 0;
     const [highest, afterwards] = [await highestMegabytes(pid), await residentMegabytes(pid)];
     const cpuSeconds = await cpuSecondsOf([pid]);
-    print(`\n### A node joins a cell with ${count} counters\n`);
+    print(`\n### A node joins a cluster with ${count} counters\n`);
     print("| highest memory | memory afterwards | time | processor time |\n|--:|--:|--:|--:|");
     print(
       `| ${highest.toFixed(0)} MB | ${afterwards.toFixed(0)} MB | ${seconds.toFixed(1)} s | ${cpuSeconds.toFixed(1)} s |`,

@@ -3,7 +3,7 @@
  * beside appends to one.
  */
 import type { GroupEngine } from "@quipu/protocol";
-import { GroupsCell } from "../groups-cell.ts";
+import { GroupsCluster } from "../groups-cluster.ts";
 import { spread } from "../pairs.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 
@@ -24,23 +24,23 @@ export async function benchmarkGroups(options: BenchOptions): Promise<void> {
 }
 
 async function idle(engine: GroupEngine, { pairs, scale }: BenchOptions): Promise<void> {
-  const cell = await GroupsCell.start(idleGroups, engine);
+  const cluster = await GroupsCluster.start(idleGroups, engine);
   const ms = idleMs * scale;
   const percents = async (): Promise<readonly number[]> =>
-    (await cell.ask({ type: "idle", ms })).map((answer) => (answer.type === "cpu" ? (100 * answer.cpuMs) / ms : 0));
+    (await cluster.ask({ type: "idle", ms })).map((answer) => (answer.type === "cpu" ? (100 * answer.cpuMs) / ms : 0));
   try {
     print(`${engine}, ${idleGroups} groups, awake: ${withRange(spread(await percents()), 1)} % of a core per node`);
-    await cell.ask({ type: "idle", ms: settleMs });
+    await cluster.ask({ type: "idle", ms: settleMs });
     const all: number[] = [];
     for (let round = 0; round < pairs; round++) all.push(...(await percents()));
     print(`${engine}, ${idleGroups} groups, idle: ${withRange(spread(all), 1)} % of a core per node`);
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
 }
 
 async function busy(engine: GroupEngine, { pairs, scale }: BenchOptions): Promise<void> {
-  const cell = await GroupsCell.start(busyGroups, engine);
+  const cluster = await GroupsCluster.start(busyGroups, engine);
   const rates = new Map<number, number[]>([
     [1, []],
     [busyGroups, []],
@@ -53,7 +53,7 @@ async function busy(engine: GroupEngine, { pairs, scale }: BenchOptions): Promis
   try {
     for (let round = 0; round <= pairs; round++) {
       for (const groups of [1, busyGroups]) {
-        const answers = await cell.ask({ type: "load", groups, callers: busyCallers, ms });
+        const answers = await cluster.ask({ type: "load", groups, callers: busyCallers, ms });
         let appends = 0;
         let cpuMs = 0;
         for (const answer of answers) {
@@ -72,6 +72,6 @@ async function busy(engine: GroupEngine, { pairs, scale }: BenchOptions): Promis
       print(`${engine}, ${groups} busy groups: ${thousands(spread(each))} appends/s, ${cpu} per CPU second`);
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
 }

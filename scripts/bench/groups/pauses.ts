@@ -4,7 +4,7 @@
  */
 import { readFileSync } from "node:fs";
 import { connect, type Socket } from "node:net";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { print } from "../report.ts";
 
 type Words = readonly (string | number)[];
@@ -154,15 +154,15 @@ async function measure(port: number, pid: number, each: Case): Promise<readonly 
 export async function benchmarkPauses(scale: number): Promise<void> {
   const rows = casesOf(scale).map((each) => ({ each, times: [] as string[], tail: "" }));
   for (const shards of [1, 2]) {
-    const cell = await startCell(1, undefined, shards, ["--allow-flush"]);
+    const cluster = await startCluster(1, undefined, shards, ["--allow-flush"]);
     try {
       for (const row of rows) {
-        const [ms, tail] = await measure(cell.port("n1"), cell.pid("n1"), row.each);
+        const [ms, tail] = await measure(cluster.port("n1"), cluster.pid("n1"), row.each);
         row.times.push(ms.toFixed(0));
         row.tail = tail.trimEnd().split("\r\n").at(-1) ?? "";
       }
     } finally {
-      await cell.stop();
+      await cluster.stop();
     }
   }
   print("\n### The longest wait of another client's INCR, ms (goal: 100)\n");

@@ -1,5 +1,5 @@
 /**
- * Group `replica-lag`: how long after its acknowledgement a change can be read in a cell that follows. The first cell gets half of the most that
+ * Group `replica-lag`: how long after its acknowledgement a change can be read in a cluster that follows. The first cluster gets half of the most that
  * it can do without a follower.
  */
 import { once } from "node:events";
@@ -7,9 +7,9 @@ import { connect } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { spread } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { redisBenchmark } from "../redis-benchmark.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 
@@ -18,38 +18,38 @@ const peakRequests = 1_500_000;
 const secondsPerRun = 10;
 /** The load comes in such steps, whether the server has answered or not. */
 const stepMs = 2;
-/** Between two changes of the counter that is watched, and between two reads of it in the other cell. */
+/** Between two changes of the counter that is watched, and between two reads of it in the other cluster. */
 const probeMs = 10;
 const readMs = 2;
 const probeKey = "probe";
 
 interface Lag {
-  /** That the first cell has answered. */
+  /** That the first cluster has answered. */
   readonly perSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
 }
 
 export async function benchmarkReplicaLag({ pairs, scale, nodes }: BenchOptions): Promise<void> {
-  const cell = await startCell(nodes);
+  const cluster = await startCluster(nodes);
   const directory = new TemporaryDirectory("bench");
-  const extraArguments = [...cell.httpUrls.flatMap((url) => ["--replica-of", url]), "--log-level", "warn"];
+  const extraArguments = [...cluster.httpUrls.flatMap((url) => ["--replica-of", url]), "--log-level", "warn"];
   const replica = await ChildServer.prepare({ dataDirectory: directory.path, extraArguments });
   try {
-    const port = nodes === 1 ? (cell.ports[0] ?? 0) : cell.port((await cell.leader()) ?? "");
+    const port = nodes === 1 ? (cluster.ports[0] ?? 0) : cluster.port((await cluster.leader()) ?? "");
     const peak = await peakOf(port, Math.round(peakRequests * scale));
     await replica.restart();
     const runs: Lag[] = [];
     // The first run is a warm-up.
     for (let run = 0; run <= pairs; run++) runs.push(await lagUnder(peak / 2, port, replica, secondsPerRun * scale));
     const of = (field: keyof Lag): ReturnType<typeof spread> => spread(runs.slice(1).map((run) => run[field]));
-    print(`\n### Lag of a cell that follows ${cell.name}: median (range)\n`);
+    print(`\n### Lag of a cluster that follows ${cluster.name}: median (range)\n`);
     print("| peak, per s | load, per s | lag p50, ms | lag p99, ms | target p99 |\n|--:|--:|--:|--:|--:|");
     const lags = `${withRange(of("p50Ms"), 0)} | ${withRange(of("p99Ms"), 0)}`;
     print(`| ${(peak / 1000).toFixed(1)}k | ${thousands(of("perSecond"))} | ${lags} | < 200 |`);
   } finally {
     replica.killNow();
-    await cell.stop();
+    await cluster.stop();
     directory.remove();
   }
 }
@@ -94,7 +94,7 @@ async function sendEvenly(port: number, perSecond: number, endMs: number): Promi
   return answered;
 }
 
-/** Counts up a counter in the first cell. Resolves to the time that each value needed to the other one. */
+/** Counts up a counter in the first cluster. Resolves to the time that each value needed to the other one. */
 async function probe(port: number, replica: ChildServer, endMs: number): Promise<readonly number[]> {
   const [writer, reader] = await Promise.all([RawConnection.open(port), RawConnection.open(replica.respPort)]);
   await reader.ask("Q.READMODE", "stale");
@@ -110,7 +110,7 @@ async function probe(port: number, replica: ChildServer, endMs: number): Promise
   const read = async (): Promise<void> => {
     for (; performance.now() < endMs || unseen.length > 0; await pause(readMs)) {
       const seen = Number(await reader.ask("GET", probeKey));
-      if (Number.isNaN(seen)) throw new Error("the cell that follows does not answer stale reads");
+      if (Number.isNaN(seen)) throw new Error("the cluster that follows does not answer stale reads");
       const arrived = unseen.splice(0, unseen.findLastIndex(({ value }) => value <= seen) + 1);
       lagsMs.push(...arrived.map(({ acknowledgedMs }) => performance.now() - acknowledgedMs));
     }

@@ -1,13 +1,13 @@
 /**
- * Group `scale`: cells of one, three and five processes beside what the model of docs/scale.md predicts for them. All of a cell shares the two
+ * Group `scale`: clusters of one, three and five processes beside what the model of docs/scale.md predicts for them. All of a cluster shares the two
  * cores of this machine, so more nodes are slower here; the question is whether the model knows by how much.
  *
  * The model gets its costs in the same run, from one, three and four nodes with other numbers of callers. It has never seen five nodes.
  */
 import { tmpdir } from "node:os";
-import { runModelCell } from "@quipu/simulator";
+import { runModelCluster } from "@quipu/simulator";
 import { type Spread, spread } from "../pairs.ts";
-import { type QuipuCell, startCell } from "../peers/quipu-cell.ts";
+import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 import { calibrate, type Calibration, replicasPerShard, type Samples } from "../scale/calibration.ts";
 import { measureWindow, type Window } from "../scale/window.ts";
@@ -19,7 +19,7 @@ const cores = 2;
 const compared: readonly number[] = [1, 3, 5];
 /** Callers of the loads that are predicted; the same number for each node. */
 const predicted = [60, 180, 480] as const;
-/** By number of nodes: callers of the loads that give the costs. With 0, the cell is idle. */
+/** By number of nodes: callers of the loads that give the costs. With 0, the cluster is idle. */
 const calibrating = new Map<number, readonly number[]>([
   [1, [1, 15, 120, 300, 0]],
   [3, [90, 300, 720, 0]],
@@ -27,7 +27,7 @@ const calibrating = new Map<number, readonly number[]>([
   [5, []],
 ]);
 const secondsPerRun = 1.5;
-/** V8 needs that long to compile what matters, and all nodes do it on the same cores. Before, a cell does a third of what it can. */
+/** V8 needs that long to compile what matters, and all nodes do it on the same cores. Before, a cluster does a third of what it can. */
 const warmUpSecondsPerNode = 25;
 /** With more, the machine was not free for the test. */
 const othersShareMax = 0.05;
@@ -36,7 +36,7 @@ const othersShareMax = 0.05;
 type Windows = Map<number, Window[]>;
 
 export async function benchmarkScale(options: BenchOptions): Promise<void> {
-  const measured = await measureCells(options);
+  const measured = await measureClusters(options);
   const samplesOf = (nodes: number): Samples => {
     const of = (callers: number): readonly Window[] => measured.get(nodes)?.get(callers) ?? [];
     return { idle: of(0), loaded: (calibrating.get(nodes) ?? []).filter((callers) => callers > 0).flatMap(of) };
@@ -50,45 +50,45 @@ export async function benchmarkScale(options: BenchOptions): Promise<void> {
   for (const callers of predicted) report(callers, measured, calibration);
 }
 
-/** By number of nodes. The cells take turns, so that all have the same conditions; the others are suspended meanwhile. */
-async function measureCells({ pairs, scale }: BenchOptions): Promise<ReadonlyMap<number, Windows>> {
-  const cells = new Map<number, QuipuCell>();
+/** By number of nodes. The clusters take turns, so that all have the same conditions; the others are suspended meanwhile. */
+async function measureClusters({ pairs, scale }: BenchOptions): Promise<ReadonlyMap<number, Windows>> {
+  const clusters = new Map<number, QuipuCluster>();
   const measured = new Map<number, Windows>([...calibrating.keys()].map((nodes) => [nodes, new Map()]));
   try {
     for (const nodes of calibrating.keys()) {
-      const cell = await startCell(nodes, undefined, shards);
-      cells.set(nodes, cell);
-      if (nodes > 1) await cell.settle(replicas);
+      const cluster = await startCluster(nodes, undefined, shards);
+      clusters.set(nodes, cluster);
+      if (nodes > 1) await cluster.settle(replicas);
       for (const callers of [predicted[2], predicted[0]]) {
-        await measureWindow(cell, { callers, keys }, (warmUpSecondsPerNode * nodes * scale) / 2);
+        await measureWindow(cluster, { callers, keys }, (warmUpSecondsPerNode * nodes * scale) / 2);
       }
-      cell.suspend();
+      cluster.suspend();
     }
     for (let round = 0; round < pairs; round++) {
-      for (const [nodes, cell] of cells) await measureRound(cell, measured.get(nodes) as Windows, scale);
+      for (const [nodes, cluster] of clusters) await measureRound(cluster, measured.get(nodes) as Windows, scale);
     }
   } finally {
-    for (const cell of cells.values()) await cell.stop();
+    for (const cluster of clusters.values()) await cluster.stop();
   }
   return measured;
 }
 
-async function measureRound(cell: QuipuCell, windows: Windows, scale: number): Promise<void> {
-  const nodes = cell.ports.length;
-  await cell.resume();
+async function measureRound(cluster: QuipuCluster, windows: Windows, scale: number): Promise<void> {
+  const nodes = cluster.ports.length;
+  await cluster.resume();
   // Nodes that were suspended catch up on their timers.
-  await measureWindow(cell, { callers: predicted[0], keys }, 1);
+  await measureWindow(cluster, { callers: predicted[0], keys }, 1);
   for (const callers of [...(compared.includes(nodes) ? predicted : []), ...(calibrating.get(nodes) ?? [])]) {
-    const window = await measureWindow(cell, { callers, keys }, secondsPerRun * scale);
+    const window = await measureWindow(cluster, { callers, keys }, secondsPerRun * scale);
     windows.set(callers, [...(windows.get(callers) ?? []), window]);
   }
-  cell.suspend();
+  cluster.suspend();
 }
 
 function report(callers: number, measured: ReadonlyMap<number, Windows>, calibration: Calibration): void {
-  const modelOf = (nodes: number): ReturnType<typeof runModelCell> => {
+  const modelOf = (nodes: number): ReturnType<typeof runModelCluster> => {
     const machine = { costs: calibration.costs, sharedCores: cores, freeShare: calibration.freeShareOf(nodes) };
-    return runModelCell({ nodes, shards, callers, ...machine, warmUpMs: 300, measuredMs: 2_000 });
+    return runModelCluster({ nodes, shards, callers, ...machine, warmUpMs: 300, measuredMs: 2_000 });
   };
   const alone = measured.get(1)?.get(callers) ?? [];
   const modelAlone = modelOf(1);

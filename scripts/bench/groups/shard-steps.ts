@@ -6,7 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { keySlot } from "@quipu/routing";
 import { connect } from "quipudb-client";
 import { FailoverLoad } from "../failover-load.ts";
-import { quipuAddress, startCell } from "../peers/quipu-cell.ts";
+import { quipuAddress, startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print } from "../report.ts";
 import { fill } from "./growth.ts";
 
@@ -29,12 +29,12 @@ export async function benchmarkLargeSplit({ pairs, scale }: BenchOptions): Promi
     "| round | nothing happens | a counter that stays | one that leaves | the whole split, s |\n|--:|--:|--:|--:|--:|",
   );
   for (let round = 1; round <= pairs; round++) {
-    const cell = await startCell(1, undefined, 1);
+    const cluster = await startCluster(1, undefined, 1);
     try {
-      const client = await connect(quipuAddress(cell.ports));
+      const client = await connect(quipuAddress(cluster.ports));
       await fill(client, count, (number) => `counter ${number}`);
       await client.close();
-      const loads = await Promise.all(["{b}steps", key].map((name) => FailoverLoad.start(cell.ports, name)));
+      const loads = await Promise.all(["{b}steps", key].map((name) => FailoverLoad.start(cluster.ports, name)));
       const silences = async (step: () => Promise<unknown>): Promise<number[]> => {
         for (const load of loads) load.mark();
         await step();
@@ -46,41 +46,41 @@ export async function benchmarkLargeSplit({ pairs, scale }: BenchOptions): Promi
       const calm = Math.max(...(await silences(() => pause(0))));
       let ms = performance.now();
       const split = await silences(async () => {
-        await cell.splitShard(0, { first: 8_192, last: 16_383 });
+        await cluster.splitShard(0, { first: 8_192, last: 16_383 });
         ms = performance.now() - ms;
       });
       await Promise.all(loads.map((load) => load.stop()));
       print(`| ${[round, calm, ...split, (ms / 1000).toFixed(1)].join(" | ")} |`);
     } finally {
-      await cell.stop();
+      await cluster.stop();
     }
   }
 }
 
 export async function benchmarkShardSteps({ scale }: BenchOptions): Promise<void> {
-  const cell = await startCell(4, undefined, 2);
+  const cluster = await startCluster(4, undefined, 2);
   try {
-    const client = await connect(quipuAddress(cell.ports));
+    const client = await connect(quipuAddress(cluster.ports));
     await fill(client, Math.round(counters * scale), (number) => `counter ${number}`);
     await client.close();
-    const load = await FailoverLoad.start(cell.ports, key);
+    const load = await FailoverLoad.start(cluster.ports, key);
     const moves = [
       ["n1", "n2", "n3"],
       ["n2", "n3", "n4"],
     ] as const;
-    await cell.moveShard(1, moves[1]);
+    await cluster.moveShard(1, moves[1]);
     const silences = new Map<string, number[]>();
     const add = (name: string, ms: number): void => void silences.set(name, [...(silences.get(name) ?? []), ms]);
     const slot = keySlot(new TextEncoder().encode(key));
     let [shard, slots] = [1, { first: 8_192, last: 16_383 }];
     for (let round = 0; round < repetitions; round++) {
       add("nothing happens", await silenceOf(load, () => pause(quietMs)));
-      add("move", await silenceOf(load, () => cell.moveShard(shard, moves[round % 2] ?? [])));
+      add("move", await silenceOf(load, () => cluster.moveShard(shard, moves[round % 2] ?? [])));
       const middle = Math.floor((slots.first + slots.last) / 2);
       const isUpper = slot > middle;
       // The half with the counter leaves.
       const half = isUpper ? { first: middle + 1, last: slots.last } : { first: slots.first, last: middle };
-      add("split", await silenceOf(load, async () => void (shard = await cell.splitShard(shard, half))));
+      add("split", await silenceOf(load, async () => void (shard = await cluster.splitShard(shard, half))));
       slots = half;
     }
     await load.stop();
@@ -92,7 +92,7 @@ export async function benchmarkShardSteps({ scale }: BenchOptions): Promise<void
       print(`| ${name} | ${sorted.length} | ${median.toFixed(0)} | ${(sorted.at(-1) ?? 0).toFixed(0)} |`);
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
 }
 

@@ -2,7 +2,7 @@
 import path from "node:path";
 import { execFileSync } from "node:child_process";
 import { freePort, startRedis, TemporaryDirectory } from "@quipu/processes";
-import { ChildServer } from "quipudb/local-cell/child-server";
+import { ChildServer } from "quipudb/local-cluster/child-server";
 import { interleaved } from "../pairs.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 import { rate, requestsOf } from "./single-servers.ts";

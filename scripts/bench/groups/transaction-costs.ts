@@ -3,7 +3,7 @@
  * transaction adds. Latency with one caller, throughput and CPU time with 64.
  */
 import { spread } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 import { runTransfers, type TransferLoad, type TransferReport } from "../transfers/run-transfers.ts";
 
@@ -23,9 +23,9 @@ const loads: readonly NamedLoad[] = [
 ];
 
 export async function benchmarkTransactionCosts({ nodes, pairs, scale }: BenchOptions): Promise<void> {
-  const cell = await startCell(nodes, undefined, shards);
+  const cluster = await startCluster(nodes, undefined, shards);
   const run = (load: NamedLoad, callers: number, seconds: number): Promise<TransferReport> =>
-    runTransfers({ ...load, client: "sdk", peer: cell, callers }, seconds * scale);
+    runTransfers({ ...load, client: "sdk", peer: cluster, callers }, seconds * scale);
   try {
     // Compiling is not a cost per transfer.
     for (const load of loads) await run(load, 64, warmUpSeconds);
@@ -37,7 +37,7 @@ export async function benchmarkTransactionCosts({ nodes, pairs, scale }: BenchOp
         together.get(load.name)?.push(await run(load, 64, secondsPerRun));
       }
     }
-    print(`\n### What transfers cost on ${cell.name}, ${shards} shards\n`);
+    print(`\n### What transfers cost on ${cluster.name}, ${shards} shards\n`);
     print("| | one caller: p50, ms | 64 callers: per s | CPU of all nodes, ms each |\n|---|--:|--:|--:|");
     for (const { name } of loads) {
       const p50 = spread((alone.get(name) ?? []).map(({ p50Ms }) => p50Ms));
@@ -46,6 +46,6 @@ export async function benchmarkTransactionCosts({ nodes, pairs, scale }: BenchOp
       print(`| ${name} | ${withRange(p50, 1)} | ${thousands(rate)} | ${withRange(cpu, 2)} |`);
     }
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
 }

@@ -3,7 +3,7 @@
  * synchronous replica; a single process beside redis' MULTI.
  */
 import { interleaved } from "../pairs.ts";
-import { startCell } from "../peers/quipu-cell.ts";
+import { startCluster } from "../peers/quipu-cluster.ts";
 import { startEtcd, startRedisWithReplicas, startPostgresWithReplica } from "../peers/services.ts";
 import { type BenchOptions, heading, row } from "../report.ts";
 import { runTransfers, type TransferLoad } from "../transfers/run-transfers.ts";
@@ -18,12 +18,12 @@ async function perSecond(load: TransferLoad, { scale }: Pick<BenchOptions, "scal
 }
 
 export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
-  const cell = await startCell(options.nodes, undefined, shards);
-  const ours: TransferLoad = { client: "sdk", peer: cell };
+  const cluster = await startCluster(options.nodes, undefined, shards);
+  const ours: TransferLoad = { client: "sdk", peer: cluster };
   try {
     // The others are compiled; a transfer over shards runs much code on three nodes, which Node.js has to compile first.
     await perSecond(ours, { scale: warmUpScale });
-    heading(`Transfers between two of 1,000 accounts on ${cell.name}, ${shards} shards, 64 callers`, "the other");
+    heading(`Transfers between two of 1,000 accounts on ${cluster.name}, ${shards} shards, 64 callers`, "the other");
     const peers = [
       { client: "etcd", start: startEtcd, target: "≥ 5" },
       { client: "postgres", start: startPostgresWithReplica, target: "≥ 1.2" },
@@ -49,13 +49,13 @@ export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
     );
     row("all accounts on one shard, beside all shards", summary, "≥ 30k/s");
   } finally {
-    await cell.stop();
+    await cluster.stop();
   }
   await besideMulti(options);
 }
 
 async function besideMulti(options: BenchOptions): Promise<void> {
-  const single = await startCell(1);
+  const single = await startCluster(1);
   const redis = await startRedisWithReplicas(0);
   try {
     heading("Transfers on a single process, 64 callers", "redis MULTI, AOF always");

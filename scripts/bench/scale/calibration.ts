@@ -4,7 +4,7 @@ import { spread } from "../pairs.ts";
 import { leastSquares } from "./least-squares.ts";
 import type { Window } from "./window.ts";
 
-/** Of a cell of one size. */
+/** Of a cluster of one size. */
 export interface Samples {
   readonly idle: readonly Window[];
   readonly loaded: readonly Window[];
@@ -16,7 +16,7 @@ export interface Calibration {
   freeShareOf(nodes: number): number;
 }
 
-/** Of the cells that were measured. */
+/** Of the clusters that were measured. */
 export interface Setting {
   readonly cores: number;
   readonly shards: number;
@@ -29,7 +29,7 @@ export function replicasPerShard(nodes: number, shards: number): number {
   return (nodes + (shards - 1) * Math.min(nodes, replicas)) / shards;
 }
 
-/** A single node gives the costs of commands and syncs, a cell of three those of records, and a cell of four that of forwarding. */
+/** A single node gives the costs of commands and syncs, a cluster of three those of records, and a cluster of four that of forwarding. */
 export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards }: Setting): Calibration {
   const [alone, three, four] = [samplesOf(1), samplesOf(3), samplesOf(4)];
   const [aloneIdle, threeIdle] = [idleCores(alone), idleCores(three)];
@@ -45,7 +45,7 @@ export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards
     const knownUs = commands * commandUs + syncs * syncUs + (writes - commands - syncs) * packetUs;
     return 1e6 * (nodeCpuSeconds - (threeIdle / replicas) * nodes) - knownUs;
   };
-  const [copyUs = 0, cellRecordUs = 0] = leastSquares(
+  const [copyUs = 0, clusterRecordUs = 0] = leastSquares(
     three.loaded.map((each) => ({
       factors: [(replicas - 1) * each.commands, each.recordsApplied / replicas],
       sum: ofRecordsUs(each, 3),
@@ -54,12 +54,13 @@ export function calibrate(samplesOf: (nodes: number) => Samples, { cores, shards
   const copies = replicasPerShard(4, shards);
   const forwarded = 1 - copies / 4;
   const hostUs = median(four.loaded, (each) => {
-    const knownUs = (copies - 1 + forwarded) * each.commands * copyUs + (each.recordsApplied / replicas) * cellRecordUs;
+    const knownUs =
+      (copies - 1 + forwarded) * each.commands * copyUs + (each.recordsApplied / replicas) * clusterRecordUs;
     return Math.max(0, ofRecordsUs(each, 4) - knownUs) / ((forwarded * each.recordsApplied) / copies);
   });
   // Only the sum for a record is measured. A follower costs its leader half of what its replica costs.
   const recordUs = aloneRecordUs / 2;
-  const replicaUs = (cellRecordUs - recordUs) / (replicas + (replicas - 1) / 2);
+  const replicaUs = (clusterRecordUs - recordUs) / (replicas + (replicas - 1) / 2);
   const ofRecords = { recordUs, aloneUs: recordUs, replicaUs, followerUs: replicaUs / 2, hostUs };
   const clientUs = median(alone.loaded, (each) => (1e6 * each.clientCpuSeconds) / each.commands);
   // The shortest syncs have not waited for a core.

@@ -1,12 +1,12 @@
 /**
- * What the processes of a cell do while redis-benchmark adds to counters through its nodes: commands, records and syncs from /metrics,
+ * What the processes of a cluster do while redis-benchmark adds to counters through its nodes: commands, records and syncs from /metrics,
  * packets and processor time from /proc. The processor time does not depend on how busy the machine is otherwise; the throughput does.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdir, readFile } from "node:fs/promises";
 import { setTimeout as pause } from "node:timers/promises";
-import type { QuipuCell } from "../peers/quipu-cell.ts";
+import type { QuipuCluster } from "../peers/quipu-cluster.ts";
 
 /** What is counted, of all nodes together. */
 interface Counts {
@@ -29,7 +29,7 @@ export interface Window extends Counts {
 }
 
 export interface ScaleLoad {
-  /** In all; as many for each node. 0: the cell is idle. */
+  /** In all; as many for each node. 0: the cluster is idle. */
   readonly callers: number;
   readonly keys: number;
 }
@@ -38,14 +38,14 @@ const warmUpMs = 400;
 /** More than any run makes: the load generators are ended. */
 const endlessRequests = 1e9;
 
-export async function measureWindow(cell: QuipuCell, load: ScaleLoad, seconds: number): Promise<Window> {
-  const each = { ...load, callers: Math.round(load.callers / cell.ports.length) };
-  const clients = each.callers === 0 ? [] : cell.ports.map((port) => startClient(port, each));
+export async function measureWindow(cluster: QuipuCluster, load: ScaleLoad, seconds: number): Promise<Window> {
+  const each = { ...load, callers: Math.round(load.callers / cluster.ports.length) };
+  const clients = each.callers === 0 ? [] : cluster.ports.map((port) => startClient(port, each));
   try {
     await pause(warmUpMs);
-    const before = await look(cell, clients);
+    const before = await look(cluster, clients);
     await pause(seconds * 1000);
-    const after = await look(cell, clients);
+    const after = await look(cluster, clients);
     if (clients.some(({ exitCode }) => exitCode !== null)) throw new Error("a load generator ended early");
     return difference(before, after);
   } finally {
@@ -70,8 +70,8 @@ interface Look extends Counts {
   readonly machine: { readonly busy: number; readonly all: number };
 }
 
-async function look(cell: QuipuCell, clients: readonly ChildProcess[]): Promise<Look> {
-  const pages = await Promise.all(cell.httpUrls.map(async (url) => (await fetch(`${url}/metrics`)).text()));
+async function look(cluster: QuipuCluster, clients: readonly ChildProcess[]): Promise<Look> {
+  const pages = await Promise.all(cluster.httpUrls.map(async (url) => (await fetch(`${url}/metrics`)).text()));
   const metric = (name: string): number => {
     const samples = pages.join("\n").matchAll(new RegExp(`^${name}(?:\\{[^}]*\\})? (\\S+)$`, "gm"));
     return sum([...samples].map(([, value]) => Number(value)));
@@ -82,8 +82,8 @@ async function look(cell: QuipuCell, clients: readonly ChildProcess[]): Promise<
     recordsApplied: metric("quipu_records_applied_total"),
     syncs: metric("quipu_disk_wal_fsync_duration_seconds_count"),
     syncSeconds: metric("quipu_disk_wal_fsync_duration_seconds_sum"),
-    writes: sum(await Promise.all(cell.pids().map(writeCalls))),
-    nodeCpuSeconds: sum(await Promise.all(cell.pids().map(cpuSeconds))),
+    writes: sum(await Promise.all(cluster.pids().map(writeCalls))),
+    nodeCpuSeconds: sum(await Promise.all(cluster.pids().map(cpuSeconds))),
     clientCpuSeconds: sum(await Promise.all(clients.map(({ pid }) => cpuSeconds(pid ?? 0)))),
     machine: await machineTime(),
   };

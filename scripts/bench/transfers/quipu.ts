@@ -1,6 +1,6 @@
 /** One SDK client. Transfers consist of adds only, so transfers of the same account do not wait for each other. */
 import { connect } from "quipudb-client";
-import { quipuAddress } from "../peers/quipu-cell.ts";
+import { quipuAddress } from "../peers/quipu-cluster.ts";
 import type { CommitProtocolName, TransferClient } from "./transfer-client.ts";
 
 export async function openQuipuBank(

@@ -47,7 +47,7 @@ export interface ArchiveSink {
   reaches(reaches: readonly ArchiveReach[]): Promise<void>;
 }
 
-/** The archive to which all nodes of a cell write. */
+/** The archive to which all nodes of a cluster write. */
 export interface SharedArchive extends ArchiveSink {
   /** What each node has said last of each shard. */
   readReaches(): Promise<readonly ArchiveReach[]>;
@@ -73,11 +73,11 @@ export interface LogArchiverOptions {
 }
 
 export interface ArchiveTimes {
-  /** Between two rounds: what can be lost with the whole cell, and how often a store is asked. */
+  /** Between two rounds: what can be lost with the whole cluster, and how often a store is asked. */
   readonly intervalMs: number;
   /** How long a leader waits for other replicas to store records that it lacks. They need two looks. */
   readonly gapMs: number;
-  /** How long a move waits for the archive. After that, a cell that can repair itself matters more. */
+  /** How long a move waits for the archive. After that, a cluster that can repair itself matters more. */
   readonly handOverMs: number;
 }
 
@@ -159,7 +159,7 @@ export class LogArchiver {
     this.#tickLater();
   }
 
-  /** How much would be lost with the cell now. */
+  /** How much would be lost with the cluster now. */
   get lagMs(): number {
     return this.#options.clock.monotonicMs() - this.#archivedMs;
   }
@@ -427,7 +427,7 @@ export class LogArchiver {
 function setBack(shard: number, position: number): QuipuError {
   return new QuipuError(
     "INVALID_CONFIGURATION",
-    `the data of this cell was set back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cell lacks. ` +
+    `the data of this cluster was set back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cluster lacks. ` +
       "Nothing is archived, because a restore would mix the two. To get these changes back, use quipu restore. " +
       "To go on without them, restart a node with another place in --archive, and --change-settings archive",
   );

@@ -8,14 +8,14 @@ export interface BackupShard {
   readonly position: number;
   /** Of the state, as {@link CounterMachine.stateHash} has it. */
   readonly stateHash: string;
-  /** About so many keys it has: operators tell cells apart by that. */
+  /** About so many keys it has: operators tell clusters apart by that. */
   readonly keys?: number | undefined;
 }
 
 export interface BackupDescription {
-  /** Id of the cell, or of the log that nodes in front of a service share. */
-  readonly cell: string;
-  /** The cells from which it was restored, the oldest first. Absent: none. */
+  /** Id of the cluster, or of the log that nodes in front of a service share. */
+  readonly cluster: string;
+  /** The clusters from which it was restored, the oldest first. Absent: none. */
   readonly ancestors?: readonly string[] | undefined;
   /** The moment that a restore goes back to, in log time. */
   readonly cutMs: number;
@@ -35,9 +35,9 @@ export interface OpenedState extends Omit<BackupShard, "shard"> {
   readonly chunks: AsyncIterableIterator<Uint8Array>;
 }
 
-/** The cell, while clients write. */
+/** The cluster, while clients write. */
 export interface BackupSource {
-  cell(): Promise<Pick<BackupDescription, "cell" | "ancestors" | "map">>;
+  cluster(): Promise<Pick<BackupDescription, "cluster" | "ancestors" | "map">>;
   /** A state that has everything acknowledged before the call. */
   openState(shard: number): Promise<OpenedState>;
   /**
@@ -47,8 +47,8 @@ export interface BackupSource {
   readLog(shard: number, after: number, pastMs: number): Chunks;
 }
 
-/** The same, for a replica cell that follows it. */
-export interface FollowedCell extends BackupSource {
+/** The same, for a replica cluster that follows it. */
+export interface FollowedCluster extends BackupSource {
   /**
    * Records above position `after` that a node has applied. It asks no other node, so the latest ones may be missing. Rejects with NOT_FOUND if the
    * log begins later: then only a new state helps.
@@ -86,9 +86,9 @@ export interface StoredBackup {
   requireArchived?(shard: number, timeMs: number): void;
 }
 
-/** The last state of a cell. A restore reads only which numbers and fencing tokens it has given out. */
+/** The last state of a cluster. A restore reads only which numbers and fencing tokens it has given out. */
 export interface LaterBackup extends StoredBackup {
-  /** Its cell may belong to another application. So its counters count only where the restored state has a rule ONLYUP. */
+  /** Its cluster may belong to another application. So its counters count only where the restored state has a rule ONLYUP. */
   readonly isUnrelated?: boolean;
   /** The restore fails with this error, because it cannot read this backup. */
   onFailure?(error: unknown): void;

@@ -9,10 +9,10 @@ import { entriesOf, recordsOf } from "../format/content.ts";
 export interface HistorySource {
   /** Complete backups, the oldest first. */
   readonly backups: readonly { readonly atMs: number; open(): Promise<StoredBackup> }[];
-  /** The cell and shard whose archived log begins with the first record of the cell and has the key. */
-  readonly beginning: { readonly cell: string; readonly shard: number } | undefined;
+  /** The cluster and shard whose archived log begins with the first record of the cluster and has the key. */
+  readonly beginning: { readonly cluster: string; readonly shard: number } | undefined;
   /** The archived records above a position, as far as there is no gap. */
-  logAfter(cell: string, shard: number, position: number): Chunks;
+  logAfter(cluster: string, shard: number, position: number): Chunks;
 }
 
 export interface HistoryQuery extends KeyName {
@@ -54,7 +54,7 @@ class KeySearch {
   readonly #query: HistoryQuery;
   readonly #isWhole: boolean;
   #history: KeyHistory | undefined;
-  #cell = "";
+  #cluster = "";
   #shard = 0;
   #fromMs = 0;
   #before: KeyChange["before"] = null;
@@ -91,7 +91,7 @@ class KeySearch {
     const { backups, beginning } = this.#source;
     let next = await this.#lastBefore(this.#query.sinceMs);
     if (next < 0 && beginning !== undefined) {
-      ({ cell: this.#cell, shard: this.#shard } = beginning);
+      ({ cluster: this.#cluster, shard: this.#shard } = beginning);
       this.#history = this.#begin();
       this.#history.finishLoad();
       await this.#follow();
@@ -130,15 +130,15 @@ class KeySearch {
     return new KeyHistory(new CounterMachine(), { name: { database, key }, isWhole: this.#isWhole, take });
   }
 
-  #isKnown({ description: { cell, shards } }: StoredBackup): boolean {
-    if (this.#history === undefined || cell !== this.#cell) return false;
+  #isKnown({ description: { cluster, shards } }: StoredBackup): boolean {
+    if (this.#history === undefined || cluster !== this.#cluster) return false;
     // A backup from before a split does not have the new shard.
     const position = shards.find(({ shard }) => shard === this.#shard)?.position ?? 0;
     return position <= this.#history.machine.appliedLsn;
   }
 
   async #load(backup: StoredBackup): Promise<void> {
-    const { cell, map } = backup.description;
+    const { cluster, map } = backup.description;
     const before = this.#history;
     const shard = fromStoredMap(map).shardOf(keySlot(this.#query.key));
     const history = this.#begin();
@@ -146,7 +146,7 @@ class KeySearch {
       for (const [key, value] of entriesOf(chunk)) history.loadEntry(key, value);
     }
     history.finishLoad();
-    [this.#cell, this.#shard, this.#history] = [cell, shard, history];
+    [this.#cluster, this.#shard, this.#history] = [cluster, shard, history];
     const { machine, value, held } = history;
     if (before === undefined) {
       this.#fromMs = machine.logTimeMs;
@@ -170,7 +170,7 @@ class KeySearch {
   async *#logOf(backup?: StoredBackup): Chunks {
     const shard = this.#shard;
     for (let piece = 0; backup !== undefined && piece < logPieces; piece++) yield* backup.read(logName(shard, piece));
-    yield* this.#source.logAfter(this.#cell, shard, this.#history?.machine.appliedLsn ?? 0);
+    yield* this.#source.logAfter(this.#cluster, shard, this.#history?.machine.appliedLsn ?? 0);
   }
 
   /** Returns the new shard if the key has gone there. */

@@ -1,4 +1,4 @@
-/** Divides restored shards into more, as a running cell splits them (decision 0041). */
+/** Divides restored shards into more, as a running cluster splits them (decision 0041). */
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import { divideState } from "@quipu/shard";
@@ -42,10 +42,10 @@ export function splitsFor(before: ShardMap, count: number): MoreShards {
   return { map, splits };
 }
 
-/** The map after a split that the cell made since the backup. Throws CONFLICT if more were planned. */
+/** The map after a split that the cluster made since the backup. Throws CONFLICT if more were planned. */
 export function withSplit(map: ShardMap, split: ShardSplit, { splits: planned }: MoreShards): ShardMap {
   if (planned.length > 0) {
-    const text = "the cell has split shards since the backup: restore without --shards, and split them when it runs";
+    const text = "the cluster has split shards since the backup: restore without --shards, and split them when it runs";
     throw new QuipuError("CONFLICT", text);
   }
   const { epoch, ranges, epochs } = map;

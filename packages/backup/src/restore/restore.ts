@@ -1,11 +1,11 @@
 /**
- * Makes an empty data directory that of the only founder of a new cell, whose logs go on above the states of a backup
+ * Makes an empty data directory that of the only founder of a new cluster, whose logs go on above the states of a backup
  * (decision 0045). The identity is written last: until then, no server starts on the directory.
  */
 import {
-  cellMetadataDirectory,
-  cellWalDirectory,
-  drawCell,
+  clusterMetadataDirectory,
+  clusterWalDirectory,
+  drawCluster,
   fromStoredMap,
   IdentityRegister,
   isUsed,
@@ -26,7 +26,7 @@ import { givenOutBy, type LateByClock, restoreMachines, type Skipped } from "./r
 /** Entries in one batch: some megabytes. */
 const batchEntries = 20_000;
 
-/** The first node of any cell. */
+/** The first node of any cluster. */
 const node = 1;
 
 export interface RestoreBackupOptions {
@@ -38,18 +38,18 @@ export interface RestoreBackupOptions {
   readonly random: Random;
   /** How far counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
-  /** The last states of this cell and of others: the numbers and fencing tokens that they have given out are not given out again. */
+  /** The last states of this cluster and of others: the numbers and fencing tokens that they have given out are not given out again. */
   readonly later?: readonly LaterBackup[];
-  /** Keys of the old cell that the new one must not have. */
+  /** Keys of the old cluster that the new one must not have. */
   readonly forgotten: readonly KeyName[];
   /** Gets the restored state of the first shard, which has the system database. */
   readonly onSystemState?: ((machine: CounterMachine) => void) | undefined;
-  /** How many shards the new cell has, at least as many as the old one. Default: as many. */
+  /** How many shards the new cluster has, at least as many as the old one. Default: as many. */
   readonly shardCount?: number;
 }
 
 export interface RestoreReport {
-  readonly cell: number;
+  readonly cluster: number;
   readonly cutMs: number;
   readonly shards: number;
   readonly keys: number;
@@ -105,9 +105,9 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   }
   const others = [...positions].filter(([shard]) => shard !== 0);
   const ofSeveral: RecoveredShards = { map: toStoredMap(map), startAfter: others };
-  const cell = drawCell(random);
+  const cluster = drawCluster(random);
   await found(disk, {
-    cell,
+    cluster,
     node,
     generation,
     // The restore has written records under the first one.
@@ -118,13 +118,13 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
     startsAfter: positions.get(0) ?? 0,
     ...(map.shards.length === 1 ? {} : { shards: ofSeveral }),
   });
-  return { cell, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
+  return { cluster, cutMs, shards: map.shards.length, keys, skipped, lateByClock };
 }
 
 async function found(disk: Disk, identity: Parameters<IdentityRegister["store"]>[0]): Promise<void> {
-  if (!(await disk.exists(cellMetadataDirectory))) await disk.makeDirectory(cellMetadataDirectory);
+  if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
   await disk.syncDirectory(".");
-  const metadata = await fileMetadataStore(disk, cellMetadataDirectory);
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
   try {
     const register = new IdentityRegister(metadata);
     await register.load();
@@ -136,7 +136,9 @@ async function found(disk: Disk, identity: Parameters<IdentityRegister["store"]>
 
 async function requireEmpty(disk: Disk, store: KeyValueStore): Promise<void> {
   const isEmpty =
-    !(await isUsed(disk, cellMetadataDirectory)) && !(await isUsed(disk, cellWalDirectory)) && !(await hasState(store));
+    !(await isUsed(disk, clusterMetadataDirectory)) &&
+    !(await isUsed(disk, clusterWalDirectory)) &&
+    !(await hasState(store));
   if (isEmpty) return;
   throw new QuipuError("INVALID_CONFIGURATION", "the data directory is not empty; restore into a new one");
 }

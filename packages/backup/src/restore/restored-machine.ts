@@ -42,7 +42,7 @@ type Numbers = ReadonlyMap<string, OnlyUpCounter>;
 /** What was given out after the restored moment, and must not be given out again. */
 export interface GivenOut {
   readonly numbers: Numbers;
-  /** Those of cells that may belong to another application. */
+  /** Those of clusters that may belong to another application. */
   readonly unrelatedNumbers: Numbers;
   /** The highest fencing token. */
   readonly token: number;
@@ -52,17 +52,17 @@ export interface RestoredMachinesOptions {
   readonly backup: StoredBackup;
   readonly shard: BackupShard;
   readonly clock: Pick<Clock, "endOfTurn">;
-  /** Member of the new cell. */
+  /** Member of the new cluster. */
   readonly founder: number;
   /** How long ago the cut was. */
   readonly ageMs: number;
   /** How far counters with the rule ONLYUP jump ahead. */
   readonly skip: number;
-  /** By the same cell after this backup, or by other ones. */
+  /** By the same cluster after this backup, or by other ones. */
   readonly later?: GivenOut;
   /** The date, in ms since the epoch: later restores skip more fencing tokens. */
   readonly nowMs?: number;
-  /** Keys of the old cell that the new one must not have. */
+  /** Keys of the old cluster that the new one must not have. */
   readonly forgotten: readonly KeyName[];
   /** Tests only. */
   readonly mutation?: BackupMutation | undefined;
@@ -103,7 +103,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     machine.forgetLocks(options.later?.token, options.nowMs);
     const own = split === undefined ? forgotten : [];
     if (own.length > 0) writer.write(own.map(({ database, key }) => ({ type: "delete", database, keys: [key] })));
-    if (shard === 0) writer.write([addAncestor(machine, backup.description.cell)]);
+    if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
     const given = new Map(withOwnLog ?? options.later?.numbers);

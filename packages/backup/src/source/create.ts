@@ -1,5 +1,5 @@
 /**
- * Writes a backup of a cell, while clients write (decision 0045).
+ * Writes a backup of a cluster, while clients write (decision 0045).
  *
  *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
  */
@@ -20,19 +20,19 @@ const openingMax = 4;
 
 /** Rejects with CONFLICT if a shard was split meanwhile: try again. */
 export async function createBackup(source: BackupSource, sink: BackupSink): Promise<BackupDescription> {
-  const { cell, ancestors, map } = await source.cell();
+  const { cluster, ancestors, map } = await source.cluster();
   const shards = [...new Set(map.ranges.map(([shard]) => shard))].sort((left, right) => left - right);
   const states = new Map<number, OpenedState>();
   try {
     await atMost(openingMax, shards, async (shard) => void states.set(shard, await source.openState(shard)));
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
     await writeLogs(source, sink, states, cutMs);
-    const after = (await source.cell()).map;
+    const after = (await source.cluster()).map;
     if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0)) {
       throw new QuipuError("CONFLICT", "a shard was split while the backup was made; make another one");
     }
     const description: BackupDescription = {
-      cell,
+      cluster,
       ancestors,
       cutMs,
       map,

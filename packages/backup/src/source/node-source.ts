@@ -6,7 +6,7 @@ import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { readSome } from "../archive/log-reader.ts";
 import { ancestorsOf } from "../format/ancestors.ts";
-import type { FollowedCell, OpenedState } from "../format/backup.ts";
+import type { FollowedCluster, OpenedState } from "../format/backup.ts";
 import { ChunkBuilder } from "../format/content.ts";
 import { Pace } from "./pace.ts";
 
@@ -18,7 +18,7 @@ const patienceMs = 10_000;
 const aheadBytesMax = 4 * 1024 * 1024;
 
 export interface NodeBackupOptions {
-  readonly cell: string;
+  readonly cluster: string;
   readonly shards: NodeShards;
   readonly logOf: (shard: number) => VirtualLog;
   /** Whether this node leads the log of the shard, and so archives it. */
@@ -26,18 +26,18 @@ export interface NodeBackupOptions {
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
 }
 
-export class NodeBackupSource implements FollowedCell {
+export class NodeBackupSource implements FollowedCluster {
   readonly #options: NodeBackupOptions;
 
   constructor(options: NodeBackupOptions) {
     this.#options = options;
   }
 
-  get cellId(): string {
-    return this.#options.cell;
+  get clusterId(): string {
+    return this.#options.cluster;
   }
 
-  /** The numbers of all shards of the cell, also of those on other nodes. */
+  /** The numbers of all shards of the cluster, also of those on other nodes. */
   get shards(): readonly number[] {
     return this.#options.shards.map.shards;
   }
@@ -52,9 +52,9 @@ export class NodeBackupSource implements FollowedCell {
     return this.#options.shards.hasReplica(shard);
   }
 
-  cell(): ReturnType<FollowedCell["cell"]> {
-    const { cell, shards } = this.#options;
-    return Promise.resolve({ cell, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
+  cluster(): ReturnType<FollowedCluster["cluster"]> {
+    const { cluster, shards } = this.#options;
+    return Promise.resolve({ cluster, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
   }
 
   async openState(shard: number): Promise<OpenedState> {
@@ -132,7 +132,7 @@ export class NodeBackupSource implements FollowedCell {
     const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
     const replica = found?.parts.replica;
     if (replica !== undefined) return replica;
-    // Backups and replica cells wait, or turn to another node, on this code.
+    // Backups and replica clusters wait, or turn to another node, on this code.
     throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
   }
 

@@ -1,4 +1,4 @@
-/** Records of another cell that were fetched, until they are stored here, and the moment up to which they are complete. */
+/** Records of another cluster that were fetched, until they are stored here, and the moment up to which they are complete. */
 import type { ArchivedPiece } from "../archive/archived-ranges.ts";
 import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import { lastPositionOf } from "../format/content.ts";

@@ -1,4 +1,4 @@
-/** One shard of the cell that a replica cell follows, and its door, which answers reads only. */
+/** One shard of the cluster that a replica cluster follows, and its door, which answers reads only. */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
   Answerer,
@@ -13,7 +13,7 @@ import type { CounterMachine } from "@quipu/state";
 import { recordsOf } from "../format/content.ts";
 import { understoodHeader } from "../restore/restored-machine.ts";
 
-/** Longer than another cell needs for an election. */
+/** Longer than another cluster needs for an election. */
 const readDeadlineMs = 5_000;
 
 /** Of the entries that a split has left behind, so much is swept with each chunk: about a millisecond. */
@@ -23,7 +23,7 @@ export interface FollowedShardOptions {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
-  /** Applies everything that was acknowledged before the call. Rejects if the other cell cannot be reached. */
+  /** Applies everything that was acknowledged before the call. Rejects if the other cluster cannot be reached. */
   readonly catchUp: () => Promise<void>;
   readonly readOnly: () => QuipuError;
 }

@@ -46,7 +46,7 @@ export class CreateProgress {
   /** The same source. What is read of it moves the bar. */
   counting(source: BackupSource): BackupSource {
     return {
-      cell: () => source.cell(),
+      cluster: () => source.cluster(),
       openState: async (shard) => this.#counted(shard, await source.openState(shard)),
       readLog: (shard, after, pastMs) => source.readLog(shard, after, pastMs),
     };

@@ -34,8 +34,8 @@ export function placeOptions(command: Command): Command {
     .option("--key-file <FILE>", "file with the key of encrypted backups");
 }
 
-export function cellOption(): Option {
-  return new Option("--cell <ID>", "which cell, if the place has several; quipu backup list shows them");
+export function clusterOption(): Option {
+  return new Option("--cluster <ID>", "which cluster, if the place has several; quipu backup list shows them");
 }
 
 function createCommand(): Command {
@@ -57,7 +57,7 @@ function scheduleCommand(): Command {
     )
     .option(
       "--keep <TIME>",
-      "remove backups and archived changes of this cell that no moment within this time needs",
+      "remove backups and archived changes of this cluster that no moment within this time needs",
       parseDuration,
       parseDuration("14d"),
     )
@@ -84,7 +84,7 @@ function makingOptions(command: Command): Command {
 }
 
 function listCommand(): Command {
-  return placeOptions(new Command("list").description("list the complete backups by cell, the newest of each last"))
+  return placeOptions(new Command("list").description("list the complete backups by cluster, the newest of each last"))
     .addOption(outputOption())
     .action(async (options) => {
       const { runList } = await import("./run-backup.ts");
@@ -95,7 +95,7 @@ function listCommand(): Command {
 function verifyCommand(): Command {
   return placeOptions(new Command("verify").description("read every byte of a backup, and load its data"))
     .argument("[ID]", "id of the backup; default: the newest, with the archive after it")
-    .addOption(cellOption())
+    .addOption(clusterOption())
     .addOption(outputOption())
     .action(async (id: string | undefined, options) => {
       const { runVerify } = await import("./run-backup.ts");
@@ -104,9 +104,9 @@ function verifyCommand(): Command {
 }
 
 function removeCommand(): Command {
-  return placeOptions(new Command("remove").description("remove backups, or all that the place has of one cell"))
+  return placeOptions(new Command("remove").description("remove backups, or all that the place has of one cluster"))
     .argument("[ID...]", "ids of backups, also of those that cannot be read")
-    .option("--cell <ID>", "remove all backups and the archive of this cell")
+    .option("--cluster <ID>", "remove all backups and the archive of this cluster")
     .option("--yes", "really remove; without it, the command only says what would go")
     .action(async (ids: readonly string[], options) => {
       const { runRemove } = await import("./run-backup.ts");

@@ -1,4 +1,4 @@
-/** `quipu certificates create`: certificates for a cell that has no authority of its own yet. */
+/** `quipu certificates create`: certificates for a cluster that has no authority of its own yet. */
 import type { Holder } from "@quipu/platform/tls/create-certificates";
 import { Command, InvalidArgumentError, Option } from "commander";
 

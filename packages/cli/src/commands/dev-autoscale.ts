@@ -1,19 +1,19 @@
-/** `quipu dev --autoscale`: processes on this machine, as many as the cell wants. */
+/** `quipu dev --autoscale`: processes on this machine, as many as the cluster wants. */
 import type { NodeProvider } from "@quipu/connectors/provisioner/node-provider";
 import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import type { CellRequest } from "quipudb/api/cell-requests";
-import { askCell } from "quipudb/api/endpoint";
-import type { LocalCell, LocalNode } from "quipudb/local-cell/local-cell";
-import type { CellStatus } from "quipudb/status/node-status";
+import type { ClusterRequest } from "quipudb/api/cluster-requests";
+import { askCluster } from "quipudb/api/endpoint";
+import type { LocalCluster, LocalNode } from "quipudb/local-cluster/local-cluster";
+import type { ClusterStatus } from "quipudb/status/node-status";
 
-/** Fast enough to watch. A real cell keeps a node for longer, because to copy its shards costs more. */
+/** Fast enough to watch. A real cluster keeps a node for longer, because to copy its shards costs more. */
 const limits = { min: 3, max: 7, calmSeconds: 20 };
 const patienceMs = 60_000;
 
 export interface LocalProviderOptions {
-  readonly cell: LocalCell;
+  readonly cluster: LocalCluster;
   /** The node runs, and is to be started again if it ends. */
   readonly started: (node: LocalNode) => void;
 }
@@ -27,26 +27,26 @@ class LocalProvider implements NodeProvider {
   }
 
   async add(): Promise<string> {
-    const node = await this.#options.cell.prepareJoiner();
+    const node = await this.#options.cluster.prepareJoiner();
     await node.server.restart();
     this.#options.started(node);
     return node.name;
   }
 
   async remove(name: string): Promise<void> {
-    await this.#options.cell.discard(this.#options.cell.node(name));
+    await this.#options.cluster.discard(this.#options.cluster.node(name));
   }
 }
 
 export function localProvisioner(options: LocalProviderOptions, tell: (text: string) => void): Provisioner {
-  const { cell } = options;
-  const ask = async (request: CellRequest): ReturnType<typeof askCell> => {
-    const node = cell.nodes.find(({ server }) => server.isRunning);
+  const { cluster } = options;
+  const ask = async (request: ClusterRequest): ReturnType<typeof askCluster> => {
+    const node = cluster.nodes.find(({ server }) => server.isRunning);
     if (node === undefined) throw new QuipuError("OVERLOADED", "no node runs");
-    return await askCell(node.server.httpUrl, request, {});
+    return await askCluster(node.server.httpUrl, request, {});
   };
-  const status = async (): Promise<CellStatus> => {
-    const present = (await cell.status())?.cell;
+  const status = async (): Promise<ClusterStatus> => {
+    const present = (await cluster.status())?.cluster;
     if (present === undefined || present === null) throw new QuipuError("OVERLOADED", "no node answers");
     if (present.planning.autoscale !== null) return present;
     await ask({ type: "autoscale", limits });

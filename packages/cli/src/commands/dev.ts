@@ -1,4 +1,4 @@
-/** `quipu dev`: runs a cell on this machine, for development. */
+/** `quipu dev`: runs a cluster on this machine, for development. */
 import { shardsMax } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { engineNames } from "quipudb/config/engine-names";
@@ -9,10 +9,10 @@ const nodesMax = 7;
 
 export function devCommand(): Command {
   return new Command("dev")
-    .description("start a cell of several nodes on this machine, for development and tests")
+    .description("start a cluster of several nodes on this machine, for development and tests")
     .option("--nodes <N>", "number of nodes", parseNodes, 3)
     .option("--data <DIR>", "data directory; by default a temporary one, which is deleted at the end")
-    .option("--shards <N>", "number of shards of a new cell; default 1", parseShards)
+    .option("--shards <N>", "number of shards of a new cluster; default 1", parseShards)
     .addOption(
       new Option("--commit-protocol <PROTOCOL>", "how transactions over several shards commit; default 2pc").choices([
         "2pc",
@@ -22,7 +22,7 @@ export function devCommand(): Command {
     .addOption(
       new Option(
         "--engine <ENGINE>",
-        "what stores the log of a new cell; default raft. With one node also local",
+        "what stores the log of a new cluster; default raft. With one node also local",
       ).choices(engineNames),
     )
     .option("--endpoints <LIST>", "addresses of etcd, ZooKeeper or PostgreSQL, separated by commas")

@@ -1,6 +1,6 @@
 /** `quipu engine …`: shows which engine stores the log, and moves the log to another one while clients write. */
 import { Command, Option } from "commander";
-import { askCell, fetchStatus } from "quipudb/api/endpoint";
+import { askCluster, fetchStatus } from "quipudb/api/endpoint";
 import { engineDescriptions, type EngineName, engineNames } from "quipudb/config/engine-names";
 import type { NodeStatus } from "quipudb/status/node-status";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
@@ -107,7 +107,7 @@ successful write. Before you switch to etcd, ZooKeeper or PostgreSQL, start the 
     .action(async (engine: EngineName, { endpoint, output, endpoints, prefix }: SwitchOptions) => {
       const where = endpoints?.split(",").map((each) => each.trim());
       const request = { type: "switchEngine", engine, endpoints: where, prefix } as const;
-      const answer = await askCell(endpoint, request, process.env);
+      const answer = await askCluster(endpoint, request, process.env);
       printResult(output, answer, () => answer.text);
     });
 }

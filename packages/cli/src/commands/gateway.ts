@@ -7,7 +7,7 @@ import type { GatewayFlags } from "./run-gateway.ts";
 
 export function gatewayCommand(): Command {
   return new Command("gateway")
-    .description("give clients one address for a whole cell")
+    .description("give clients one address for a whole cluster")
     .addOption(endpointOption("HTTP address of one or more nodes, separated by commas; the gateway finds the others"))
     .addOption(
       new Option("--policy <POLICY>", "how the gateway chooses a node")

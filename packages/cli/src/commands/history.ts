@@ -19,7 +19,7 @@ export function historyCommand(): Command {
     .option("--database <N>", "one of the 16 databases", parseDatabase, 0)
     .option("--from <PLACE>", "read this archive, a directory or s3://BUCKET/PREFIX, instead of asking a server")
     .option("--key-file <FILE>", "file with the key of an encrypted archive; only with --from")
-    .option("--cell <ID>", "which cell, if the archive has several; only with --from")
+    .option("--cluster <ID>", "which cluster, if the archive has several; only with --from")
     .addOption(new Option("--memory <MEBIBYTES>", "of a node that answers a client").argParser(parseMemory).hideHelp())
     .addOption(new Option("--base64", "KEY and the field are in Base64, for a node that answers a client").hideHelp())
     .addOption(new Option("--step <MS>", "only the last change in each, for a chart").argParser(parseStep).hideHelp())

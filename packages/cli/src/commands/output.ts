@@ -21,10 +21,10 @@ export function commandFor(endpoint: string, command: string): string {
   return isDefault ? command : `${command} --endpoint ${endpoint}`;
 }
 
-/** A line for each node that is drained: it looks healthy, but the cell leaves it without work. */
+/** A line for each node that is drained: it looks healthy, but the cluster leaves it without work. */
 export function drainedLines(endpoint: string, draining: readonly string[]): readonly string[] {
   return draining.map(
-    (name) => `${name} is drained; to undo it: ${commandFor(endpoint, `quipu cell drain ${name} --cancel`)}`,
+    (name) => `${name} is drained; to undo it: ${commandFor(endpoint, `quipu cluster drain ${name} --cancel`)}`,
   );
 }
 

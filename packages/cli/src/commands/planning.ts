@@ -1,10 +1,10 @@
-/** `quipu cell planner`: pauses the planner; `quipu cell autoscale`: how many nodes a cell wants; with a provider, it gets them. */
+/** `quipu cluster planner`: pauses the planner; `quipu cluster autoscale`: how many nodes a cluster wants; with a provider, it gets them. */
 import { QuipuError } from "@quipu/core";
 import { Argument, Command, InvalidArgumentError } from "commander";
-import { askCell } from "quipudb/api/endpoint";
-import { cellNodesMax } from "quipudb/config/cell-settings";
+import { askCluster } from "quipudb/api/endpoint";
+import { clusterNodesMax } from "quipudb/config/cluster-settings";
 import type { PlanningStatus } from "quipudb/status/node-status";
-import { CellLink, cellOf } from "./cell-link.ts";
+import { ClusterLink, clusterOf } from "./cluster-link.ts";
 import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
 
 interface AutoscaleOptions {
@@ -27,26 +27,26 @@ export function plannerCommand(): Command {
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .action(async (state: string, { endpoint, output }: Pick<AutoscaleOptions, "endpoint" | "output">) => {
-      const answer = await askCell(endpoint, { type: "planner", isPaused: state === "off" }, process.env);
+      const answer = await askCluster(endpoint, { type: "planner", isPaused: state === "off" }, process.env);
       printResult(output, answer, () => answer.text);
     });
 }
 
 export function replicasCommand(): Command {
   return new Command("replicas")
-    .description("set how many nodes have each shard, in a cell with more nodes than that")
+    .description("set how many nodes have each shard, in a cluster with more nodes than that")
     .addArgument(new Argument("<N>", "an odd number, so that a majority is clear").choices(["1", "3", "5", "7"]))
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .action(async (count: string, { endpoint, output }: Pick<AutoscaleOptions, "endpoint" | "output">) => {
-      const answer = await askCell(endpoint, { type: "replicas", count: Number(count) }, process.env);
+      const answer = await askCluster(endpoint, { type: "replicas", count: Number(count) }, process.env);
       printResult(output, answer, () => answer.text);
     });
 }
 
 export function autoscaleCommand(): Command {
   return new Command("autoscale")
-    .description("show how many nodes the cell wants, and why; set the limits; or get and give back nodes")
+    .description("show how many nodes the cluster wants, and why; set the limits; or get and give back nodes")
     .option("--min <N>", "fewest nodes; at least as many as a shard has replicas", parseNodes)
     .option("--max <N>", "most nodes", parseNodes)
     .option(
@@ -55,7 +55,7 @@ export function autoscaleCommand(): Command {
       parseSeconds,
       calmSecondsDefault,
     )
-    .option("--off", "the cell no longer says how many nodes it wants", false)
+    .option("--off", "the cluster no longer says how many nodes it wants", false)
     .option(
       "--provider <COMMAND>",
       "run until stopped, and call COMMAND add to get a node, COMMAND remove NAME to give back an empty one",
@@ -65,13 +65,13 @@ export function autoscaleCommand(): Command {
     .addHelpText(
       "after",
       `
-The cell looks at how busy its nodes are, at their memory, and at what the day usually brings next. It publishes the number as the
+The cluster looks at how busy its nodes are, at their memory, and at what the day usually brings next. It publishes the number as the
 metric quipu_nodes_wanted, which other autoscalers can follow: docs/autoscaling.md.
 
 Examples:
-  quipu cell autoscale --min 3 --max 9
-  quipu cell autoscale
-  quipu cell autoscale --provider ./provider.sh`,
+  quipu cluster autoscale --min 3 --max 9
+  quipu cluster autoscale
+  quipu cluster autoscale --provider ./provider.sh`,
     )
     .action(autoscale);
 }
@@ -80,13 +80,13 @@ async function autoscale(options: AutoscaleOptions): Promise<void> {
   const { min, max, calmSeconds, off, provider, endpoint, output } = options;
   if ((min === undefined) !== (max === undefined)) throw refuse("--min and --max go together");
   if (off && (min !== undefined || provider !== undefined)) throw refuse("--off goes with no other option");
-  const link = new CellLink(endpoint, process.env);
+  const link = new ClusterLink(endpoint, process.env);
   const limits = min === undefined || max === undefined ? null : { min, max, calmSeconds };
   if (off || limits !== null) {
     const answer = await link.ask({ type: "autoscale", limits });
     printResult(output, answer, () => answer.text);
   } else if (provider === undefined) {
-    const { planning } = await cellOf(link);
+    const { planning } = await clusterOf(link);
     printResult(output, planning.autoscale, () => describe(planning));
   }
   if (provider === undefined) return;
@@ -95,11 +95,12 @@ async function autoscale(options: AutoscaleOptions): Promise<void> {
 }
 
 function describe({ autoscale: present }: PlanningStatus): string {
-  if (present === null) return "the cell was not asked how many nodes it wants: quipu cell autoscale --min 3 --max 9";
+  if (present === null)
+    return "the cluster was not asked how many nodes it wants: quipu cluster autoscale --min 3 --max 9";
   const { min, max, wanted, reason } = present;
   return wanted === null
-    ? `from ${min} to ${max} nodes; the cell looks at its load, ask again in some seconds`
-    : `the cell wants ${wanted} nodes (from ${min} to ${max}): ${reason}`;
+    ? `from ${min} to ${max} nodes; the cluster looks at its load, ask again in some seconds`
+    : `the cluster wants ${wanted} nodes (from ${min} to ${max}): ${reason}`;
 }
 
 function refuse(message: string): QuipuError {
@@ -107,7 +108,7 @@ function refuse(message: string): QuipuError {
 }
 
 function parseNodes(text: string): number {
-  return parseCount(text, cellNodesMax);
+  return parseCount(text, clusterNodesMax);
 }
 
 function parseSeconds(text: string): number {

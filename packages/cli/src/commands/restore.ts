@@ -1,32 +1,32 @@
 /** `quipu restore`: flags and help. */
 import { Command, InvalidArgumentError } from "commander";
-import { cellOption, placeOptions } from "./backup.ts";
+import { clusterOption, placeOptions } from "./backup.ts";
 import { parseMoment } from "./moment.ts";
 import { outputOption } from "./output.ts";
 
-/** More than most cells give out between two backups of a busy hour; an operator who knows better says so. */
+/** More than most clusters give out between two backups of a busy hour; an operator who knows better says so. */
 const skipDefault = 1_000;
 
 export function restoreCommand(): Command {
   return placeOptions(new Command("restore").description("make a new data directory of a backup"))
     .requiredOption("--data <DIR>", "the new data directory; it must be empty")
-    .addOption(cellOption())
+    .addOption(clusterOption())
     .option("--at <TIME>", "go back to this moment, which the archive has to contain: '2026-12-24 18:00'", parseTime)
     .option("--log-time", "take --at as log time, also in the minute after a start, when that is behind the clocks")
     .option("--backup <ID>", "go back to this backup, without the archive; with --at, begin with it")
-    .option("--shards <N>", "number of shards; default: as many as the old cell had, and never less", parseCount)
+    .option("--shards <N>", "number of shards; default: as many as the old cluster had, and never less", parseCount)
     .option("--skip <N>", "how far counters that may only grow jump ahead", parseCount, skipDefault)
-    .option("--ignore-cell <ID...>", "other cells in the place whose numbers have nothing to do with this one")
+    .option("--ignore-cluster <ID...>", "other clusters in the place whose numbers have nothing to do with this one")
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
 Without --at and --backup, it goes to the latest moment that the newest backup and the archive (quipu start --archive) have. If
 later changes cannot be used because files are missing or damaged, it says so and restores nothing until you name a moment or a backup.
-If the place has several cells, it lists them and restores nothing until you name one with --cell.
+If the place has several clusters, it lists them and restores nothing until you name one with --cluster.
 
-The directory is that of a new server or of the first node of a new cell, whatever the old cell was. Other nodes join it with empty data
-directories. First make sure that no node of the old cell runs any more.
+The directory is that of a new server or of the first node of a new cluster, whatever the old cluster was. Other nodes join it with empty data
+directories. First make sure that no node of the old cluster runs any more.
 
 Counters with the rule ONLYUP, such as invoice numbers, jump ahead, because numbers that were given out after the backup are not in
 it. The command lists them. If more than --skip numbers can have been given out since, restore again with a higher number.
@@ -36,7 +36,7 @@ Users come back as they were. The command lists them, and warns of those that we
 Examples:
   quipu restore --from /backups/shop --data ./restored
   quipu restore --from /backups/shop --data ./restored --at '2026-12-24 18:00'     # local time; or 2026-12-24T17:00:00Z
-  quipu start --data ./restored --cell-secret-file cell-secret`,
+  quipu start --data ./restored --cluster-secret-file cluster-secret`,
     )
     .action(async (options) => {
       const { runRestore } = await import("./run-restore.ts");

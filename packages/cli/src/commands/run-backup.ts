@@ -12,7 +12,7 @@ import {
   type ListedBackup,
   timeOf,
 } from "quipudb/backup/backup-files";
-import { backupsOfCell, type CellWish } from "quipudb/backup/cell-choice";
+import { backupsOfCluster, type ClusterWish } from "quipudb/backup/cluster-choice";
 import { openPlace, readKey } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { clockDifferenceMsMax } from "quipudb/backup/retention";
@@ -81,27 +81,27 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
 /** A large shard is copied for some time before it is split. If that takes too long, the next attempt fails and says why. */
 async function untilNoSplit(source: BackupSource): Promise<void> {
   const endMs = performance.now() + splitMsMax;
-  while (((await source.cell()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitLookMs);
+  while (((await source.cluster()).map.splits ?? []).length > 0 && performance.now() < endMs) await pause(splitLookMs);
 }
 
 export async function runList({ from, keyFile, output }: PlaceOptions): Promise<void> {
   const files = new BackupFiles({ blobs: await openPlace(from), key: readKey(keyFile) });
-  const { cells, unreadable } = await files.catalog();
-  const backups = [...[...cells.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
+  const { clusters, unreadable } = await files.catalog();
+  const backups = [...[...clusters.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
   printResult(output, { backups }, () => {
     if (backups.length === 0) return `There are no complete backups in ${from}.`;
     const columns = [
       { title: "id" },
       { title: "made at" },
-      { title: "cell" },
+      { title: "cluster" },
       { title: "restored from" },
       { title: "shards", align: "right" },
       { title: "size", align: "right" },
       { title: "" },
     ] as const;
-    const rows = backups.map(({ id, createdAt, cell, restoredFrom, shards, bytes, problem }) => {
+    const rows = backups.map(({ id, createdAt, cluster, restoredFrom, shards, bytes, problem }) => {
       const size = [shards === null ? "" : String(shards), bytes === null ? "" : sizeText(bytes)];
-      return [id, createdAt, cell ?? "", restoredFrom ?? "", ...size, problem ?? ""];
+      return [id, createdAt, cluster ?? "", restoredFrom ?? "", ...size, problem ?? ""];
     });
     return formatTable(columns, rows);
   });
@@ -111,8 +111,8 @@ interface Summary {
   readonly id: string;
   readonly createdAt: string;
   /** Null: it cannot be read. */
-  readonly cell: string | null;
-  /** Id of a cell. Null: none, or it cannot be read. */
+  readonly cluster: string | null;
+  /** Id of a cluster. Null: none, or it cannot be read. */
   readonly restoredFrom: string | null;
   /** Null: it cannot be read. */
   readonly shards: number | null;
@@ -120,9 +120,9 @@ interface Summary {
   readonly problem?: string;
 }
 
-function summaryOf({ id, createdAt, description: { cell, ancestors, shards }, parts }: ListedBackup): Summary {
+function summaryOf({ id, createdAt, description: { cluster, ancestors, shards }, parts }: ListedBackup): Summary {
   const bytes = parts.reduce((sum, part) => sum + part.bytes, 0);
-  const summary = { id, createdAt, cell, restoredFrom: ancestors?.at(-1) ?? null, shards: shards.length, bytes };
+  const summary = { id, createdAt, cluster, restoredFrom: ancestors?.at(-1) ?? null, shards: shards.length, bytes };
   const isAhead = Date.parse(createdAt) > Date.now() + clockDifferenceMsMax;
   return isAhead ? { ...summary, problem: "its date is in the future" } : summary;
 }
@@ -130,39 +130,42 @@ function summaryOf({ id, createdAt, description: { cell, ancestors, shards }, pa
 /** Of a backup that is damaged or has another key, only its name is known. */
 function summaryOfUnreadable([id, { message }]: readonly [string, QuipuError]): Summary {
   const createdAt = new Date(timeOf(id) || 0).toISOString();
-  return { id, createdAt, cell: null, restoredFrom: null, shards: null, bytes: null, problem: message };
+  return { id, createdAt, cluster: null, restoredFrom: null, shards: null, bytes: null, problem: message };
 }
 
-interface RemoveOptions extends Omit<PlaceOptions, "output">, CellWish {
+interface RemoveOptions extends Omit<PlaceOptions, "output">, ClusterWish {
   readonly yes?: boolean;
 }
 
-export async function runRemove(given: readonly string[], { from, keyFile, cell, yes }: RemoveOptions): Promise<void> {
-  if ((cell === undefined) === (given.length === 0)) {
-    throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cell; quipu backup list shows them");
+export async function runRemove(
+  given: readonly string[],
+  { from, keyFile, cluster, yes }: RemoveOptions,
+): Promise<void> {
+  if ((cluster === undefined) === (given.length === 0)) {
+    throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cluster; quipu backup list shows them");
   }
   const place = { blobs: await openPlace(from), key: readKey(keyFile) };
   const files = new BackupFiles(place);
   const present = await files.ids();
   const missing = given.find((id) => !present.includes(id));
   if (missing !== undefined) throw new QuipuError("NOT_FOUND", `${from} has no backup ${missing}. Nothing was removed`);
-  const { cells, unreadable } = await files.catalog();
-  const ids = cell === undefined ? given : (cells.get(cell) ?? []).map(({ id }) => id);
-  if (cell !== undefined && ids.length === 0) {
+  const { clusters, unreadable } = await files.catalog();
+  const ids = cluster === undefined ? given : (clusters.get(cluster) ?? []).map(({ id }) => id);
+  if (cluster !== undefined && ids.length === 0) {
     // They may be its backups, and need its archive.
     for (const error of unreadable.values()) throw error;
-    const isArchived = (await archivedShards(place.blobs)).has(cell);
-    if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cell ${cell}. Nothing was removed`);
+    const isArchived = (await archivedShards(place.blobs)).has(cluster);
+    if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cluster ${cluster}. Nothing was removed`);
   }
-  const what = countOf(ids.length, "backup") + (cell === undefined ? "" : ` and the archive of cell ${cell}`);
+  const what = countOf(ids.length, "backup") + (cluster === undefined ? "" : ` and the archive of cluster ${cluster}`);
   if (yes !== true)
     throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
   for (const id of ids) await files.remove(id);
-  if (cell !== undefined) await new ArchiveFiles({ ...place, cell }).remove();
+  if (cluster !== undefined) await new ArchiveFiles({ ...place, cluster }).remove();
   process.stdout.write(`Removed ${what}.\n`);
 }
 
-export async function runVerify(given: string | undefined, options: PlaceOptions & CellWish): Promise<void> {
+export async function runVerify(given: string | undefined, options: PlaceOptions & ClusterWish): Promise<void> {
   const { from, keyFile, output } = options;
   const progress = new ReadProgress();
   const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
@@ -195,7 +198,7 @@ async function loadedWithArchive(
   progress: ReadProgress,
 ): Promise<Loaded> {
   const backup = await files.open(id);
-  const archive = new ArchiveFiles({ ...place, cell: backup.description.cell });
+  const archive = new ArchiveFiles({ ...place, cluster: backup.description.cluster });
   for (;;) {
     const { damageCount } = archive;
     const { later, problems } = await archive.since(backup, Infinity);
@@ -240,9 +243,9 @@ async function loaded(files: BackupFiles, id: string, backup: StoredBackup, prog
 }
 
 /** Rejects if a backup that cannot be read may be the newest one. */
-async function newestOf(place: BackupFilesOptions, wish: CellWish): Promise<string> {
+async function newestOf(place: BackupFilesOptions, wish: ClusterWish): Promise<string> {
   const catalog = await new BackupFiles(place).catalog();
-  const newest = (await backupsOfCell(place, catalog, wish)).at(-1) as ListedBackup;
+  const newest = (await backupsOfCluster(place, catalog, wish)).at(-1) as ListedBackup;
   for (const [id, error] of catalog.unreadable) {
     if (timeOf(id) + 1_000 > Math.min(timeOf(newest.id), newest.description.cutMs)) throw error;
   }

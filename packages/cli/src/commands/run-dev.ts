@@ -5,11 +5,11 @@ import { type LineOutput, standardLines } from "@quipu/platform/process/line-out
 import { Screen } from "@quipu/platform/terminal/screen";
 import { TemporaryDirectory } from "@quipu/processes";
 import type { EngineName } from "quipudb/config/engine-names";
-import { LocalCell, type LocalNode } from "quipudb/local-cell/local-cell";
-import type { CellStatus } from "quipudb/status/node-status";
+import { LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
+import type { ClusterStatus } from "quipudb/status/node-status";
 import { localProvisioner } from "./dev-autoscale.ts";
 import { handleSignals } from "./signals.ts";
-import { describeCell } from "./status.ts";
+import { describeCluster } from "./status.ts";
 
 export interface DevOptions {
   readonly nodes: number;
@@ -30,14 +30,14 @@ const refreshMs = 500;
 /** How long a node stays down before it is restarted: long enough to see that the others continue without it. */
 const restartDelayMs = 1_000;
 
-/** How long a node of a new cell may take to become ready, on a busy machine. */
+/** How long a node of a new cluster may take to become ready, on a busy machine. */
 const startMsMax = 30_000;
 const startMsMaxPerShard = 200;
 
 export async function runDev(options: DevOptions): Promise<void> {
   const { data } = options;
   const directory = data === undefined ? new TemporaryDirectory("dev") : { path: data, remove: () => undefined };
-  const cell = await LocalCell.prepare({
+  const cluster = await LocalCluster.prepare({
     startTimeoutMs: startMsMax + (options.shards ?? 1) * startMsMaxPerShard,
     directory: directory.path,
     nodes: options.nodes,
@@ -49,7 +49,7 @@ export async function runDev(options: DevOptions): Promise<void> {
     },
     extraArguments: ["--allow-flush", "--log-level", "error", ...logArguments(options)],
   });
-  const dev = new DevCell(cell, standardLines(1), options.autoscale);
+  const dev = new DevCluster(cluster, standardLines(1), options.autoscale);
   let isStopping = false;
   handleSignals({
     end: async () => {
@@ -58,7 +58,7 @@ export async function runDev(options: DevOptions): Promise<void> {
       directory.remove();
     },
     endAtOnce: () => {
-      cell.killNow();
+      cluster.killNow();
       directory.remove();
     },
   });
@@ -67,7 +67,7 @@ export async function runDev(options: DevOptions): Promise<void> {
   } catch (error) {
     if (isStopping) return;
     dev.abandon();
-    cell.killNow();
+    cluster.killNow();
     directory.remove();
     throw new QuipuError("INVALID_CONFIGURATION", firstLines(error), { cause: error });
   }
@@ -89,8 +89,8 @@ function firstLines(error: unknown): string {
   return (said.at(-1) ?? text).replace(/^quipu: /, "").replace(/ \[[A-Z_]+\]$/, "");
 }
 
-class DevCell {
-  readonly #cell: LocalCell;
+class DevCluster {
+  readonly #cluster: LocalCluster;
   readonly #output: LineOutput;
   readonly #screen: Screen;
   #isStopping = false;
@@ -98,8 +98,8 @@ class DevCell {
 
   readonly #provisioner: Provisioner | undefined;
 
-  constructor(cell: LocalCell, output: LineOutput, isAutoscaled: boolean) {
-    this.#cell = cell;
+  constructor(cluster: LocalCluster, output: LineOutput, isAutoscaled: boolean) {
+    this.#cluster = cluster;
     this.#output = output;
     this.#screen = new Screen({
       isTTY: process.stdout.isTTY,
@@ -109,18 +109,18 @@ class DevCell {
       },
       write: (text) => output.write(text),
     });
-    const provider = { cell, started: (node: LocalNode) => this.#keep(node) };
+    const provider = { cluster, started: (node: LocalNode) => this.#keep(node) };
     this.#provisioner = isAutoscaled ? localProvisioner(provider, (text) => this.#screen.note(text)) : undefined;
   }
 
   async run(directory: string): Promise<void> {
-    const started = this.#cell.nodes.map((node) => node.server.restart());
+    const started = this.#cluster.nodes.map((node) => node.server.restart());
     this.#refresh();
     await Promise.all(started);
-    for (const node of this.#cell.nodes) this.#keep(node);
-    const [first] = this.#cell.nodes;
+    for (const node of this.#cluster.nodes) this.#keep(node);
+    const [first] = this.#cluster.nodes;
     this.#screen.note(
-      `${this.#cell.nodes.length} nodes are ready, data in ${directory}. Try: redis-cli -p ${first?.server.respPort ?? 0} INCR visits`,
+      `${this.#cluster.nodes.length} nodes are ready, data in ${directory}. Try: redis-cli -p ${first?.server.respPort ?? 0} INCR visits`,
     );
     void this.#provisioner?.run();
   }
@@ -130,7 +130,7 @@ class DevCell {
     this.#provisioner?.stop();
     this.#screen.end();
     this.#screen.note("stopping");
-    await this.#cell.stop("SIGTERM");
+    await this.#cluster.stop("SIGTERM");
     this.#screen.note("stopped; everything acknowledged is on the nodes' disks");
   }
 
@@ -144,7 +144,7 @@ class DevCell {
   #keep(node: LocalNode): void {
     void node.server.exited.then(({ code, signal }) => {
       // One that was given back ends for good.
-      if (this.#isStopping || !this.#cell.nodes.includes(node)) return;
+      if (this.#isStopping || !this.#cluster.nodes.includes(node)) return;
       this.#screen.note(`${node.name} ended (${signal ?? `code ${code}`}); restarting it`);
       setTimeout(() => {
         if (this.#isStopping) return;
@@ -160,37 +160,37 @@ class DevCell {
 
   #refresh(): void {
     if (this.#isStopping) return;
-    void this.#status().then((cell) => {
+    void this.#status().then((cluster) => {
       if (this.#isStopping) return;
-      if (cell !== undefined) this.#show(cell);
+      if (cluster !== undefined) this.#show(cluster);
       setTimeout(() => this.#refresh(), refreshMs);
     });
   }
 
   /** From a node that knows a leader, if there is one. A node that is starting takes all others for unreachable. */
-  async #status(): Promise<CellStatus | undefined> {
-    let found: CellStatus | undefined;
-    const answers = this.#cell.nodes.map(async (node) => {
-      const cell = (await this.#cell.status([node]))?.cell ?? undefined;
-      found ??= cell;
-      if (cell === undefined || cell.leader === null) throw new Error("it knows no leader");
-      return cell;
+  async #status(): Promise<ClusterStatus | undefined> {
+    let found: ClusterStatus | undefined;
+    const answers = this.#cluster.nodes.map(async (node) => {
+      const cluster = (await this.#cluster.status([node]))?.cluster ?? undefined;
+      found ??= cluster;
+      if (cluster === undefined || cluster.leader === null) throw new Error("it knows no leader");
+      return cluster;
     });
     return await Promise.any(answers).catch(() => found);
   }
 
-  #show(cell: CellStatus): void {
+  #show(cluster: ClusterStatus): void {
     if (this.#screen.isLive) {
       // While the terminal is paused (Ctrl-S), skip the update: an old status is useless when output resumes.
       if (this.#output.isHeld) return;
-      this.#screen.show(`${describeCell(cell, this.#screen.columns)}\n\nCtrl-C stops the cell`);
+      this.#screen.show(`${describeCluster(cluster, this.#screen.columns)}\n\nCtrl-C stops the cluster`);
       return;
     }
     // In a file or a pipe, write a line only when something changes.
-    const states = cell.nodes.map(
+    const states = cluster.nodes.map(
       (node) => `${node.name} ${node.isReachable ? (node.isReady ? "ready" : "starting") : "unreachable"}`,
     );
-    const events = `leader ${cell.leader ?? "none"}, term ${cell.term}: ${states.join(", ")}`;
+    const events = `leader ${cluster.leader ?? "none"}, term ${cluster.term}: ${states.join(", ")}`;
     if (events !== this.#lastEvents) this.#screen.note(events);
     this.#lastEvents = events;
   }

@@ -19,7 +19,7 @@ interface HistoryOptions {
   readonly from?: string;
   readonly keyFile?: string;
   /** Id. Only with `from`. */
-  readonly cell?: string;
+  readonly cluster?: string;
   /** More than this in use ends the command. */
   readonly memory?: number;
   /** Key and field are in Base64. Only with `from`. */
@@ -41,7 +41,7 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
   lowerPriority();
   if (options.memory !== undefined) limitMemory(options.memory);
   const { since: sinceMs, until: untilMs = Infinity, limit, database, keyFile, step: stepMs } = options;
-  const place = { name: from, blobs: await openPlace(from), key: readKey(keyFile), cell: options.cell };
+  const place = { name: from, blobs: await openPlace(from), key: readKey(keyFile), cluster: options.cluster };
   const bytesOf = (each: string): Buffer => Buffer.from(each, options.base64 === true ? "base64" : "utf8");
   const key = bytesOf(text);
   const field = options.field === undefined ? undefined : bytesOf(options.field);

@@ -1,18 +1,18 @@
-/** `quipu cell autoscale --provider`: runs a {@link Provisioner} with the user's command until it is stopped. */
+/** `quipu cluster autoscale --provider`: runs a {@link Provisioner} with the user's command until it is stopped. */
 import { CommandProvider } from "@quipu/connectors/provisioner/command-provider";
 import { Provisioner } from "@quipu/connectors/provisioner/provisioner";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
-import { type CellLink, cellOf } from "./cell-link.ts";
+import { type ClusterLink, clusterOf } from "./cluster-link.ts";
 import { handleSignals } from "./signals.ts";
 
-export async function runProvisioner(command: string, link: CellLink): Promise<void> {
+export async function runProvisioner(command: string, link: ClusterLink): Promise<void> {
   const clock = new NodeClock();
   const output = standardLines(1);
   const provider = new CommandProvider(command, clock);
   const provisioner = new Provisioner({
     provider,
-    status: () => cellOf(link),
+    status: () => clusterOf(link),
     ask: (request) => link.ask(request),
     clock,
     tell: (text) => output.write(`${text}\n`),

@@ -35,7 +35,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   const place = { blobs: await openPlace(from), key: readKey(keyFile), onRead: progress.onRead };
   const wasThere = existsSync(data);
   const choice = new RestoreChoice(place, options);
-  const { report, id, cell, moment, notes } = await choice.use(async (chosen) => {
+  const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {
     // No server would start on what is left of a failed restore.
     const restored = await undoneIfInterrupted(
       () => restoreChosen(options, chosen, progress),
@@ -44,12 +44,12 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
       empty(data, !wasThere);
       throw error;
     });
-    return { ...restored, id: chosen.id, cell: chosen.backup.description.cell, moment: chosen.moment };
+    return { ...restored, id: chosen.id, cluster: chosen.backup.description.cluster, moment: chosen.moment };
   });
   progress.finish();
   const skipped = report.skipped.map(textsOf);
   const result = {
-    cell,
+    cluster,
     backup: id,
     moment,
     data: path.resolve(data),
@@ -66,8 +66,10 @@ async function restoreChosen(
   { backup, later, successors, notes }: Chosen,
   progress: ReadProgress,
 ): Promise<{ readonly report: RestoreReport; readonly notes: readonly string[] }> {
-  // Other cells are read for their fencing tokens too.
-  const read = later.filter(({ description }) => options.skip > 0 || description.cell !== backup.description.cell);
+  // Other clusters are read for their fencing tokens too.
+  const read = later.filter(
+    ({ description }) => options.skip > 0 || description.cluster !== backup.description.cluster,
+  );
   progress.begin([backup, ...read]);
   let users: readonly UserAccess[] = [];
   const report = await restoreInto(
@@ -82,8 +84,8 @@ async function restoreChosen(
   }
   const unrelated = read
     .filter(({ isUnrelated }) => isUnrelated === true && report.skipped.length > 0)
-    .map(({ description: { cell } }) => {
-      return `Counters with the rule ONLYUP also go on above those of cell ${cell}. If that belongs to another application, restore again with --ignore-cell ${cell}.`;
+    .map(({ description: { cluster } }) => {
+      return `Counters with the rule ONLYUP also go on above those of cluster ${cluster}. If that belongs to another application, restore again with --ignore-cluster ${cluster}.`;
     });
   return { report, notes: [...notes, ...unrelated, ...userNotes(users, laterUsers)] };
 }
@@ -104,7 +106,7 @@ function requireNothingLater({ lateByClock }: RestoreReport, atMs: number): void
 }
 
 type Result = Pick<RestoreReport, "keys" | "shards"> & {
-  readonly cell: string;
+  readonly cluster: string;
   readonly backup: string;
   /** That it shows. */
   readonly moment: string;
@@ -153,14 +155,14 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   const count = skipped.filter(({ hasRule }) => !hasRule).length;
   if (count === 0) return [];
   return [
-    `The rule ONLYUP of ${countOf(count, "counter")} came after this moment, so the restored cell does not have it. ` +
+    `The rule ONLYUP of ${countOf(count, "counter")} came after this moment, so the restored cluster does not have it. ` +
       "Set it again before clients connect: quipu rules apply, or Q.RULE SET prefix ONLYUP.",
   ];
 }
 
-function textOf({ cell, backup, moment, data, keys, shards, skipped, notes }: Result): string {
+function textOf({ cluster, backup, moment, data, keys, shards, skipped, notes }: Result): string {
   const lines = [
-    `${data} has the ${countOf(keys, "key")} of backup ${backup} of cell ${cell}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+    `${data} has the ${countOf(keys, "key")} of backup ${backup} of cluster ${cluster}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
     ...notes,
   ];
   if (skipped.length > 0) {
@@ -178,7 +180,9 @@ function textOf({ cell, backup, moment, data, keys, shards, skipped, notes }: Re
     const more = skipped.length - rows.length;
     if (more > 0) lines.push(`… and ${formatCount(more)} more; --output json shows all.`);
   }
-  return [...lines, "", "Next: make sure that no node of the old cell runs, and start it: quipu start --data …"].join(
-    "\n",
-  );
+  return [
+    ...lines,
+    "",
+    "Next: make sure that no node of the old cluster runs, and start it: quipu start --data …",
+  ].join("\n");
 }

@@ -18,7 +18,7 @@ interface ScheduleFlags {
 
 /** After a failure: a node may be starting, or a store away for a moment. */
 const retryMs = 60_000;
-/** The cell may have been restored meanwhile: then it needs a backup at once. */
+/** The cluster may have been restored meanwhile: then it needs a backup at once. */
 const lookMs = 5 * 60_000;
 
 export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
@@ -26,7 +26,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
   const schedule = new Schedule({
     place: { blobs: await openPlace(to), key: readKey(keyFile) },
     retention: { everyMs: every, keepMs: keep },
-    cell: async () => (await source.cell()).cell,
+    cluster: async () => (await source.cluster()).cluster,
     create: () => runCreate({ to, endpoint, output: "table", ...(keyFile === undefined ? {} : { keyFile }) }),
     nowMs: Date.now,
     say: (text) => void process.stdout.write(`${text}\n`),
@@ -38,8 +38,8 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
 export interface ScheduleOptions {
   readonly place: BackupFilesOptions;
   readonly retention: Retention;
-  /** Asks the server for the id of its cell. */
-  readonly cell: () => Promise<string>;
+  /** Asks the server for the id of its cluster. */
+  readonly cluster: () => Promise<string>;
   /** Makes a backup. */
   readonly create: () => Promise<void>;
   /** The date of this machine. */
@@ -64,11 +64,11 @@ export class Schedule {
   async step(): Promise<number> {
     const { retention, nowMs, warn } = this.#options;
     try {
-      const cell = await this.#options.cell();
-      const dueMs = dueInMs(await this.#backupsOf(cell), retention.everyMs, nowMs());
+      const cluster = await this.#options.cluster();
+      const dueMs = dueInMs(await this.#backupsOf(cluster), retention.everyMs, nowMs());
       if (dueMs > 0) return Math.min(dueMs, lookMs);
-      await this.#create(cell);
-      await this.#tidy(cell).catch((error: unknown) => {
+      await this.#create(cluster);
+      await this.#tidy(cluster).catch((error: unknown) => {
         warn(`${describeError(error)}; old backups stay, and new ones are made as before`);
       });
       // Whatever the dates say, backups do not follow each other without a pause.
@@ -79,19 +79,19 @@ export class Schedule {
     }
   }
 
-  async #backupsOf(cell: string): Promise<readonly ListedBackup[]> {
-    return inLogTime((await this.#files.catalog()).cells.get(cell) ?? []);
+  async #backupsOf(cluster: string): Promise<readonly ListedBackup[]> {
+    return inLogTime((await this.#files.catalog()).clusters.get(cluster) ?? []);
   }
 
   /** In a full place, it makes room: one old backup after another. */
-  async #create(cell: string): Promise<void> {
+  async #create(cluster: string): Promise<void> {
     const { place, retention, create, nowMs, say } = this.#options;
     for (;;) {
       try {
         return await create();
       } catch (error) {
         if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
-        const backups = await this.#backupsOf(cell);
+        const backups = await this.#backupsOf(cluster);
         if ((await this.#removeIncomplete(backups)) > 0) continue;
         const [oldest] = expendableOf(backups, retention.keepMs, nowMs());
         if (oldest === undefined) throw error;
@@ -101,21 +101,21 @@ export class Schedule {
     }
   }
 
-  async #tidy(cell: string): Promise<void> {
+  async #tidy(cluster: string): Promise<void> {
     const { place, retention, nowMs, say } = this.#options;
-    const { cells, unreadable } = await this.#files.catalog();
-    const backups = inLogTime(cells.get(cell) ?? []);
+    const { clusters, unreadable } = await this.#files.catalog();
+    const backups = inLogTime(clusters.get(cluster) ?? []);
     const expired = expiredOf(backups, retention, nowMs()).length;
     await removeOldest(place, backups, expired);
     if (expired > 0) say(`Removed ${countOf(expired, "backup")} older than --keep.`);
     await this.#removeIncomplete(backups);
-    const others = [...cells.values()].flat().length - backups.length + unreadable.size;
+    const others = [...clusters.values()].flat().length - backups.length + unreadable.size;
     if (others === 0) return;
     const how = "see quipu backup list, and quipu backup remove";
-    say(`Not covered by --keep: ${countOf(others, "backup")} of other cells, or unreadable; ${how}.`);
+    say(`Not covered by --keep: ${countOf(others, "backup")} of other clusters, or unreadable; ${how}.`);
   }
 
-  /** Resolves to the number of files. They may belong to a backup in progress, so the log time of the cell has to agree that they are old. */
+  /** Resolves to the number of files. They may belong to a backup in progress, so the log time of the cluster has to agree that they are old. */
   #removeIncomplete(backups: readonly ListedBackup[]): Promise<number> {
     const { retention, nowMs } = this.#options;
     return this.#files.removeIncomplete(Math.min(nowMs(), backups.at(-1)?.description.cutMs ?? 0) - retention.keepMs);

@@ -31,7 +31,7 @@ export async function runStart(flags: Readonly<Record<string, unknown>>, ports?:
   });
   stopOnSignals(opening, log, abortion);
   const node = await opening.catch((error: unknown) => {
-    // A signal stopped the startup, for instance while the node waited for its cell. The signal handler ends the process.
+    // A signal stopped the startup, for instance while the node waited for its cluster. The signal handler ends the process.
     if (signal.aborted) return undefined;
     throw error;
   });

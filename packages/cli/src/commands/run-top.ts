@@ -77,7 +77,7 @@ export class OpenedCounter {
 
 const isWhole = (found: Partial<Overview>): found is Overview =>
   found.health !== undefined &&
-  found.cell !== undefined &&
+  found.cluster !== undefined &&
   found.counters !== undefined &&
   found.holds !== undefined &&
   found.transactions !== undefined;

@@ -5,21 +5,21 @@
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardsMax, slotCount } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { askCell, fetchStatus } from "quipudb/api/endpoint";
-import { parseNodeName } from "quipudb/config/cell-settings";
-import type { CellShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "quipudb/status/node-status";
+import { askCluster, fetchStatus } from "quipudb/api/endpoint";
+import { parseNodeName } from "quipudb/config/cluster-settings";
+import type { ClusterShardStatus, NodeStatus, PlanningStatus, ShardMoveStatus } from "quipudb/status/node-status";
 import { commandFor, drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
 
 export function shardsCommand(): Command {
   const command = new Command("shards")
-    .description("show the shards of a cell: slots, leaders, replicas, load; or move or split one")
+    .description("show the shards of a cluster: slots, leaders, replicas, load; or move or split one")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cell of more than three nodes splits shards that are
-large or busy, and moves them, by itself (quipu cell planner off: it does not).
+Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cluster of more than three nodes splits shards that are
+large or busy, and moves them, by itself (quipu cluster planner off: it does not).
 
 Examples:
   quipu shards
@@ -32,7 +32,7 @@ Examples:
       const status = await fetchStatus(endpoint, process.env);
       const shards = shardsOf(status);
       printResult(output, shards, () =>
-        [describe(shards), ...describePlanning(endpoint, status.cell?.planning)].join("\n"),
+        [describe(shards), ...describePlanning(endpoint, status.cluster?.planning)].join("\n"),
       );
     });
   return command.addCommand(moveCommand()).addCommand(splitCommand()).addCommand(voidCommand());
@@ -63,7 +63,7 @@ Stop the client that has sent the command first: if it sends it again, the shard
     .action(async (shard: number, place: string, _: VoidOptions, command: Command) => {
       const { acceptLoss = false, othersAreLost, endpoint, output } = command.optsWithGlobals<VoidOptions>();
       const request = { type: "voidCommand", shard, command: place, acceptLoss, othersAreLost } as const;
-      const answer = await askCell(endpoint, request, process.env);
+      const answer = await askCluster(endpoint, request, process.env);
       printResult(output, answer, () => answer.text);
     });
 }
@@ -88,7 +88,7 @@ function splitCommand(): Command {
     .action(async (shard: number, _: SplitOptions, command: Command) => {
       const { slots, key, endpoint, output } = command.optsWithGlobals<SplitOptions>();
       const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
-      const answer = await askCell(endpoint, { type: "splitShard", shard, slots: slots ?? ofKey }, process.env);
+      const answer = await askCluster(endpoint, { type: "splitShard", shard, slots: slots ?? ofKey }, process.env);
       printResult(output, answer, () => answer.text);
     });
 }
@@ -123,7 +123,7 @@ function moveCommand(): Command {
       // `quipu shards` has the same options, and takes them although they stand behind `move`.
       const options = command.optsWithGlobals<MoveOptions>();
       const request = { type: "moveShard", shard, to: options.to } as const;
-      const answer = await askCell(options.endpoint, request, process.env);
+      const answer = await askCluster(options.endpoint, request, process.env);
       printResult(options.output, answer, () => answer.text);
     });
 }
@@ -139,8 +139,8 @@ function parseNames(text: string): readonly string[] {
 }
 
 /** A node in front of a service serves all slots itself. */
-function shardsOf({ cell, shards }: NodeStatus): readonly CellShardStatus[] {
-  if (cell !== null) return cell.shards;
+function shardsOf({ cluster, shards }: NodeStatus): readonly ClusterShardStatus[] {
+  if (cluster !== null) return cluster.shards;
   const slots = [{ first: 0, last: 16_383 }];
   const alone = {
     leader: null,
@@ -160,21 +160,22 @@ function shardsOf({ cell, shards }: NodeStatus): readonly CellShardStatus[] {
 function describePlanning(endpoint: string, planning: PlanningStatus | undefined): readonly string[] {
   if (planning === undefined) return [];
   const { isPaused, remarks, draining } = planning;
-  const goOn = commandFor(endpoint, "quipu cell planner on");
+  const goOn = commandFor(endpoint, "quipu cluster planner on");
   const paused = isPaused ? [`the planner is paused, and moves nothing; to let it go on: ${goOn}`] : [];
   const lines = [...drainedLines(endpoint, draining), ...paused, ...remarks];
   return lines.length === 0 ? [] : ["", ...lines];
 }
 
-function describe(shards: readonly CellShardStatus[]): string {
-  if (shards.length === 0) return "no shards are known yet, because the node is waiting for its cell; see quipu status";
+function describe(shards: readonly ClusterShardStatus[]): string {
+  if (shards.length === 0)
+    return "no shards are known yet, because the node is waiting for its cluster; see quipu status";
   const moves = shards.flatMap(({ shard, move }) => (move === null ? [] : [`shard ${shard} ${describeMove(move)}`]));
   const splits = shards.flatMap(({ shard, split }) => (split === null ? [] : [describeSplit(shard, split)]));
   const lines = [...moves, ...splits];
   return [describeShards(shards), ...(lines.length === 0 ? [] : ["", ...lines])].join("\n");
 }
 
-function describeSplit(shard: number, { shard: child, slots }: NonNullable<CellShardStatus["split"]>): string {
+function describeSplit(shard: number, { shard: child, slots }: NonNullable<ClusterShardStatus["split"]>): string {
   return `shard ${shard} is being split: the slots ${describeSlots(slots)} go to the new shard ${child}`;
 }
 
@@ -188,7 +189,7 @@ function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
   return `moves${origin} to ${to.join(", ")}: ${state} (${reason})`;
 }
 
-function describeShards(shards: readonly CellShardStatus[]): string {
+function describeShards(shards: readonly ClusterShardStatus[]): string {
   return formatTable(
     [
       { title: "shard", align: "right" },

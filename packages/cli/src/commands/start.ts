@@ -4,7 +4,7 @@ import { describeSetting, type SettingName, settingNames, variableOf } from "qui
 import { handleSignals } from "./signals.ts";
 
 export function startCommand(): Command {
-  const command = new Command("start").description("start a server, alone or as a node of a cell (cluster)");
+  const command = new Command("start").description("start a server, alone or as a node of a cluster");
   command.addOption(
     new Option("--config <FILE>", "YAML file; its keys are the names of the flags").env("QUIPU_CONFIG"),
   );
@@ -19,17 +19,17 @@ export function startCommand(): Command {
 Flags override environment variables (QUIPU_DATA, QUIPU_RESP_PORT, ...), and these override the file.
 With --admin-secret-file or QUIPU_ADMIN_SECRET, clients have to log in; quipu user adds users.
 
-With --cell-secret-file or QUIPU_CELL_SECRET, other nodes can join the server while it runs. They need the same secret, an empty data directory
+With --cluster-secret-file or QUIPU_CLUSTER_SECRET, other nodes can join the server while it runs. They need the same secret, an empty data directory
 and --join with the address of any node. Later starts need only the secret: the data directory knows the other nodes.
-With --engine etcd, zookeeper or postgresql, and without a cell secret, the server stores its log in that service. Several servers can share it.
+With --engine etcd, zookeeper or postgresql, and without a cluster secret, the server stores its log in that service. Several servers can share it.
 
 SIGTERM and Ctrl-C stop the server without losing changes; a second signal ends it at once. SIGHUP, SIGUSR1 and SIGUSR2 do nothing, but a
 server that was started in a terminal stops when the terminal is closed.
 
 Examples:
   quipu start --data ./data
-  quipu start --data ./data --cell-secret-file secret                             # the first node, on 10.0.0.1
-  quipu start --data ./data --cell-secret-file secret --join 10.0.0.1:7381        # on each other machine
+  quipu start --data ./data --cluster-secret-file secret                             # the first node, on 10.0.0.1
+  quipu start --data ./data --cluster-secret-file secret --join 10.0.0.1:7381        # on each other machine
   quipu start --data ./data --engine etcd --endpoints http://127.0.0.1:2379
   quipu start --data ./data --engine postgresql --endpoints postgres://quipu@127.0.0.1/shop   # and QUIPU_ENGINE_PASSWORD
   QUIPU_ADMIN_SECRET=$(openssl rand -hex 32) quipu start --data /var/lib/quipu --bind 0.0.0.0`,

@@ -3,13 +3,13 @@ import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/
 import { Command } from "commander";
 import { fetchStatus } from "quipudb/api/endpoint";
 import { healthOf, isArchiveBehind } from "quipudb/status/node-health";
-import type { CellStatus, NodeStatus } from "quipudb/status/node-status";
+import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
 import { AlreadyReported } from "./exit.ts";
 import { drainedLines, endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
 
 export function statusCommand(): Command {
   return new Command("status")
-    .description("show the health of a server and its cell")
+    .description("show the health of a server and its cluster")
     .addOption(endpointOption("HTTP address of the server"))
     .addOption(outputOption())
     .addHelpText(
@@ -32,7 +32,7 @@ Examples:
 }
 
 function describe(status: NodeStatus, endpoint: string): string {
-  const { resp, http, cluster } = status.endpoints;
+  const { resp, http, cluster: redisCluster } = status.endpoints;
   const { shards } = status;
   const [shard] = shards;
   const sum = (count: (each: NodeStatus["shards"][number]) => number): string =>
@@ -46,7 +46,7 @@ function describe(status: NodeStatus, endpoint: string): string {
     ["up", duration(status.uptimeSeconds)],
     ["RESP", `${resp.host}:${resp.port}`],
     ["HTTP", `${http.host}:${http.port}`],
-    ["cluster", `${cluster.host}:${cluster.port} (RESP for Redis Cluster clients)`],
+    ["cluster port", `${redisCluster.host}:${redisCluster.port} (RESP for Redis Cluster clients)`],
   ];
   if (chain.length > 0) pairs.push(["log", chain.join(", ")]);
   const { waitingFor = null } = status;
@@ -69,10 +69,12 @@ function describe(status: NodeStatus, endpoint: string): string {
   const clock = shard === undefined ? undefined : clockText(shard);
   if (clock !== undefined) pairs.push(["clock", clock]);
   pairs.push(...restoreLines(status), ...settingLines(status));
-  const { cell } = status;
-  if (cell === null) return formatPairs(pairs);
-  const drained = drainedLines(endpoint, cell.planning.draining);
-  return [describeCell(cell), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join("\n\n");
+  const { cluster } = status;
+  if (cluster === null) return formatPairs(pairs);
+  const drained = drainedLines(endpoint, cluster.planning.draining);
+  return [describeCluster(cluster), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join(
+    "\n\n",
+  );
 }
 
 type Pair = readonly [string, string];
@@ -118,15 +120,15 @@ export function clockText({
   if (clockAheadMs === 0) return undefined;
   const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of the time by which keys expire`;
   if (clockBelievedInMs === null) {
-    return `${ahead}: it was set while the server ran, and is followed slowly, in a cell only if most clocks say the same`;
+    return `${ahead}: it was set while the server ran, and is followed slowly, in a cluster only if most clocks say the same`;
   }
   const seconds = Math.ceil(clockBelievedInMs / 1000);
   return `${ahead}; it is believed in ${seconds} s if it runs evenly, or at once after a start with --trust-clock`;
 }
 
-type Row = CellStatus["nodes"][number];
+type Row = ClusterStatus["nodes"][number];
 
-interface CellColumn {
+interface ClusterColumn {
   readonly title: string;
   readonly align?: "right";
   readonly text: (node: Row) => string;
@@ -134,7 +136,7 @@ interface CellColumn {
   readonly isDetail?: true;
 }
 
-const cellColumns: readonly CellColumn[] = [
+const clusterColumns: readonly ClusterColumn[] = [
   { title: "node", text: (node) => node.name },
   {
     title: "role",
@@ -155,27 +157,27 @@ const cellColumns: readonly CellColumn[] = [
   { title: "version", text: (node) => node.version ?? "-", isDetail: true },
 ];
 
-/** The nodes of the cell and their state: the first thing that an operator needs. */
-export function describeCell(cell: CellStatus, columnsOfTerminal: number = Number.POSITIVE_INFINITY): string {
+/** The nodes of the cluster and their state: the first thing that an operator needs. */
+export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: number = Number.POSITIVE_INFINITY): string {
   const head = formatPairs([
-    ["cell", `${cell.id ?? "not formed yet"}, seen from ${cell.name}`],
-    ["leader", cell.leader === null ? "none" : `${cell.leader}, term ${cell.term}`],
-    ["committed", cell.committedPosition],
-    ...(cell.nodes.length === 1 ? [] : [["compared", comparedText(cell)] as const]),
-    ...(cell.waitingFor === null ? [] : [["waiting for", cell.waitingFor] as const]),
+    ["cluster", `${cluster.id ?? "not formed yet"}, seen from ${cluster.name}`],
+    ["leader", cluster.leader === null ? "none" : `${cluster.leader}, term ${cluster.term}`],
+    ["committed", cluster.committedPosition],
+    ...(cluster.nodes.length === 1 ? [] : [["compared", comparedText(cluster)] as const]),
+    ...(cluster.waitingFor === null ? [] : [["waiting for", cluster.waitingFor] as const]),
   ]);
-  const problems = cell.nodes
+  const problems = cluster.nodes
     .filter(({ problem, isReachable, through }) => problem !== null && (!isReachable || through !== null))
     .map(({ name, problem }) => `${name}: ${problem}`);
-  const whole = cellTable(cell, cellColumns);
+  const whole = clusterTable(cluster, clusterColumns);
   const isWide = whole.split("\n").every((line) => line.length < columnsOfTerminal);
   const table = isWide
     ? whole
-    : cellTable(
-        cell,
-        cellColumns.filter(({ isDetail }) => isDetail !== true),
+    : clusterTable(
+        cluster,
+        clusterColumns.filter(({ isDetail }) => isDetail !== true),
       );
-  const labels = cell.nodes.flatMap(({ name, labels: own }) =>
+  const labels = cluster.nodes.flatMap(({ name, labels: own }) =>
     own === undefined ? [] : [`${name} has the labels ${own.join(", ")}`],
   );
   return [head, table, ...[labels, problems].filter((lines) => lines.length > 0).map((lines) => lines.join("\n"))].join(
@@ -183,16 +185,16 @@ export function describeCell(cell: CellStatus, columnsOfTerminal: number = Numbe
   );
 }
 
-function comparedText({ divergences, comparedPosition }: CellStatus): string {
+function comparedText({ divergences, comparedPosition }: ClusterStatus): string {
   return divergences === 0
     ? `equal on a majority up to ${comparedPosition}`
     : `differed ${divergences} times; equal up to ${comparedPosition}`;
 }
 
-function cellTable(cell: CellStatus, columns: readonly CellColumn[]): string {
+function clusterTable(cluster: ClusterStatus, columns: readonly ClusterColumn[]): string {
   return formatTable(
     columns,
-    cell.nodes.map((node) => columns.map(({ text }) => text(node))),
+    cluster.nodes.map((node) => columns.map(({ text }) => text(node))),
   );
 }
 

@@ -1,5 +1,5 @@
 /** What `quipu top` shows, as text. */
-import { type CellSection, type CountersSection, type OpenHold, type Overview, withEndpoint } from "@quipu/page";
+import { type ClusterSection, type CountersSection, type OpenHold, type Overview, withEndpoint } from "@quipu/page";
 import { type Block, fitBlocks, wrapLine } from "@quipu/platform/terminal/fit";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 
@@ -62,10 +62,10 @@ const countText = (text: string | null | undefined): string =>
 export function topText(overview: Overview, view: TopView, screen: TopScreen): string {
   const head = headText(overview, screen);
   const left = screen.linesMax - head.split("\n").length;
-  const { counters, holds, cell } = overview;
+  const { counters, holds, cluster } = overview;
   const blocks =
     view.opened === undefined
-      ? [counterBlock(counters, view), holdBlock(holds.oldest, holds.open, screen.nowMs), nodeBlock(cell)]
+      ? [counterBlock(counters, view), holdBlock(holds.oldest, holds.open, screen.nowMs), nodeBlock(cluster)]
       : openedBlocks(overview, view.opened, screen);
   return [head, ...fitBlocks(blocks, left)].join("\n\n");
 }
@@ -156,8 +156,8 @@ function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Blo
 const seconds = (ms: number): string => `${formatCount(Math.max(0, Math.round(ms / 1_000)))} s`;
 
 /** Those with a problem first: there may be more than fit. */
-function nodeBlock({ nodes }: CellSection): Block {
-  const isWell = ({ isReachable, isReady }: CellSection["nodes"][number]): boolean => isReachable && isReady;
+function nodeBlock({ nodes }: ClusterSection): Block {
+  const isWell = ({ isReachable, isReady }: ClusterSection["nodes"][number]): boolean => isReachable && isReady;
   const all = nodes.toSorted((left, right) => Number(isWell(left)) - Number(isWell(right)));
   const columns = [
     { title: "node" },

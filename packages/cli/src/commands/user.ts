@@ -55,7 +55,7 @@ function addCommand(): Command {
       parsePrefixes,
     )
     .option("--write <PREFIXES>", "keys that the user may change and read", parsePrefixes)
-    .option("--admin", "the user may do everything, also change the cell and its users")
+    .option("--admin", "the user may do everything, also change the cluster and its users")
     .action(async (name: string, { endpoint, output, read = [], write = [], admin = false }: AddOptions) => {
       if (read.length === 0 && write.length === 0 && !admin) {
         throw new QuipuError("INVALID_ARGUMENT", `${name} would have no rights: give --read, --write or --admin`);
@@ -119,7 +119,7 @@ function limitCommand(): Command {
     .addHelpText(
       "after",
       `
-Connections and readers count on each node, the others in the whole cell. Those are checked twice a second, or less often if there are
+Connections and readers count on each node, the others in the whole cluster. Those are checked twice a second, or less often if there are
 many keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
     )
     .action(async (name: string, changes: LimitChanges, { endpoint, output }: CommonOptions) => {

@@ -1,23 +1,23 @@
 /**
- * How nodes leave a cell when an operator asks for it, on the node that leads the metadata group: a node is emptied, and then taken out.
+ * How nodes leave a cluster when an operator asks for it, on the node that leads the metadata group: a node is emptied, and then taken out.
  * Everything is checked before the first change. What takes too long is refused with the reason; asked again, it goes on where it was.
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { drainingKey } from "../metadata/register-names.ts";
-import type { CellNode } from "../node/cell-node.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
 import type { MemberChanges } from "./member-changes.ts";
 import type { ShardMoves } from "./shard-moves.ts";
 
 export interface DeparturesOptions {
-  readonly node: CellNode;
+  readonly node: ClusterNode;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly members: MemberChanges;
   readonly moves: ShardMoves;
   /** The name of a node, for people. */
   readonly nameOf: (node: number) => string;
-  /** Removes the node from the list of those that the cell lets in. */
+  /** Removes the node from the list of those that the cluster lets in. */
   readonly strikeOff: (node: number) => Promise<void>;
 }
 
@@ -33,7 +33,7 @@ export class Departures {
   }
 
   /**
-   * Moves everything that the node has to other nodes. Resolves to false if the node led the cell: then another voter leads now, and has to be
+   * Moves everything that the node has to other nodes. Resolves to false if the node led the cluster: then another voter leads now, and has to be
    * asked to go on.
    */
   async drain(node: number, untilMs: number): Promise<boolean> {
@@ -43,7 +43,7 @@ export class Departures {
     return true;
   }
 
-  /** Takes an empty node out of the cell. Resolves when its process can be stopped; to false as {@link drain} does. */
+  /** Takes an empty node out of the cluster. Resolves when its process can be stopped; to false as {@link drain} does. */
   async remove(node: number, untilMs: number): Promise<boolean> {
     const { moves, strikeOff } = this.#options;
     this.requireOthers(node);
@@ -82,7 +82,7 @@ export class Departures {
     const { view } = members.leading();
     const voters = view.configuration.voters.filter((member) => nodeOf(member) !== node);
     if (voters.length === 0) {
-      throw refuse(`${nameOf(node)} is the last voter of the cell. Let another node join first`);
+      throw refuse(`${nameOf(node)} is the last voter of the cluster. Let another node join first`);
     }
     const active = voters.filter((member) => isActive(view, member));
     if (active.length * 2 > voters.length) return;
@@ -91,15 +91,15 @@ export class Departures {
     );
   }
 
-  /** If the node leads the cell, another voter takes over. Resolves to whether it did. */
+  /** If the node leads the cluster, another voter takes over. Resolves to whether it did. */
   async #handOver(node: number): Promise<boolean> {
     const { members, nameOf, node: own } = this.#options;
     const { group, view } = members.leading();
     if (nodeOf(view.member) !== node) return false;
     const able = view.progress.filter(({ member, active }) => active && view.configuration.voters.includes(member));
     const [best] = able.toSorted((left, right) => right.match - left.match);
-    if (best === undefined) throw refuse(`${nameOf(node)} leads the cell, and no other voter can be reached`);
-    // The leader of the only log leads the cell soon after, so both go.
+    if (best === undefined) throw refuse(`${nameOf(node)} leads the cluster, and no other voter can be reached`);
+    // The leader of the only log leads the cluster soon after, so both go.
     const log = own.shards.map.shards.length === 1 ? own.logGroup : undefined;
     const leadsLog = log !== undefined && log !== group && log.leadership.role === "leader";
     if (leadsLog && log.inspect().configuration.voters.includes(best.member)) await this.#transfer(log, best.member);
@@ -120,7 +120,7 @@ export class Departures {
     }
   }
 
-  /** Shards that are on some nodes only would lose a replica. One that is out of the cell already has no other way than out. */
+  /** Shards that are on some nodes only would lose a replica. One that is out of the cluster already has no other way than out. */
   #requireEmpty(node: number): void {
     const { members, moves, nameOf } = this.#options;
     const present = membersOf(members.leading().view.configuration);
@@ -128,7 +128,7 @@ export class Departures {
     const shards = moves.placedOn(node);
     if (shards.length === 0) return;
     const which = shards.length === 1 ? `shard ${shards[0]}` : `${shards.length} shards`;
-    throw refuse(`${nameOf(node)} has a replica of ${which}; first: quipu cell drain ${nameOf(node)}`);
+    throw refuse(`${nameOf(node)} has a replica of ${which}; first: quipu cluster drain ${nameOf(node)}`);
   }
 }
 

@@ -1,23 +1,23 @@
 /**
- * Whether the logs have followed a change of the cell's members. The metadata group says who belongs to the cell; the groups that
+ * Whether the logs have followed a change of the cluster's members. The metadata group says who belongs to the cluster; the groups that
  * keep the logs take over its members a little later, each for itself. Until then a node that has left may still be needed: for the
  * majority of a log, or for data that no other node has yet. Only the leader of the metadata group can tell.
  */
 import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { groupSettings, learnersToPromote } from "@quipu/log";
-import type { CellNode } from "../node/cell-node.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
 import { splitText } from "./shard-splits.ts";
 
 export interface FollowedLogsOptions {
-  readonly node: Pick<CellNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
-  /** {@link CellNode.chainVersionsReached} of another member, as this node heard it last; undefined: it has heard nothing. */
+  readonly node: Pick<ClusterNode, "shards" | "logOf" | "chainVersions" | "chainVersionsReached" | "placements">;
+  /** {@link ClusterNode.chainVersionsReached} of another member, as this node heard it last; undefined: it has heard nothing. */
   readonly reachedBy: (member: MemberId) => number | undefined;
   /** The name of a node, for people. */
   readonly nameOf: (node: number) => string;
 }
 
-/** The members of the cell, as the checks of its logs need them. */
-interface CellMembers {
+/** The members of the cluster, as the checks of its logs need them. */
+interface ClusterMembers {
   /** The leader, which asks. */
   readonly self: MemberId;
   readonly members: readonly MemberId[];
@@ -35,29 +35,29 @@ export class FollowedLogs {
   }
 
   /**
-   * Why the members of the cell may not change again yet; undefined: they may. With `leaving`, the number of a node, also why the
+   * Why the members of the cluster may not change again yet; undefined: they may. With `leaving`, the number of a node, also why the
    * others could not go on without it.
    */
   behind(view: CoreView, leaving?: number): string | undefined {
     if (isJoint(view.configuration) || view.configurationIndex > view.committed) {
-      return "the members of the cell are being changed";
+      return "the members of the cluster are being changed";
     }
     const active = new Set(view.progress.filter((each) => each.active).map(({ member }) => member));
-    const cell: CellMembers = {
+    const cluster: ClusterMembers = {
       self: view.member,
       members: membersOf(view.configuration),
       voters: view.configuration.voters,
       isAlive: (member) => member === view.member || active.has(member),
       stays: (member) => nodeOf(member) !== leaving,
     };
-    const remaining = cell.voters.filter(cell.stays);
-    const running = remaining.filter(cell.isAlive).length;
-    if (running * 2 <= remaining.length) return fewRunning(running, remaining.length, "the cell");
-    const behind = this.#first((shard) => this.#unsettled(shard) ?? this.#membersBehind(shard, cell));
-    return behind ?? (leaving === undefined ? undefined : this.#dataMissing(cell));
+    const remaining = cluster.voters.filter(cluster.stays);
+    const running = remaining.filter(cluster.isAlive).length;
+    if (running * 2 <= remaining.length) return fewRunning(running, remaining.length, "the cluster");
+    const behind = this.#first((shard) => this.#unsettled(shard) ?? this.#membersBehind(shard, cluster));
+    return behind ?? (leaving === undefined ? undefined : this.#dataMissing(cluster));
   }
 
-  /** Why `left`, a node that is out of the cell, may not be stopped yet; undefined: it may. */
+  /** Why `left`, a node that is out of the cluster, may not be stopped yet; undefined: it may. */
   stillNeeds(view: CoreView, left: number): string | undefined {
     const members = membersOf(view.configuration);
     const isLeftOver = (member: MemberId): boolean => nodeOf(member) === left && !members.includes(member);
@@ -79,11 +79,11 @@ export class FollowedLogs {
     const name = this.#options.nameOf(node);
     const { voters, learners } = view.configuration;
     if (isAmong(node, voters) && takers.some((member) => learners.includes(member)))
-      return `${name} still votes in the cell`;
+      return `${name} still votes in the cluster`;
     return this.#first((shard) => {
       const { keepers } = this.#options.node.logOf(shard);
       if (typeof keepers !== "object" || !isAmong(node, keepers.voters)) return undefined;
-      // Each log promotes its own learners, so all nodes may vote in it while some only follow in the cell. Then no node can take the vote.
+      // Each log promotes its own learners, so all nodes may vote in it while some only follow in the cluster. Then no node can take the vote.
       const hasTaker = takers.some((member) => !keepers.voters.includes(member));
       return hasTaker ? `${name} still votes in ${this.#logName(shard)}` : undefined;
     });
@@ -100,7 +100,7 @@ export class FollowedLogs {
 
   #first(check: (shard: number) => string | undefined): string | undefined {
     const { shards, placements } = this.#options.node;
-    // Logs of placed shards do not follow the members of the cell.
+    // Logs of placed shards do not follow the members of the cluster.
     for (const shard of shards.map.shards.filter((each) => placements?.of(each) === undefined)) {
       const reason = check(shard);
       if (reason !== undefined) return reason;
@@ -112,17 +112,17 @@ export class FollowedLogs {
     const log = this.#options.node.logOf(shard);
     if (log.log.chain().next !== undefined) return `${this.#logName(shard)} is moving to another segment`;
     const { keepers } = log;
-    if (keepers === undefined) return `the leader of the cell has no part in ${this.#logName(shard)} yet`;
+    if (keepers === undefined) return `the leader of the cluster has no part in ${this.#logName(shard)} yet`;
     if (keepers === "service" || keepers.isSettled) return undefined;
     return `the members of ${this.#logName(shard)} are being changed`;
   }
 
-  #membersBehind(shard: number, { members, voters, isAlive, stays }: CellMembers): string | undefined {
+  #membersBehind(shard: number, { members, voters, isAlive, stays }: ClusterMembers): string | undefined {
     const { keepers } = this.#options.node.logOf(shard);
     if (typeof keepers !== "object") return undefined;
     const log = this.#logName(shard);
     const gone = keepers.members.find((member) => !members.includes(member));
-    if (gone !== undefined) return `${log} still needs ${this.#nameOf(gone)}, which has left the cell`;
+    if (gone !== undefined) return `${log} still needs ${this.#nameOf(gone)}, which has left the cluster`;
     const remaining = keepers.voters.filter(stays);
     // A node that is down cannot be taken in, and one that is to be switched off gets no vote. They must not keep others from being replaced.
     const draining = this.#options.node.placements?.draining ?? [];
@@ -137,10 +137,10 @@ export class FollowedLogs {
   }
 
   /** After a switch of the log, members vote that have yet to copy the data from those that were there before. */
-  #dataMissing({ self, members, voters, isAlive, stays }: CellMembers): string | undefined {
+  #dataMissing({ self, members, voters, isAlive, stays }: ClusterMembers): string | undefined {
     const { node, reachedBy } = this.#options;
     const needed = node.chainVersions;
-    if (node.chainVersionsReached < needed) return "the leader of the cell does not have all data yet";
+    if (node.chainVersionsReached < needed) return "the leader of the cluster does not have all data yet";
     // What a lost node had cannot be copied any more.
     if (!members.some((member) => !stays(member) && isAlive(member))) return undefined;
     const remaining = voters.filter(stays);

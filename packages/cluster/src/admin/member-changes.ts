@@ -1,20 +1,20 @@
 /**
- * Changes of a cell's members as an operator asks for them, on the node that leads the metadata group. One change begins when all logs
+ * Changes of a cluster's members as an operator asks for them, on the node that leads the metadata group. One change begins when all logs
  * have followed the one before, and a removal ends when no log needs the removed node any more, so that it can be stopped. What takes
  * too long is refused with the reason; asked again, it goes on where it was.
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import type { CellMutation } from "@quipu/shard";
-import type { CellNode } from "../node/cell-node.ts";
+import type { ClusterMutation } from "@quipu/shard";
+import type { ClusterNode } from "../node/cluster-node.ts";
 import { FollowedLogs, type FollowedLogsOptions } from "./followed-logs.ts";
 
 export interface MemberChangesOptions extends FollowedLogsOptions {
-  readonly node: CellNode;
+  readonly node: ClusterNode;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** Tests only. */
-  readonly mutation?: CellMutation | undefined;
+  readonly mutation?: ClusterMutation | undefined;
 }
 
 const pollMs = 20;
@@ -28,7 +28,7 @@ export class MemberChanges {
     this.#logs = new FollowedLogs(options);
   }
 
-  /** @throws {QuipuError} OVERLOADED or NOQUORUM: this node does not lead the cell. */
+  /** @throws {QuipuError} OVERLOADED or NOQUORUM: this node does not lead the cluster. */
   leading(): { readonly group: ConsensusGroup; readonly view: CoreView } {
     const group = this.#options.node.metadataGroup;
     const view = group?.inspect();
@@ -45,24 +45,24 @@ export class MemberChanges {
     return this.#logs.behind(view, node) ?? this.#logs.votesOf(view, node);
   }
 
-  /** Whether the node votes somewhere: if it is switched off, the cell survives one failure less. */
+  /** Whether the node votes somewhere: if it is switched off, the cluster survives one failure less. */
   votes(node: number): boolean {
     return this.#logs.votes(this.leading().view, node);
   }
 
-  /** Takes all members of a node out of the cell. Resolves when the node can be stopped. */
+  /** Takes all members of a node out of the cluster. Resolves when the node can be stopped. */
   async takeOut(node: number, untilMs: number): Promise<void> {
     const name = this.#options.nameOf(node);
     const isIn = ({ configuration }: CoreView): boolean =>
       membersOf(configuration).some((each) => nodeOf(each) === node);
     if (isIn(this.leading().view)) {
-      const isStillIn = { code: "OVERLOADED", state: `${name} is still in the cell` } as const;
+      const isStillIn = { code: "OVERLOADED", state: `${name} is still in the cluster` } as const;
       await this.#until(untilMs, isStillIn, (view) => this.#logs.behind(view, node));
       const { group, view } = this.leading();
       const { voters, learners } = view.configuration;
       if (isIn(view)) await group.changeMembers(without(voters, node), without(learners, node));
     }
-    const isOut = { code: "INDOUBT", state: `${name} is out of the cell, but do not stop it yet` } as const;
+    const isOut = { code: "INDOUBT", state: `${name} is out of the cluster, but do not stop it yet` } as const;
     await this.#until(untilMs, isOut, (view) => this.#logs.stillNeeds(view, node));
   }
 
@@ -76,7 +76,7 @@ export class MemberChanges {
         learners.filter((each) => each !== member),
       );
     }
-    const isVoter = { code: "INDOUBT", state: `${name} is a voter of the cell, but not of all logs` } as const;
+    const isVoter = { code: "INDOUBT", state: `${name} is a voter of the cluster, but not of all logs` } as const;
     await this.#until(untilMs, isVoter, (view) => this.#logs.behind(view));
   }
 

@@ -4,22 +4,22 @@
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CellMutation } from "@quipu/shard";
-import type { CellNode } from "../node/cell-node.ts";
+import type { ClusterMutation } from "@quipu/shard";
+import type { ClusterNode } from "../node/cluster-node.ts";
 import { drainPlan } from "../placement/drain-plan.ts";
 import { isMoving, place, type Placement, replicaNodes } from "../placement/placement.ts";
 import { onEveryNode, type Placements } from "../placement/placements.ts";
 import { splitText } from "./shard-splits.ts";
 
 export interface ShardMovesOptions {
-  readonly node: CellNode;
+  readonly node: ClusterNode;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   /** The name of a node, for people. */
   readonly nameOf: (node: number) => string;
-  /** Why the cell could not go on without a node; undefined: it could. */
+  /** Why the cluster could not go on without a node; undefined: it could. */
   readonly behind: (node: number) => string | undefined;
   /** Tests only. */
-  readonly mutation?: CellMutation | undefined;
+  readonly mutation?: ClusterMutation | undefined;
 }
 
 const pollMs = 20;
@@ -35,7 +35,7 @@ export class ShardMoves {
   async move(shard: number, nodes: readonly number[], untilMs: number): Promise<void> {
     const { node, nameOf, clock } = this.#options;
     if (!node.shards.map.shards.includes(shard)) {
-      throw new QuipuError("INVALID_ARGUMENT", `the cell has no shard ${shard}; quipu shards lists them`);
+      throw new QuipuError("INVALID_ARGUMENT", `the cluster has no shard ${shard}; quipu shards lists them`);
     }
     if (shard === 0) throw onEveryNode();
     const { running, all } = this.#nodes();
@@ -45,7 +45,7 @@ export class ShardMoves {
       throw new QuipuError("INVALID_ARGUMENT", `${names} cannot be reached, so it cannot copy shard ${shard}`);
     }
     this.#requireStaying(nodes);
-    const request = { nodes, cellNodes: all, reason: "an operator moved it", nowMs: clock.wallMs() };
+    const request = { nodes, clusterNodes: all, reason: "an operator moved it", nowMs: clock.wallMs() };
     await this.#placements.change(shard, (present) => place(present, request));
     // One of them may have been asked to leave in the same moment.
     for (const each of nodes) if (this.#placements.draining.includes(each)) await this.moveAway(each);
@@ -58,7 +58,10 @@ export class ShardMoves {
     const draining = nodes.filter((each) => this.#placements.draining.includes(each));
     if (draining.length === 0) return;
     const what = `${draining.map(this.#options.nameOf).join(" and ")} ${draining.length === 1 ? "is" : "are"} being emptied`;
-    throw new QuipuError("INVALID_ARGUMENT", `${what}. Choose other nodes, or first: quipu cell drain NAME --cancel`);
+    throw new QuipuError(
+      "INVALID_ARGUMENT",
+      `${what}. Choose other nodes, or first: quipu cluster drain NAME --cancel`,
+    );
   }
 
   /**
@@ -79,7 +82,7 @@ export class ShardMoves {
     );
   }
 
-  /** Leaders have to go somewhere, also in a cell where every node has every shard. */
+  /** Leaders have to go somewhere, also in a cluster where every node has every shard. */
   #requireTakers(node: number): void {
     const { nameOf } = this.#options;
     const others = this.#nodes().running.filter((each) => each !== node);
@@ -87,7 +90,7 @@ export class ShardMoves {
     const what = `${others.map(nameOf).join(" and ")} ${others.length === 1 ? "is" : "are"} drained, so no node is left to lead`;
     throw new QuipuError(
       "INVALID_ARGUMENT",
-      `${what}. Remove drained nodes, or give one back: quipu cell drain NAME --cancel`,
+      `${what}. Remove drained nodes, or give one back: quipu cluster drain NAME --cancel`,
     );
   }
 
@@ -97,11 +100,11 @@ export class ShardMoves {
     return drainPlan({ node, placements: this.#placed, takers, replicas, nameOf: this.#options.nameOf });
   }
 
-  /** Resolves when no shard that is on some nodes only names the node, which is out of the cell. */
+  /** Resolves when no shard that is on some nodes only names the node, which is out of the cluster. */
   async letGo(node: number, untilMs: number): Promise<void> {
     const isOut = {
       code: "INDOUBT",
-      state: `${this.#options.nameOf(node)} is out of the cell, but do not stop it yet`,
+      state: `${this.#options.nameOf(node)} is out of the cluster, but do not stop it yet`,
     } as const;
     await this.#until(
       untilMs,
@@ -116,7 +119,7 @@ export class ShardMoves {
     const { nameOf, clock } = this.#options;
     const { all } = this.#nodes();
     for (const [shard, nodes] of this.#drainPlan(node)) {
-      const request = { nodes, cellNodes: all, reason: `${nameOf(node)} is emptied`, nowMs: clock.wallMs() };
+      const request = { nodes, clusterNodes: all, reason: `${nameOf(node)} is emptied`, nowMs: clock.wallMs() };
       await this.#placements.change(shard, (present) => {
         return present?.nodes.includes(node) === true ? place(present, request) : present;
       });
@@ -137,7 +140,7 @@ export class ShardMoves {
     if (draining.includes(node)) await this.#placements.setDraining(draining.filter((each) => each !== node));
   }
 
-  /** Shards with a replica on the node that are not on every node: it must not leave the cell before they are elsewhere. */
+  /** Shards with a replica on the node that are not on every node: it must not leave the cluster before they are elsewhere. */
   placedOn(node: number): readonly number[] {
     if (this.#options.mutation === "leaves-with-its-shards") return [];
     return [...this.#placed].flatMap(([shard, placement]) => (replicaNodes(placement).includes(node) ? [shard] : []));
@@ -151,7 +154,7 @@ export class ShardMoves {
   }
 
   #unreleased(node: number): string | undefined {
-    // A shard is placed for the first time without a look at its log, which may need a node that is out of the cell already.
+    // A shard is placed for the first time without a look at its log, which may need a node that is out of the cluster already.
     const [first] = [...this.#placed].filter(([, placement]) => placement.settled.group === 0 && isMoving(placement));
     const left = this.placedOn(node)[0] ?? first?.[0];
     if (left === undefined) return splitText(this.#options.node);
@@ -195,7 +198,7 @@ export class ShardMoves {
   #leading(): CoreView {
     const view = this.#options.node.metadataGroup?.inspect();
     if (view?.role === "leader") return view;
-    throw new QuipuError("OVERLOADED", "this node does not lead the cell any more; retry");
+    throw new QuipuError("OVERLOADED", "this node does not lead the cluster any more; retry");
   }
 
   /** `reached` is what the operator hears if it takes too long. */

@@ -2,7 +2,7 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ShardSplit, SlotSet } from "@quipu/routing";
 import { changeMap } from "../metadata/shard-map-register.ts";
-import type { CellNode } from "../node/cell-node.ts";
+import type { ClusterNode } from "../node/cluster-node.ts";
 import { isMoving } from "../placement/placement.ts";
 
 /**
@@ -10,7 +10,7 @@ import { isMoving } from "../placement/placement.ts";
  * with INVALID_ARGUMENT if these slots cannot leave the shard, OVERLOADED while the shard is moved, and as the metadata store does without a
  * quorum.
  */
-export async function requestSplit(node: CellNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
+export async function requestSplit(node: ClusterNode, shard: number, leaving: SlotSet): Promise<ShardSplit> {
   const { metadata, placements } = node;
   if (metadata === undefined) {
     throw new QuipuError("INVALID_ARGUMENT", "nodes in front of a service have one shard, which cannot be split");
@@ -31,7 +31,7 @@ export async function requestSplit(node: CellNode, shard: number, leaving: SlotS
  * Names a split that is in progress; undefined if there is none. No node may be switched off meanwhile: the new shard is not
  * in the map yet, so nobody checks whether its log needs that node.
  */
-export function splitText({ shards }: Pick<CellNode, "shards">): string | undefined {
+export function splitText({ shards }: Pick<ClusterNode, "shards">): string | undefined {
   const [split] = shards.map.splits;
   return split && `shard ${split.shard} is being split`;
 }
@@ -40,7 +40,7 @@ const pollMs = 20;
 
 /** Resolves when the new shard has its slots. Rejects with INDOUBT at `untilMs`, with what it waits for; the split goes on. */
 export async function untilSplit(
-  node: CellNode,
+  node: ClusterNode,
   { shard, child }: ShardSplit,
   clock: Pick<Clock, "setTimer" | "monotonicMs">,
   untilMs: number,
@@ -56,6 +56,6 @@ export async function untilSplit(
   }
 }
 
-function isLeaderless(node: CellNode, shard: number): boolean {
+function isLeaderless(node: ClusterNode, shard: number): boolean {
   return node.shards.isLeaderless?.(shard) === true;
 }

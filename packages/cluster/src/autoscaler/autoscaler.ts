@@ -1,6 +1,6 @@
 /**
- * How many nodes a cell should have, and why: from how busy its nodes are, how full their memory is, and what the day usually brings next.
- * A pure function; what it has to remember is small, and stored in the cell, so that the next leader goes on with it.
+ * How many nodes a cluster should have, and why: from how busy its nodes are, how full their memory is, and what the day usually brings next.
+ * A pure function; what it has to remember is small, and stored in the cluster, so that the next leader goes on with it.
  */
 import { type DayShape, expectedUntil, learn, noShape } from "./day-shape.ts";
 
@@ -19,7 +19,7 @@ export interface AutoscaleLimits {
 }
 
 /**
- * How many nodes can share the work of a cell. Every node has shard 0; each other shard has its replicas on some of them. So with one shard,
+ * How many nodes can share the work of a cluster. Every node has shard 0; each other shard has its replicas on some of them. So with one shard,
  * another node has as much in its memory, and applies as many changes, as those before it, and they have no less to do.
  */
 export function usefulNodes(shards: number, replicas: number): number {
@@ -145,7 +145,7 @@ function limited({ nodes, reason }: Need, limits: AutoscaleLimits): string {
   const count = Math.ceil(nodes);
   const useful = usefulWithin(limits);
   if (count > useful && useful < max) {
-    return `${reason}; that takes ${count} nodes, but the cell has too few shards to give more than ${useful} anything to do`;
+    return `${reason}; that takes ${count} nodes, but the cluster has too few shards to give more than ${useful} anything to do`;
   }
   if (count > max) return `${reason}; that takes ${count} nodes, but ${max} are the most allowed`;
   return count < min ? `${reason}; ${min} are the fewest allowed` : reason;

@@ -1,9 +1,9 @@
 /**
- * How the demand of a cell usually goes over a day, learned from its own days: one average for each half hour, in UTC. With how today
+ * How the demand of a cluster usually goes over a day, learned from its own days: one average for each half hour, in UTC. With how today
  * compares to that, it says what comes next (decision 0044).
  */
 
-/** As stored: bounded, whatever the age of the cell. */
+/** As stored: bounded, whatever the age of the cluster. */
 export interface DayShape {
   /** By half hour; null: not seen yet. */
   readonly averages: readonly (number | null)[];

@@ -1,20 +1,20 @@
 /**
  * The interface for the kinds of nodes, which differ in where the registers and logs of their shards are, and how a node gets its number.
  *
- * - A node of a cell, alone or with others, has them in groups on the disks of the cell's nodes ({@link openCellLog}).
+ * - A node of a cluster, alone or with others, has them in groups on the disks of the cluster's nodes ({@link openClusterLog}).
  * - Nodes in front of an etcd or a ZooKeeper have them there ({@link openServiceHome}).
  */
 import type { MemberId } from "@quipu/consensus";
 import type { QuipuError } from "@quipu/core";
 import type { LogletName } from "@quipu/log";
 import type { SnapshotLink, SnapshotRepository, WriterIdentity } from "@quipu/shard";
-import type { ShardLogs } from "../logs/cell-chain.ts";
+import type { ShardLogs } from "../logs/cluster-chain.ts";
 import type { StopReports } from "./stop-reports.ts";
 
 export interface NodeHome {
-  /** This node, as the others of its cell or service know it. */
+  /** This node, as the others of its cluster or service know it. */
   readonly member: MemberId;
-  /** No other node belongs to the cell, so none writes to the logs. Becomes false when the first one joins. */
+  /** No other node belongs to the cluster, so none writes to the logs. Becomes false when the first one joins. */
   readonly isAlone: () => boolean;
   /** The shards with their logs. Pending until a quorum, or the service, has answered. */
   readonly opened: Promise<ShardLogs>;

@@ -1,5 +1,5 @@
 /**
- * The files of a cell node below its data directory, from identity to virtual log: opens what is there, tells a new node
+ * The files of a cluster node below its data directory, from identity to virtual log: opens what is there, tells a new node
  * from one that lost its log, and lets the latter come back as another member.
  */
 import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
@@ -12,47 +12,47 @@ import {
   type PeerHub,
   setAside,
 } from "@quipu/log";
-import type { CellMutation, WriterIdentity } from "@quipu/shard";
+import type { ClusterMutation, WriterIdentity } from "@quipu/shard";
 import { AgeCheck, type SetBack } from "../disk-rollback/age-check.ts";
 import { AgeRegister } from "../disk-rollback/age-register.ts";
-import { type CellChainOptions, openCellChain, type OpeningChain } from "../logs/cell-chain.ts";
+import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
 import { keepsAlone } from "../logs/kept-alone.ts";
-import { cellWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
+import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
 import { onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/only-voter.ts";
 import { metadataGroup } from "../metadata/group-numbers.ts";
-import { type CellIdentity, IdentityRegister, newGeneration } from "../metadata/identity.ts";
-import { KnownCellRegister } from "../metadata/known-cell.ts";
+import { type ClusterIdentity, IdentityRegister, newGeneration } from "../metadata/identity.ts";
+import { KnownClusterRegister } from "../metadata/known-cluster.ts";
 import type { NodeHome } from "./node-home.ts";
 import { type ServiceOf, snapshotPlaces } from "./snapshot-places.ts";
 
-export type CellBootstrap =
+export type ClusterBootstrap =
   /** Node numbers, equal on all founders and this node among them. */
   { readonly type: "found"; readonly founders: readonly number[] } | { readonly type: "join" };
 
-export interface CellLogOptions extends CellChainOptions, WalOptions {
+export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   /** Undefined: this node is alone, and no other can come as long as this process lives. */
   readonly network: Network | undefined;
-  readonly cell: number;
+  readonly cluster: number;
   readonly node: number;
   /** Used only where the disk has no identity. A founder that lost its disk has to join. */
-  readonly bootstrap: CellBootstrap;
+  readonly bootstrap: ClusterBootstrap;
   /** See {@link snapshotPlaces}. */
   readonly serviceOf?: ServiceOf;
   /** Tests only. */
-  readonly mutations?: NonNullable<CellChainOptions["mutations"]> & {
+  readonly mutations?: NonNullable<ClusterChainOptions["mutations"]> & {
     readonly log?: LogMutation;
-    readonly cell?: CellMutation;
+    readonly cluster?: ClusterMutation;
   };
 }
 
-export interface CellLog extends NodeHome {
+export interface ClusterLog extends NodeHome {
   readonly identity: IdentityRegister;
   readonly hub: PeerHub;
   readonly opening: OpeningChain;
   /** Why this node has come back under a new generation, at this start. */
   readonly damage: string | undefined;
-  /** Where the nodes of the cell are, for the next start. */
-  readonly known: KnownCellRegister;
+  /** Where the nodes of the cluster are, for the next start. */
+  readonly known: KnownClusterRegister;
   /** Whether other nodes know that this disk once had more. */
   readonly ages: Pick<AgeCheck, "setBack" | "settled">;
   /**
@@ -63,14 +63,14 @@ export interface CellLog extends NodeHome {
 }
 
 /** What is there as soon as the files are open. */
-type OpenFiles = Pick<CellLog, "identity" | "known" | "hub" | "opening" | "damage" | "ages" | "suspend">;
+type OpenFiles = Pick<ClusterLog, "identity" | "known" | "hub" | "opening" | "damage" | "ages" | "suspend">;
 
-export const cellMetadataDirectory = "metadata";
+export const clusterMetadataDirectory = "metadata";
 
 /** What was opened on the way, to be closed in case of failure. */
 type Closers = (() => Promise<void>)[];
 
-export async function openCellLog(options: CellLogOptions): Promise<CellLog> {
+export async function openClusterLog(options: ClusterLogOptions): Promise<ClusterLog> {
   const closers: Closers = [];
   const close = async (): Promise<void> => {
     for (let closer = closers.pop(); closer !== undefined; closer = closers.pop()) await closer();
@@ -94,7 +94,7 @@ export async function openCellLog(options: CellLogOptions): Promise<CellLog> {
       isAlone: () => opening.company.isAlone,
       opened: opening.opened,
       linkOf: (shard) => opening.linkOf(shard),
-      nextIdentity: (above) => nextIdentity(identity, options.mutations?.cell, above),
+      nextIdentity: (above) => nextIdentity(identity, options.mutations?.cluster, above),
       snapshots: snapshotPlaces(options, opening),
       leaveMember,
       close,
@@ -107,7 +107,7 @@ export async function openCellLog(options: CellLogOptions): Promise<CellLog> {
 
 async function nextIdentity(
   identity: IdentityRegister,
-  mutation: CellMutation | undefined,
+  mutation: ClusterMutation | undefined,
   above: number | undefined,
 ): Promise<WriterIdentity> {
   const { incarnation } = identity.present;
@@ -115,7 +115,7 @@ async function nextIdentity(
   return { node: identity.member, incarnation: isKept ? incarnation : await identity.raiseIncarnation(above) };
 }
 
-async function open(options: CellLogOptions, closers: Closers): Promise<OpenFiles> {
+async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenFiles> {
   const { metadata, damage: metadataDamage } = await openMetadata(options);
   closers.push(async () => metadata.close?.());
   const identity = new IdentityRegister(metadata);
@@ -136,7 +136,7 @@ async function open(options: CellLogOptions, closers: Closers): Promise<OpenFile
     member = await openMember(options, files, closers);
     invariant(typeof member !== "string", "a log just made is damaged");
   }
-  return { identity, known: new KnownCellRegister(metadata), ...member, damage };
+  return { identity, known: new KnownClusterRegister(metadata), ...member, damage };
 }
 
 interface Files {
@@ -148,17 +148,17 @@ interface Files {
 
 /** From write-ahead log to metadata store, as the present member; or a text that says how its log is damaged. */
 async function openMember(
-  options: CellLogOptions,
+  options: ClusterLogOptions,
   { identity, metadata, onlyVoter, ages: register }: Files,
   closers: Closers,
-): Promise<Pick<CellLog, "hub" | "opening" | "ages" | "suspend"> | string> {
+): Promise<Pick<ClusterLog, "hub" | "opening" | "ages" | "suspend"> | string> {
   const isNew = identity.present.state === "new";
   if (!isNew) await requireMetadataGroup(metadata, identity.present);
   const wal = await openWal(options, identity);
   if (typeof wal === "string") return wal;
   const closersBefore = closers.length;
   closers.push(() => wal.wal.close());
-  const own = openPeerHub({ network: options.network ?? noNetwork, cell: options.cell, member: identity.member });
+  const own = openPeerHub({ network: options.network ?? noNetwork, cluster: options.cluster, member: identity.member });
   let opening: OpeningChain | undefined;
   const configuration = (): Configuration | undefined => opening?.engines.group(metadataGroup)?.configuration;
   const ages = new AgeCheck({
@@ -184,7 +184,7 @@ async function openMember(
   closers.push(() => Promise.resolve(ages.close()));
   const { hub } = ages;
   try {
-    const opened = await openCellChain(options, hub, { wal, file: metadata, identity, onlyVoter });
+    const opened = await openClusterChain(options, hub, { wal, file: metadata, identity, onlyVoter });
     opening = opened;
     closers.push(() => opened.close());
     // What the chains name is there, or this node's part of it is lost: found out before anybody relies on it.
@@ -203,20 +203,21 @@ async function openMember(
 const noNetwork: Network = { listen: () => undefined, send: () => undefined, peers: () => [] };
 
 /** Tests only. */
-function believesDisk({ mutations }: CellLogOptions): boolean {
-  return mutations?.cell === "set-back-disk-believed" || mutations?.cell === "rejoin-under-old-identity";
+function believesDisk({ mutations }: ClusterLogOptions): boolean {
+  return mutations?.cluster === "set-back-disk-believed" || mutations?.cluster === "rejoin-under-old-identity";
 }
 
-/** Cells of the first version kept their chain in each node's own file. */
-async function requireMetadataGroup(file: MetadataStore, identity: CellIdentity): Promise<void> {
+/** Clusters of the first version kept their chain in each node's own file. */
+async function requireMetadataGroup(file: MetadataStore, identity: ClusterIdentity): Promise<void> {
   if ((await file.get(formerChainKey(identity))) === undefined) return;
-  const what = "the data directory is that of a cell made by an earlier version, which had no metadata group";
-  const advice = "make it the first node of a new cell (quipu cell recover --data DIR --yes), and let empty ones join";
+  const what = "the data directory is that of a cluster made by an earlier version, which had no metadata group";
+  const advice =
+    "make it the first node of a new cluster (quipu cluster recover --data DIR --yes), and let empty ones join";
   throw new QuipuError("INVALID_CONFIGURATION", `${what}. Stop all nodes, then ${advice}.`);
 }
 
-/** Register of the chain in the file of a cell's node, in the first version. */
-export function formerChainKey({ generation, attempt }: CellIdentity): string {
+/** Register of the chain in the file of a cluster's node, in the first version. */
+export function formerChainKey({ generation, attempt }: ClusterIdentity): string {
   return `chain/0/${generation}.${attempt}`;
 }
 
@@ -228,47 +229,47 @@ export async function openMetadata(options: {
   const { disk, onFatal } = options;
   let damage: string | undefined;
   for (;;) {
-    if (!(await disk.exists(cellMetadataDirectory))) await disk.makeDirectory(cellMetadataDirectory);
+    if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
     await disk.syncDirectory(".");
     try {
-      return { metadata: await fileMetadataStore(disk, cellMetadataDirectory, onFatal), damage };
+      return { metadata: await fileMetadataStore(disk, clusterMetadataDirectory, onFatal), damage };
     } catch (error) {
       if (damage !== undefined || !isDamage(error)) throw error;
       damage = error.message;
-      await setAside(disk, cellMetadataDirectory);
+      await setAside(disk, clusterMetadataDirectory);
     }
   }
 }
 
 /** Makes sure that the register holds an identity. Returns what is wrong with the disk that it is a new one for. */
 async function identify(
-  options: CellLogOptions,
+  options: ClusterLogOptions,
   identity: IdentityRegister,
   metadataDamage: string | undefined,
 ): Promise<string | undefined> {
-  const { cell, node, bootstrap, random, mutations } = options;
+  const { cluster, node, bootstrap, random, mutations } = options;
   const found = await identity.load();
   if (found !== undefined) {
-    if (found.cell === cell && found.node === node) return undefined;
-    const text = `the data directory is that of node ${found.node} of cell ${found.cell}, not of node ${node} of ${cell}`;
+    if (found.cluster === cluster && found.node === node) return undefined;
+    const text = `the data directory is that of node ${found.node} of cluster ${found.cluster}, not of node ${node} of ${cluster}`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
-  const hasLog = await isUsed(options.disk, cellWalDirectory);
+  const hasLog = await isUsed(options.disk, clusterWalDirectory);
   const damage = metadataDamage ?? (hasLog ? "there is a log, but nothing that says whose" : undefined);
   const founders = bootstrap.type === "found" ? bootstrap.founders : [];
   const isFounder = bootstrap.type === "found" && damage === undefined;
   invariant(!isFounder || founders.includes(node), `node ${node} is not among the founders ${founders.join()}`);
-  const isOld = isFounder || mutations?.cell === "rejoin-under-old-identity";
+  const isOld = isFounder || mutations?.cluster === "rejoin-under-old-identity";
   const generation = isOld ? 0 : newGeneration(random, undefined);
   const fresh = { incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-  await identity.store({ cell, node, generation, ...fresh, founders: isOld ? founders : [] });
+  await identity.store({ cluster, node, generation, ...fresh, founders: isOld ? founders : [] });
   return damage;
 }
 
 /** The log is lost, wholly or in part: whatever this member has promised, it no longer knows. */
-async function becomeAnother(options: CellLogOptions, identity: IdentityRegister): Promise<void> {
+async function becomeAnother(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
   const { present } = identity;
-  if (options.mutations?.cell === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
+  if (options.mutations?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
   else {
     const generation = newGeneration(options.random, present.generation);
     await identity.store({ ...present, generation, state: "new", founders: [], startsAfter: 0, shards: undefined });

@@ -1,17 +1,17 @@
 /**
- * A node that is started without others: a cell of one. Its first start founds that cell, without a name and without a word to
+ * A node that is started without others: a cluster of one. Its first start founds that cluster, without a name and without a word to
  * anybody, so that it may be opened to others later ({@link Opening}), under any name.
  */
 import { type Disk, type KeyValueStore, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
-import { cellMetadataDirectory } from "../backends/node-log.ts";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { OnlyVoterRegister } from "../logs/only-voter.ts";
-import { type CellIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { KnownCellRegister } from "../metadata/known-cell.ts";
+import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { kindOfDirectory, withoutIdentity } from "./directory.ts";
-import { type CellMembership, membershipOf } from "./membership.ts";
-import { drawCell } from "./protocol.ts";
+import { type ClusterMembership, membershipOf } from "./membership.ts";
+import { drawCluster } from "./protocol.ts";
 import { FoundingRegister } from "./register.ts";
 
 export interface PrepareAloneOptions {
@@ -23,24 +23,24 @@ export interface PrepareAloneOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
-/** The first node of any cell. */
+/** The first node of any cluster. */
 const node = 1;
 
 /**
- * Rejects with INVALID_CONFIGURATION where the directory belongs to a cell of several nodes, or to a node in front of a service;
+ * Rejects with INVALID_CONFIGURATION where the directory belongs to a cluster of several nodes, or to a node in front of a service;
  * with LOG_CORRUPT where a part of it is missing: nobody else has that.
  */
-export async function prepareAlone(options: PrepareAloneOptions): Promise<CellMembership> {
+export async function prepareAlone(options: PrepareAloneOptions): Promise<ClusterMembership> {
   const { disk, store, random, onFatal } = options;
-  if (!(await disk.exists(cellMetadataDirectory))) await disk.makeDirectory(cellMetadataDirectory);
+  if (!(await disk.exists(clusterMetadataDirectory))) await disk.makeDirectory(clusterMetadataDirectory);
   // The names of all directories made so far (the store's too) are durable before anything in them counts.
   await disk.syncDirectory(".");
-  const metadata = await fileMetadataStore(disk, cellMetadataDirectory, onFatal);
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
     const identity = new IdentityRegister(metadata);
     const present = await identity.load();
     const opened = await new FoundingRegister(metadata).load();
-    const known = await new KnownCellRegister(metadata).load();
+    const known = await new KnownClusterRegister(metadata).load();
     if (present !== undefined) {
       await requireNoRecovery(metadata, present);
       const onlyVoter = new OnlyVoterRegister(metadata);
@@ -48,17 +48,17 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<CellMe
       // Other nodes could have joined, but none has.
       const isAlone = (opened?.names.length ?? 1) === 1 && (known?.nodes.length ?? 1) === 1;
       if (!isAlone || !isFoundedAlone(present) || !onlyVoter.isOnlyVoter(present)) {
-        throw ofOthers(`is that of node ${present.node} of cell ${present.cell}`);
+        throw ofOthers(`is that of node ${present.node} of cluster ${present.cluster}`);
       }
       return membershipOf(present, "member", undefined);
     }
     if (opened !== undefined) {
-      throw ofOthers(`has agreed to become part of cell ${opened.cell}, which may exist by now`);
+      throw ofOthers(`has agreed to become part of cluster ${opened.cluster}, which may exist by now`);
     }
     const kind = await kindOfDirectory(disk, store, metadata, undefined);
     if (kind !== "empty") throw withoutIdentity("the data directory holds a log");
     const fresh = { generation: 0, incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-    await identity.store({ cell: drawCell(random), node, ...fresh, founders: [node] });
+    await identity.store({ cluster: drawCluster(random), node, ...fresh, founders: [node] });
     return membershipOf(identity.present, "founded", undefined);
   } finally {
     await metadata.close?.();
@@ -66,11 +66,11 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<CellMe
 }
 
 /** Or recovered so. Where it was founded by a list of one name, a founding register says that. */
-export function isFoundedAlone({ founders }: CellIdentity): boolean {
+export function isFoundedAlone({ founders }: ClusterIdentity): boolean {
   return founders.length === 1 && founders[0] === node;
 }
 
 function ofOthers(what: string): QuipuError {
-  const text = `the data directory ${what}. Start it with the --cell-secret-file of that cell, or use another --data.`;
+  const text = `the data directory ${what}. Start it with the --cluster-secret-file of that cluster, or use another --data.`;
   return new QuipuError("INVALID_CONFIGURATION", text);
 }

@@ -1,4 +1,4 @@
-/** Runs what a node says to others before it belongs to a cell: one thing after another, until there is a result on its disk. */
+/** Runs what a node says to others before it belongs to a cluster: one thing after another, until there is a result on its disk. */
 import { type Clock, QuipuError } from "@quipu/core";
 
 /** A conversation with other nodes. Calls do not overlap. */
@@ -19,7 +19,7 @@ export interface ConversationOptions {
   readonly signal?: { readonly isStopped: boolean };
 }
 
-/** Between two rounds of questions: a cell of nodes that are up is founded in two or three of them. */
+/** Between two rounds of questions: a cluster of nodes that are up is founded in two or three of them. */
 const askIntervalMs = 250;
 /** A node that will be no member continues to answer for so long, so that the others see why. */
 const refusalMs = 2_000;
@@ -73,7 +73,7 @@ export function converse<Result>(
       if (failure === undefined) enqueue(() => conversation.tick());
       clock.setTimer(askIntervalMs, tick);
     };
-    // Continues after the cell exists, to tell the nodes that still wait.
+    // Continues after the cluster exists, to tell the nodes that still wait.
     link.onMessage((from, message) => enqueue(() => conversation.receive(from, message)));
     tick();
   });

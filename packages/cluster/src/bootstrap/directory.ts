@@ -2,13 +2,13 @@
 import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { loadLogStart, stateRange } from "@quipu/shard";
-import { cellMetadataDirectory } from "../backends/node-log.ts";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { describeFront, loadFront } from "../backends/service-directory.ts";
-import { cellWalDirectory, isUsed } from "../logs/node-wal.ts";
+import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { IdentityRegister } from "../metadata/identity.ts";
 import { FoundingRegister } from "./register.ts";
 
-/** Of a directory without a cell's identity. */
+/** Of a directory without a cluster's identity. */
 export type DirectoryKind = "empty" | "damaged";
 
 export async function kindOfDirectory(
@@ -22,15 +22,15 @@ export async function kindOfDirectory(
     throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeFront(front.identity)}`);
   }
   const hasState = await holdsState(store);
-  // A cell's state says how its log goes on; this one would be mistaken for a part of whatever cell the node joins.
+  // A cluster's state says how its log goes on; this one would be mistaken for a part of whatever cluster the node joins.
   if (hasState && (await loadLogStart(store)) === undefined) throw withoutIdentity("the state store holds counts");
-  const hasLog = await isUsed(disk, cellWalDirectory);
+  const hasLog = await isUsed(disk, clusterWalDirectory);
   return hasState || hasLog || metadataDamage !== undefined ? "damaged" : "empty";
 }
 
-/** In place of founding a cell on what is left of another. */
+/** In place of founding a cluster on what is left of another. */
 export function withoutIdentity(what: string): QuipuError {
-  const text = `${what}, but ${cellMetadataDirectory}/ does not say whose: was it removed?`;
+  const text = `${what}, but ${clusterMetadataDirectory}/ does not say whose: was it removed?`;
   return new QuipuError("LOG_CORRUPT", `${text} Restore the data directory as a whole.`);
 }
 
@@ -40,7 +40,7 @@ async function holdsState(store: KeyValueStore): Promise<boolean> {
 }
 
 /**
- * Rejects with INVALID_CONFIGURATION where the directory is, or may any moment become, that of a cell's node: a node in front of
+ * Rejects with INVALID_CONFIGURATION where the directory is, or may any moment become, that of a cluster's node: a node in front of
  * a service must not write there.
  */
 export async function requireFront(metadata: MetadataStore): Promise<void> {
@@ -49,8 +49,8 @@ export async function requireFront(metadata: MetadataStore): Promise<void> {
   if (identity === undefined && accepted === undefined) return;
   const what =
     identity === undefined
-      ? `has agreed to become part of cell ${accepted?.cell}, which may exist by now`
-      : `is that of node ${identity.node} of cell ${identity.cell}, which has a log of its own`;
+      ? `has agreed to become part of cluster ${accepted?.cluster}, which may exist by now`
+      : `is that of node ${identity.node} of cluster ${identity.cluster}, which has a log of its own`;
   const how = "Start it without --engine (its log can be moved: quipu engine switch), or use another --data.";
   throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${what}. ${how}`);
 }

@@ -1,14 +1,14 @@
 /**
- * How a node with an empty disk becomes part of a cell whose nodes it does not know: it has the address of one or several, and the secret.
+ * How a node with an empty disk becomes part of a cluster whose nodes it does not know: it has the address of one or several, and the secret.
  *
  *   joining node                                  node that it asks
  *   ask               ─────────────────────────▶
- *                     ◀─────────────────────────  answer: member of a cell
+ *                     ◀─────────────────────────  answer: member of a cluster
  *   join              ─────────────────────────▶  connects to the address of the joining node, to check it;
  *                     ◀─────────────────────────  the leader adds it to the roster: joined, with name, number and other nodes
  *
- * It asks all, so that it never joins one of two cells by chance, and joins through one. Any message may be lost and is repeated: the
- * cell recognizes a node by its address, so a repeated request gets the same number.
+ * It asks all, so that it never joins one of two clusters by chance, and joins through one. Any message may be lost and is repeated: the
+ * cluster recognizes a node by its address, so a repeated request gets the same number.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import {
@@ -35,7 +35,7 @@ export interface JoiningOptions {
 }
 
 export interface JoinResult {
-  readonly cell: number;
+  readonly cluster: number;
   readonly node: number;
   readonly name: string;
   readonly nodes: readonly KnownNode[];
@@ -46,7 +46,7 @@ const seedsMax = 32;
 const roundsMax = 2 ** 15;
 /** An answer to a question of so many rounds ago no longer says that its node is there. */
 const freshRounds = 8;
-/** All seeds have so many rounds, a second, to say which cell they belong to: they may be of different ones. */
+/** All seeds have so many rounds, a second, to say which cluster they belong to: they may be of different ones. */
 const graceRounds = 4;
 /** A request to join is repeated after so many rounds: a second. */
 const repeatRounds = 4;
@@ -57,8 +57,8 @@ const refusedRoundsMax = 8;
 
 export class Joining {
   readonly #options: JoiningOptions;
-  /** By seed: the cell to which it belongs, or undefined, and when it said so. */
-  readonly #heard: Map<string, { readonly cell: number | undefined; readonly round: number }> = new Map();
+  /** By seed: the cluster to which it belongs, or undefined, and when it said so. */
+  readonly #heard: Map<string, { readonly cluster: number | undefined; readonly round: number }> = new Map();
   readonly #refusedRounds: Map<string, number> = new Map();
   #life: number;
   #round = 0;
@@ -84,7 +84,7 @@ export class Joining {
     const { link } = this.#options;
     for (const seed of link.seeds) link.send(seed, { type: "ask", question: this.#questionTo(seed) });
     const fresh = [...this.#heard].filter(([, { round }]) => this.#round - round < freshRounds);
-    const members = fresh.flatMap(([seed, { cell }]) => (cell === undefined ? [] : [{ seed, cell }]));
+    const members = fresh.flatMap(([seed, { cluster }]) => (cluster === undefined ? [] : [{ seed, cluster }]));
     const isHeard = (seed: string): boolean =>
       fresh.some(([each]) => each === seed) || link.problemOf(seed) !== undefined;
     if (members.length === 0) this.#waitForSeeds(fresh.map(([seed]) => seed));
@@ -100,13 +100,13 @@ export class Joining {
     switch (message.type) {
       case "answer": {
         const { standing } = message;
-        const cell = standing.state === "member" ? standing.cell : undefined;
-        this.#heard.set(seed, { cell, round: this.#round });
+        const cluster = standing.state === "member" ? standing.cluster : undefined;
+        this.#heard.set(seed, { cluster, round: this.#round });
         break;
       }
       case "joined": {
-        const { cell, node, name, nodes } = message;
-        this.#result ??= { cell, node, name, nodes };
+        const { cluster, node, name, nodes } = message;
+        this.#result ??= { cluster, node, name, nodes };
         break;
       }
       case "notJoined":
@@ -142,16 +142,16 @@ export class Joining {
     this.#options.onWaiting(text);
   }
 
-  /** No seed belongs to a cell, as far as they answer. */
+  /** No seed belongs to a cluster, as far as they answer. */
   #waitForSeeds(answered: readonly string[]): void {
     const { link } = this.#options;
     const reasons = link.seeds.map((seed) => {
-      if (answered.includes(seed)) return `${seed} (it is not in a cell yet)`;
+      if (answered.includes(seed)) return `${seed} (it is not in a cluster yet)`;
       const problem = link.problemOf(seed);
       this.#countRefusal(seed, problem);
       return problem === undefined ? `${seed} (no answer yet)` : `${seed} (${problem.text})`;
     });
-    this.#wait(`a node of the cell that this one joins: ${reasons.join(", ")}`);
+    this.#wait(`a node of the cluster that this one joins: ${reasons.join(", ")}`);
   }
 
   #countRefusal(seed: string, problem: ReturnType<JoiningLink["problemOf"]>): void {
@@ -160,12 +160,12 @@ export class Joining {
     if (rounds >= refusedRoundsMax) throw refused(`this node cannot join through ${seed}: ${problem?.text ?? ""}`);
   }
 
-  #join(members: readonly { readonly seed: string; readonly cell: number }[]): void {
+  #join(members: readonly { readonly seed: string; readonly cluster: number }[]): void {
     const [first] = members;
-    const other = members.find(({ cell }) => cell !== first?.cell);
+    const other = members.find(({ cluster }) => cluster !== first?.cluster);
     if (first !== undefined && other !== undefined) {
       const [one, two] = [first.seed, other.seed].sort();
-      throw refused(`${one} and ${two} belong to different cells. Give --join the nodes of one cell.`);
+      throw refused(`${one} and ${two} belong to different clusters. Give --join the nodes of one cluster.`);
     }
     const through = this.#through;
     const isOver = through === undefined || this.#round - through.sinceRound >= patienceRounds;
@@ -173,7 +173,7 @@ export class Joining {
       const next = members.findIndex(({ seed }) => seed === through?.seed) + 1;
       const { seed } = members[next % members.length] as { readonly seed: string };
       this.#through = { seed, sinceRound: this.#round };
-      this.#wait(`${seed} to let this node into its cell`);
+      this.#wait(`${seed} to let this node into its cluster`);
     }
     const { seed, sinceRound } = this.#through as { readonly seed: string; readonly sinceRound: number };
     if ((this.#round - sinceRound) % repeatRounds !== 0) return;

@@ -1,32 +1,32 @@
-/** What a data directory says about its node before anything is opened: whether it belongs to a cell, under which name, and where the others are. */
+/** What a data directory says about its node before anything is opened: whether it belongs to a cluster, under which name, and where the others are. */
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
-import { cellMetadataDirectory } from "../backends/node-log.ts";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { isDamage } from "../logs/node-wal.ts";
-import { type CellIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { type KnownCell, KnownCellRegister } from "../metadata/known-cell.ts";
+import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { membershipOf } from "./membership.ts";
 import { FoundingRegister } from "./register.ts";
 
 export interface KnownDirectory {
-  readonly identity: CellIdentity | undefined;
+  readonly identity: ClusterIdentity | undefined;
   /** Of the node; undefined: it has none yet. */
   readonly name: string | undefined;
-  readonly cell: KnownCell | undefined;
+  readonly cluster: KnownCluster | undefined;
 }
 
 /** Nothing of a directory that is empty, or whose metadata is damaged: whoever opens it next deals with that. */
 export async function readKnownDirectory(disk: Disk): Promise<KnownDirectory> {
-  const nothing = { identity: undefined, name: undefined, cell: undefined };
-  if (!(await disk.exists(cellMetadataDirectory))) return nothing;
+  const nothing = { identity: undefined, name: undefined, cluster: undefined };
+  if (!(await disk.exists(clusterMetadataDirectory))) return nothing;
   let metadata: MetadataStore | undefined;
   try {
-    metadata = await fileMetadataStore(disk, cellMetadataDirectory);
+    metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
     const identity = await new IdentityRegister(metadata).load();
     const founding = await new FoundingRegister(metadata).load();
-    const cell = await new KnownCellRegister(metadata).load();
+    const cluster = await new KnownClusterRegister(metadata).load();
     const foundedWith = identity === undefined ? undefined : membershipOf(identity, "member", founding).foundedWith;
-    return { identity, cell, name: cell?.name ?? foundedWith?.[(identity?.node ?? 0) - 1] };
+    return { identity, cluster, name: cluster?.name ?? foundedWith?.[(identity?.node ?? 0) - 1] };
   } catch (error) {
     if (isDamage(error) || (error instanceof QuipuError && error.code === "STORE_CORRUPT")) return nothing;
     throw error;

@@ -1,33 +1,33 @@
-/** What a node knows of its cell before its log is open. */
-import type { CellBootstrap } from "../backends/node-log.ts";
+/** What a node knows of its cluster before its log is open. */
+import type { ClusterBootstrap } from "../backends/node-log.ts";
 import type { Proposal } from "../metadata/founding-messages.ts";
-import type { CellIdentity } from "../metadata/identity.ts";
+import type { ClusterIdentity } from "../metadata/identity.ts";
 
-export interface CellMembership {
-  readonly cell: number;
+export interface ClusterMembership {
+  readonly cluster: number;
   readonly node: number;
-  readonly bootstrap: CellBootstrap;
+  readonly bootstrap: ClusterBootstrap;
   /** `member`: its disk said so. */
   readonly origin: "member" | "founded" | "joined";
   /**
-   * All that were listed when the cell was founded, or opened by the node that was alone in it, in the order of their numbers;
+   * All that were listed when the cluster was founded, or opened by the node that was alone in it, in the order of their numbers;
    * undefined on nodes that joined, and on one that is alone.
    */
   readonly foundedWith: readonly string[] | undefined;
 }
 
 export function membershipOf(
-  { cell, node, founders }: CellIdentity,
-  origin: CellMembership["origin"],
+  { cluster, node, founders }: ClusterIdentity,
+  origin: ClusterMembership["origin"],
   accepted: Proposal | undefined,
-): CellMembership {
-  const bootstrap: CellBootstrap = founders.length > 0 ? { type: "found", founders } : { type: "join" };
+): ClusterMembership {
+  const bootstrap: ClusterBootstrap = founders.length > 0 ? { type: "found", founders } : { type: "join" };
   return {
-    cell,
+    cluster,
     node,
     bootstrap,
     origin,
-    foundedWith: accepted?.cell === cell ? numbered(accepted, founders) : undefined,
+    foundedWith: accepted?.cluster === cluster ? numbered(accepted, founders) : undefined,
   };
 }
 

@@ -1,6 +1,6 @@
 /**
- * A node that was alone so far is started with a list of others for the first time: its cell is opened to them. The others are empty,
- * and join it. Whoever is there is asked first: two nodes that each have data are two cells, and clients that were told of
+ * A node that was alone so far is started with a list of others for the first time: its cluster is opened to them. The others are empty,
+ * and join it. Whoever is there is asked first: two nodes that each have data are two clusters, and clients that were told of
  * both would count a part here and a part there.
  *
  * The node does not wait for others that are not there: it has all the data, and serves.
@@ -13,13 +13,13 @@ const roundsMax = 4;
 
 export class Opening {
   readonly #link: FoundingLink;
-  readonly #cell: number;
+  readonly #cluster: number;
   readonly #silent: Set<string>;
   #rounds = 0;
 
-  constructor(link: FoundingLink, cell: number) {
+  constructor(link: FoundingLink, cluster: number) {
     this.#link = link;
-    this.#cell = cell;
+    this.#cluster = cluster;
     this.#silent = new Set(link.names.filter((name) => name !== link.name));
   }
 
@@ -34,23 +34,23 @@ export class Opening {
     return Promise.resolve();
   }
 
-  /** Rejects with INVALID_CONFIGURATION where another node belongs to another cell. */
+  /** Rejects with INVALID_CONFIGURATION where another node belongs to another cluster. */
   receive(from: string, value: unknown): Promise<void> {
     const message = parseFoundingMessage(value);
     if (message?.type === "ask") {
-      const standing = { state: "member", cell: this.#cell, number: "unknown" } as const;
+      const standing = { state: "member", cluster: this.#cluster, number: "unknown" } as const;
       this.#link.send(from, { type: "answer", question: message.question, standing, names: this.#link.names });
     }
     if (message?.type !== "answer") return Promise.resolve();
     const { standing } = message;
-    if (standing.state === "member" && standing.cell !== this.#cell)
-      return Promise.reject(twoCells(this.#link.name, from));
+    if (standing.state === "member" && standing.cluster !== this.#cluster)
+      return Promise.reject(twoClusters(this.#link.name, from));
     this.#silent.delete(from);
     return Promise.resolve();
   }
 }
 
-function twoCells(name: string, other: string): QuipuError {
-  const text = `${name} and ${other} each have data of their own, and a cell can begin with those of one node only`;
+function twoClusters(name: string, other: string): QuipuError {
+  const text = `${name} and ${other} each have data of their own, and a cluster can begin with those of one node only`;
   return new QuipuError("INVALID_CONFIGURATION", `${text}. Start the other nodes with an empty --data.`);
 }

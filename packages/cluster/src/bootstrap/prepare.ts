@@ -1,19 +1,19 @@
-/** A node's way into a cell, at each start: at once where its disk says which one, else by founding one or joining. */
+/** A node's way into a cluster, at each start: at once where its disk says which one, else by founding one or joining. */
 import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
 import type { FoundingMutation } from "@quipu/shard";
 import { openMetadata } from "../backends/node-log.ts";
 import { checkNames, type FoundingLink, type Proposal } from "../metadata/founding-messages.ts";
-import { type CellIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { isFoundedAlone } from "./alone.ts";
 import { converse } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
-import { type CellMembership, membershipOf } from "./membership.ts";
+import { type ClusterMembership, membershipOf } from "./membership.ts";
 import { Opening } from "./opening.ts";
 import { FoundingProtocol } from "./protocol.ts";
 import { FoundingRegister } from "./register.ts";
 
-export interface PrepareCellOptions {
+export interface PrepareClusterOptions {
   /** Rooted in the data directory, which this process holds. */
   readonly disk: Disk;
   readonly store: KeyValueStore;
@@ -32,10 +32,10 @@ export interface PrepareCellOptions {
 
 /**
  * Resolves when the node may start as a member; until then it writes nothing but registers of its metadata. Rejects with
- * INVALID_CONFIGURATION where it can be none: two nodes have data of their own, the cell's roster lacks its name, the peers are of
- * several cells. The link's handler goes on answering for a new cell; a {@link FoundingResponder}, made at once, replaces it.
+ * INVALID_CONFIGURATION where it can be none: two nodes have data of their own, the cluster's roster lacks its name, the peers are of
+ * several clusters. The link's handler goes on answering for a new cluster; a {@link FoundingResponder}, made at once, replaces it.
  */
-export async function prepareCell(options: PrepareCellOptions): Promise<CellMembership> {
+export async function prepareCluster(options: PrepareClusterOptions): Promise<ClusterMembership> {
   const { disk, store, link, random, onWaiting = (): void => undefined, mutation } = options;
   checkNames(link);
   const { metadata, damage } = await openMetadata(options);
@@ -47,9 +47,9 @@ export async function prepareCell(options: PrepareCellOptions): Promise<CellMemb
     if (present !== undefined) {
       await requireNoRecovery(metadata, present);
       if (register.present === undefined && isFoundedAlone(present)) {
-        const { cell } = present;
+        const { cluster } = present;
         const { name: coordinator, names } = link;
-        await converse(new Opening(link, cell), options, () => register.store({ cell, coordinator, names }));
+        await converse(new Opening(link, cluster), options, () => register.store({ cluster, coordinator, names }));
       }
       return membershipOf(present, "member", register.present);
     }
@@ -59,15 +59,15 @@ export async function prepareCell(options: PrepareCellOptions): Promise<CellMemb
       if (reached.type === "founder") await identity.store(founderOf(reached.proposal, link.name));
     });
     if (result.type === "founder") return membershipOf(identity.present, "founded", register.present);
-    const { cell, node } = result;
-    return { cell, node, bootstrap: { type: "join" }, origin: "joined", foundedWith: undefined };
+    const { cluster, node } = result;
+    return { cluster, node, bootstrap: { type: "join" }, origin: "joined", foundedWith: undefined };
   } finally {
     await metadata.close?.();
   }
 }
 
-function founderOf({ cell, names }: Proposal, name: string): CellIdentity {
+function founderOf({ cluster, names }: Proposal, name: string): ClusterIdentity {
   const founders = names.map((_, place) => place + 1);
   const fresh = { generation: 0, incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-  return { cell, node: names.indexOf(name) + 1, ...fresh, founders };
+  return { cluster, node: names.indexOf(name) + 1, ...fresh, founders };
 }

@@ -1,9 +1,9 @@
 /**
- * How nodes that were started with the same list of names come to form one cell, or find the one that is there.
+ * How nodes that were started with the same list of names come to form one cluster, or find the one that is there.
  *
- * Two phases. The coordinator (the first name) proposes a cell once every listed node has
+ * Two phases. The coordinator (the first name) proposes a cluster once every listed node has
  * answered and fits; each puts it on its disk and says so; when all have, the coordinator commits, durably. The others ask
- * until somebody says that the cell is there. So a node which is told of a cell that its disk does not know has lost that
+ * until somebody says that the cluster is there. So a node which is told of a cluster that its disk does not know has lost that
  * disk: it joins, under a new generation, and never has the vote of a founder.
  *
  * At most one proposal is committed. A coordinator commits only what its own disk has accepted last, and whoever puts
@@ -24,9 +24,9 @@ import type { FoundingRegister } from "./register.ts";
 
 /** What came of it. */
 export type FoundingResult =
-  /** Every founder, the coordinator included: what it has accepted is a cell. */
+  /** Every founder, the coordinator included: what it has accepted is a cluster. */
   | { readonly type: "founder"; readonly proposal: Proposal }
-  | { readonly type: "joiner"; readonly cell: number; readonly node: number };
+  | { readonly type: "joiner"; readonly cluster: number; readonly node: number };
 
 export interface FoundingProtocolOptions {
   readonly link: FoundingLink;
@@ -110,7 +110,7 @@ export class FoundingProtocol {
         if (this.#result === undefined) await this.#onPropose(from, message.proposal, message.expects);
         return;
       case "accepted":
-        if (this.#attempt?.proposal.cell === message.cell) this.#attempt.accepted.add(from);
+        if (this.#attempt?.proposal.cluster === message.cluster) this.#attempt.accepted.add(from);
         break;
       case "join":
       case "joined":
@@ -150,12 +150,12 @@ export class FoundingProtocol {
     const result = this.#result;
     if (result?.type === "founder") {
       const place = result.proposal.names.indexOf(name);
-      return { state: "member", cell: result.proposal.cell, number: place < 0 ? null : place + 1 };
+      return { state: "member", cluster: result.proposal.cluster, number: place < 0 ? null : place + 1 };
     }
     const { kind } = this.#options;
     const accepted = this.#accepted;
     if (kind !== "empty" || accepted === undefined) return { state: kind };
-    return { state: "founding", cell: accepted.cell, coordinator: accepted.coordinator };
+    return { state: "founding", cluster: accepted.cluster, coordinator: accepted.coordinator };
   }
 
   #wait(text: string): void {
@@ -174,39 +174,41 @@ export class FoundingProtocol {
     else await this.#found(fresh, isTick);
   }
 
-  // A cell is there
+  // A cluster is there
 
   #follow(
     members: readonly (Extract<Standing, { state: "member" }> & { readonly name: string })[],
     isTick: boolean,
   ): void {
     const [first] = members;
-    const other = members.find(({ cell }) => cell !== first?.cell);
+    const other = members.find(({ cluster }) => cluster !== first?.cluster);
     if (first === undefined) return;
     if (other !== undefined) {
-      const cells = `${first.name} belongs to cell ${first.cell}, ${other.name} to cell ${other.cell}`;
-      throw refused(`${cells}: no node can join both. List the nodes of one cell.`);
+      const clusters = `${first.name} belongs to cluster ${first.cluster}, ${other.name} to cluster ${other.cluster}`;
+      throw refused(`${clusters}: no node can join both. List the nodes of one cluster.`);
     }
-    const { cell } = first;
-    const accepted = this.#options.mutation === "empty-disk-founds" ? this.#asIfAccepted(cell) : this.#accepted;
-    if (accepted?.cell === cell) {
+    const { cluster } = first;
+    const accepted = this.#options.mutation === "empty-disk-founds" ? this.#asIfAccepted(cluster) : this.#accepted;
+    if (accepted?.cluster === cluster) {
       this.#result = { type: "founder", proposal: accepted };
       return;
     }
     const told = members.find(({ number }) => typeof number === "number")?.number;
     if (typeof told === "number") {
-      this.#result = { type: "joiner", cell, node: told };
+      this.#result = { type: "joiner", cluster, node: told };
       return;
     }
-    this.#wait(`${first.name} to let this node into its cell`);
+    this.#wait(`${first.name} to let this node into its cluster`);
     if (!isTick || members.some(({ number }) => number === "unknown")) return;
     if (++this.#refusedRounds < refusedRoundsMax) return;
-    throw refused(`cell ${cell} exists, and has no node named ${this.#me}. To join it, start this node with --join`);
+    throw refused(
+      `cluster ${cluster} exists, and has no node named ${this.#me}. To join it, start this node with --join`,
+    );
   }
 
   /** Tests only. */
-  #asIfAccepted(cell: number): Proposal {
-    return { cell, coordinator: this.#me, names: this.#options.link.names };
+  #asIfAccepted(cluster: number): Proposal {
+    return { cluster, coordinator: this.#me, names: this.#options.link.names };
   }
 
   // None is there
@@ -224,13 +226,13 @@ export class FoundingProtocol {
     const damaged = names.filter(isDamaged);
     if (damaged.length > 0) {
       const lost = `the data directory of ${damaged.join(", ")} has lost the identity of its node`;
-      return this.#wait(`${lost}: its cell takes it back, but none can be founded with it. Empty it to found one.`);
+      return this.#wait(`${lost}: its cluster takes it back, but none can be founded with it. Empty it to found one.`);
     }
     const absent = this.#others.filter((name) => !fresh.has(name));
     if (absent.length > 0)
-      return this.#wait(`an answer from ${absent.join(", ")}: a cell is founded by all of its nodes`);
+      return this.#wait(`an answer from ${absent.join(", ")}: a cluster is founded by all of its nodes`);
     const [coordinator] = names;
-    if (coordinator !== this.#me) return this.#wait(`${coordinator}, which creates the cell`);
+    if (coordinator !== this.#me) return this.#wait(`${coordinator}, which creates the cluster`);
     await this.#propose(fresh, isTick);
   }
 
@@ -242,17 +244,17 @@ export class FoundingProtocol {
       const before = name === this.#me ? this.#accepted : acceptedBy(fresh.get(name)?.standing);
       if (this.#mustWaitFor(before, name, attempt)) continue;
       if (name === this.#me) {
-        if (before?.cell !== proposal.cell) await this.#accept(proposal);
+        if (before?.cluster !== proposal.cluster) await this.#accept(proposal);
         accepted.add(name);
       } else if (isTick || !sent.has(name)) {
         sent.add(name);
-        this.#options.link.send(name, { type: "propose", proposal, expects: before?.cell ?? 0 });
+        this.#options.link.send(name, { type: "propose", proposal, expects: before?.cluster ?? 0 });
       }
     }
     const missing = this.#options.link.names.filter((name) => !isAgreed(name));
     const isEnough = missing.length === 0 || this.#options.mutation === "commit-before-all-accepted";
     if (isEnough && isAgreed(this.#me)) this.#result = { type: "founder", proposal };
-    else this.#wait(`${missing.join(", ")} to join the new cell`);
+    else this.#wait(`${missing.join(", ")} to join the new cluster`);
   }
 
   /** The one under way, unless this node has meanwhile accepted another. */
@@ -262,18 +264,18 @@ export class FoundingProtocol {
     const last = this.#accepted;
     const isMine = last?.coordinator === this.#me && isSameNames(last.names, link.names);
     // Where this node was interrupted it goes on.
-    const proposal = isMine ? last : { cell: drawCell(random), coordinator: this.#me, names: link.names };
+    const proposal = isMine ? last : { cluster: drawCluster(random), coordinator: this.#me, names: link.names };
     this.#attempt = { proposal, accepted: new Set(), sent: new Set() };
     return this.#attempt;
   }
 
   /** Its coordinator may be committing what stands on that disk at this very moment: it has to let go first. */
   #mustWaitFor(
-    before: Pick<Proposal, "cell" | "coordinator"> | undefined,
+    before: Pick<Proposal, "cluster" | "coordinator"> | undefined,
     name: string,
     { proposal, accepted }: Attempt,
   ): boolean {
-    if (before === undefined || before.cell === proposal.cell) return false;
+    if (before === undefined || before.cluster === proposal.cluster) return false;
     const { coordinator } = before;
     if (coordinator === this.#me || coordinator === name || accepted.has(coordinator)) return false;
     return this.#options.link.names.includes(coordinator);
@@ -282,12 +284,12 @@ export class FoundingProtocol {
   async #onPropose(from: string, proposal: Proposal, expects: number): Promise<void> {
     const { link, kind } = this.#options;
     if (kind !== "empty" || proposal.coordinator !== from || !isSameNames(proposal.names, link.names)) return;
-    if (this.#accepted?.cell !== proposal.cell) {
-      if (expects !== (this.#accepted?.cell ?? 0)) return;
+    if (this.#accepted?.cluster !== proposal.cluster) {
+      if (expects !== (this.#accepted?.cluster ?? 0)) return;
       await this.#accept(proposal);
       this.#attempt = undefined;
     }
-    link.send(from, { type: "accepted", cell: proposal.cell });
+    link.send(from, { type: "accepted", cluster: proposal.cluster });
   }
 
   async #accept(proposal: Proposal): Promise<void> {
@@ -297,12 +299,12 @@ export class FoundingProtocol {
   }
 }
 
-function acceptedBy(standing: Standing | undefined): Pick<Proposal, "cell" | "coordinator"> | undefined {
+function acceptedBy(standing: Standing | undefined): Pick<Proposal, "cluster" | "coordinator"> | undefined {
   return standing?.state === "founding" ? standing : undefined;
 }
 
 /** 1 .. 2^48 - 1, as frames have room for. */
-export function drawCell(random: Random): number {
+export function drawCluster(random: Random): number {
   return Math.max(1, random.uint32() * 0x1_0000 + random.below(0x1_0000));
 }
 

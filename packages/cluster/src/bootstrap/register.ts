@@ -1,5 +1,5 @@
 /**
- * The cell that a node has agreed to found, or that it has opened to others, in a register of its metadata file. A founding is
+ * The cluster that a node has agreed to found, or that it has opened to others, in a register of its metadata file. A founding is
  * committed by the identity beside it.
  */
 import { QuipuError } from "@quipu/core";

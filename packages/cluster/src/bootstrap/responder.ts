@@ -1,4 +1,4 @@
-/** On a node that belongs to a cell: tells nodes that do not belong to one yet that the cell exists and which number they have, or lets them in. */
+/** On a node that belongs to a cluster: tells nodes that do not belong to one yet that the cluster exists and which number they have, or lets them in. */
 import {
   type FoundingLink,
   type JoinReply,
@@ -8,10 +8,10 @@ import {
 
 export interface FoundingResponderOptions {
   readonly link: FoundingLink;
-  readonly cell: number;
+  readonly cluster: number;
   /**
-   * The number of that name in the cell's roster; undefined: it is not in it; "unknown": this node does not know the
-   * roster yet, and is asked again. Only members of the cell are told numbers by their own disk.
+   * The number of that name in the cluster's roster; undefined: it is not in it; "unknown": this node does not know the
+   * roster yet, and is asked again. Only members of the cluster are told numbers by their own disk.
    */
   readonly numberOf: (name: string) => number | "unknown" | undefined;
   /** Lets a new node in. Must not reject. Absent: this node cannot. */
@@ -22,7 +22,7 @@ export interface FoundingResponderOptions {
 const joiningMax = 32;
 
 /**
- * To be made as soon as the node knows its cell, before it waits for a quorum: the other founders may be waiting for this very word.
+ * To be made as soon as the node knows its cluster, before it waits for a quorum: the other founders may be waiting for this very word.
  */
 export class FoundingResponder {
   readonly #options: FoundingResponderOptions;
@@ -36,11 +36,11 @@ export class FoundingResponder {
 
   #receive(from: string, value: unknown): void {
     const message = parseFoundingMessage(value);
-    const { link, cell, numberOf } = this.#options;
+    const { link, cluster, numberOf } = this.#options;
     if (message?.type === "join") void this.#join(from, message.question, message.request);
     if (message?.type !== "ask") return;
     const number = numberOf(from) ?? null;
-    const standing = { state: "member", cell, number } as const;
+    const standing = { state: "member", cluster, number } as const;
     link.send(from, { type: "answer", question: message.question, standing, names: link.names });
   }
 

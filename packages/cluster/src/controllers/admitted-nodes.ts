@@ -1,5 +1,5 @@
 /**
- * Which nodes the leader of the metadata group lets in. The cell keeps a list of its nodes in its replicated state. A node that has just been elected may
+ * Which nodes the leader of the metadata group lets in. The cluster keeps a list of its nodes in its replicated state. A node that has just been elected may
  * have an old copy of it, with a node that an earlier leader has removed. So a leader reads the list in each term before it lets a node in.
  * A node that asks before that asks again.
  */

@@ -2,8 +2,8 @@
  * Looks after the chains of a node's logs once a second: completes a switch whose maker died, and drops segments that no node needs
  * any more. A log that wears out goes on in another segment of the same engine.
  *
- * In a cell the leader of the metadata group does the latter. It also moves a log whose members cannot change, or that is on the disk of
- * one node, to a segment with the present members of the cell. If there is only one log, its leader also becomes the leader of the
+ * In a cluster the leader of the metadata group does the latter. It also moves a log whose members cannot change, or that is on the disk of
+ * one node, to a segment with the present members of the cluster. If there is only one log, its leader also becomes the leader of the
  * metadata group, so that requests of operators find both in one place.
  */
 import { type Configuration, isJoint, isVoter, nodeOf } from "@quipu/consensus";
@@ -11,18 +11,18 @@ import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { Recurring } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
-import { isCellEngine, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
+import { isClusterEngine, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 
 export interface ChainKeeperOptions {
   /** By shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   /** Its members follow a placement, and {@link PlacementKeeper} renews its segments. */
   readonly isPlaced: (shard: number) => boolean;
-  /** The node is to be switched off, so it does not get the lead of the cell. */
+  /** The node is to be switched off, so it does not get the lead of the cluster. */
   readonly isDraining: (node: number) => boolean;
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
-  /** Undefined: the nodes are in front of a service, and are no cell. */
+  /** Undefined: the nodes are in front of a service, and are no cluster. */
   readonly metadataGroup: (() => ConsensusGroup | undefined) | undefined;
   /** Where the log of one node goes on as soon as there are others that vote. */
   readonly engineOfSeveral: string;
@@ -109,13 +109,13 @@ class KeptChain {
   }
 
   /**
-   * To look for a switch takes a request to the service that keeps the log, or wakes up the group that does. So a node of a cell,
+   * To look for a switch takes a request to the service that keeps the log, or wakes up the group that does. So a node of a cluster,
    * which is told of new chains, looks seldom; and not at all in groups if there are many logs: the next caller finds out.
    */
   #mayAskTail(): boolean {
     if (this.#metadataGroup === undefined) return true;
     const { segment } = this.#view;
-    const isGroup = segment !== undefined && isCellEngine(segment.engine);
+    const isGroup = segment !== undefined && isClusterEngine(segment.engine);
     return this.#looksTaken % looksPerTail === 0 && (this.#isOnly() || !isGroup);
   }
 
@@ -151,8 +151,8 @@ class KeptChain {
   }
 
   /**
-   * Who should store the log instead of the members of the present segment; "": they are right, or follow the cell by themselves. On one
-   * node, the log moves as soon as the cell has a second one, also if that does not vote: it could not follow otherwise.
+   * Who should store the log instead of the members of the present segment; "": they are right, or follow the cluster by themselves. On one
+   * node, the log moves as soon as the cluster has a second one, also if that does not vote: it could not follow otherwise.
    */
   #membersInstead(configuration: Configuration): string {
     const { segment } = this.#view;

@@ -1,5 +1,5 @@
 /**
- * Spreads the leaders of a cell's shards over its nodes, with a rule that each node follows by itself: every shard has an order
+ * Spreads the leaders of a cluster's shards over its nodes, with a rule that each node follows by itself: every shard has an order
  * of the voters, another one for each shard, and whoever leads it hands it to the first of them that is well. The orders
  * are such that each node is the first choice of as many shards as any other, and so is each of those that remain when one is
  * away. Where two nodes cannot hear each other, neither of them is well: whoever hears all leads, so that nothing needs a detour.
@@ -21,9 +21,9 @@ export interface LeaderSpreadOptions {
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
-  /** Who belongs to the cell; undefined: not known. Who is about to leave gets nothing. */
-  readonly cell: () => Configuration | undefined;
-  /** Undefined: every node of the cell has a replica. */
+  /** Who belongs to the cluster; undefined: not known. Who is about to leave gets nothing. */
+  readonly cluster: () => Configuration | undefined;
+  /** Undefined: every node of the cluster has a replica. */
   readonly placementOf: (shard: number) => Placement | undefined;
   /** The node is to be switched off, so it gives away what it leads. */
   readonly isDraining: (node: number) => boolean;
@@ -113,15 +113,15 @@ export class LeaderSpread {
 
   /** Who should lead; undefined: this is not the time to say. */
   #best(shard: number, { member: self, configuration, progress, committed }: CoreView): MemberId | undefined {
-    const cell = this.#options.cell();
-    if (cell === undefined || isJoint(cell) || isJoint(configuration)) return undefined;
+    const cluster = this.#options.cluster();
+    if (cluster === undefined || isJoint(cluster) || isJoint(configuration)) return undefined;
     const keepsUp = (member: MemberId): boolean =>
       progress.some((each) => each.member === member && each.state === "replicate" && committed - each.match <= lagMax);
     const isAble = (member: MemberId): boolean =>
       member === self ? !this.#isApart(self) : this.#isWell(member) && keepsUp(member);
     const mayLead = (member: MemberId): boolean => isAble(member) && !this.#options.isDraining(nodeOf(member));
     const placement = this.#options.placementOf(shard);
-    const members = placement === undefined ? cell.voters : membersOf(cell);
+    const members = placement === undefined ? cluster.voters : membersOf(cluster);
     const order = orderOf(shard, configuration.voters, placement).filter((member) => members.includes(member));
     const best = order.find(mayLead);
     if (best !== undefined || !this.#options.isDraining(nodeOf(self))) return best;

@@ -5,12 +5,12 @@
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import { type CellMutation, Recurring } from "@quipu/shard";
+import { type ClusterMutation, Recurring } from "@quipu/shard";
 import { leadsLog } from "../logs/leads-log.ts";
 import type { LogKeepers, LogView } from "../logs/log-view.ts";
 import { nextFounders } from "../logs/placed-members.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
-import { groupOf, isCellEngine } from "../metadata/group-numbers.ts";
+import { groupOf, isClusterEngine } from "../metadata/group-numbers.ts";
 import { ascending, drain, type Placement, replicaNodes, type SettledAt } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
 
@@ -20,8 +20,8 @@ export interface PlacementKeeperOptions {
   /** By shard. */
   readonly logs: ReadonlyMap<number, LogView>;
   readonly chainOf: (shard: number) => ShardChain;
-  /** Who belongs to the cell; undefined: not known. */
-  readonly cell: () => Configuration | undefined;
+  /** Who belongs to the cluster; undefined: not known. */
+  readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
   /** Where the log of one node goes on when it gets other replicas. */
@@ -29,7 +29,7 @@ export interface PlacementKeeperOptions {
   /** A broken invariant. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: CellMutation | undefined;
+  readonly mutation?: ClusterMutation | undefined;
 }
 
 const lookMs = 200;
@@ -38,8 +38,8 @@ const goneMs = 10_000;
 
 /** What the node that leads a log knows of it. */
 export interface PlacedLog {
-  /** Members of the cell. */
-  readonly cell: readonly MemberId[];
+  /** Members of the cluster. */
+  readonly cluster: readonly MemberId[];
   /** Undefined: a service keeps the log. */
   readonly keepers: LogKeepers | undefined;
   /** The configuration of the present group. */
@@ -52,15 +52,15 @@ export interface PlacedLog {
 
 /** The next step of a move; `placement` itself: there is none at present. */
 export function nextPlacement(placement: Placement, log: PlacedLog): Placement {
-  const { cell, keepers, at, isWhole, serves, isGone } = log;
+  const { cluster, keepers, at, isWhole, serves, isGone } = log;
   const { nodes, leaving, drained, settled } = placement;
-  const memberOn = (node: number): MemberId | undefined => cell.find((member) => nodeOf(member) === node);
+  const memberOn = (node: number): MemberId | undefined => cluster.find((member) => nodeOf(member) === node);
   const isReady = (node: number): boolean => {
     const member = memberOn(node);
     return member !== undefined && serves(member) && keepers?.members.includes(member) !== false;
   };
   if (!placement.isCopied) {
-    // A node that has left the cell just before the shard was placed may still keep the log.
+    // A node that has left the cluster just before the shard was placed may still keep the log.
     const keeping = (keepers?.members ?? []).map(nodeOf).filter((node) => !replicaNodes(placement).includes(node));
     const still = ascending([...leaving, ...new Set(keeping)]);
     return nodes.every(isReady) ? { ...placement, leaving: still, isCopied: true } : placement;
@@ -114,8 +114,8 @@ export class PlacementKeeper {
   }
 
   #leads(shard: number, placement: Placement, view: LogView): boolean {
-    const { member, chainOf, cell } = this.#options;
-    const members = membersOf(cell() ?? { voters: [], outgoing: [], learners: [], learnersNext: [] });
+    const { member, chainOf, cluster } = this.#options;
+    const members = membersOf(cluster() ?? { voters: [], outgoing: [], learners: [], learnersNext: [] });
     const nodes = [...placement.nodes, ...placement.leaving];
     return leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }
@@ -133,14 +133,14 @@ export class PlacementKeeper {
 
   #logOf(shard: number, { log, segment, group, keepers }: LogView): PlacedLog | undefined {
     const { chainOf, clock, mutation, placements } = this.#options;
-    const cell = this.#options.cell();
-    if (cell === undefined || segment === undefined || keepers === undefined) return undefined;
+    const cluster = this.#options.cluster();
+    if (cluster === undefined || segment === undefined || keepers === undefined) return undefined;
     const isUnseen = keepers === "service" || mutation === "settles-too-early";
     const chain = chainOf(shard);
     const { segments, next } = log.chain();
     const leadsForMs = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0);
     return {
-      cell: membersOf(cell),
+      cluster: membersOf(cluster),
       keepers: isUnseen ? undefined : keepers,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
       isWhole: mutation === "moves-before-copied" || (segments.length === 1 && next === undefined),
@@ -156,14 +156,14 @@ export class PlacementKeeper {
 
   async #renewSegment(shard: number, placement: Placement, view: LogView, { keepers, at }: PlacedLog): Promise<void> {
     const { segment, log } = view;
-    const cell = this.#options.cell();
-    if (segment === undefined || cell === undefined) return;
+    const cluster = this.#options.cluster();
+    if (segment === undefined || cluster === undefined) return;
     const { engine } = segment;
-    const mustRenew = log.wearsOut() || (isCellEngine(engine) && at.group <= placement.renewAbove);
+    const mustRenew = log.wearsOut() || (isClusterEngine(engine) && at.group <= placement.renewAbove);
     const chain = this.#options.chainOf(shard);
     const serves = (member: MemberId): boolean => this.#serves(chain, member);
     const areFixed = engine === "multi-paxos" || engine === "local";
-    const founders = nextFounders({ cell, placement, keepers, serves, areFixed });
+    const founders = nextFounders({ cluster, placement, keepers, serves, areFixed });
     // Members that only follow get a vote in the next group, or have to go.
     const hasFollowers = keepers !== undefined && keepers.members.length > keepers.voters.length;
     const isOther = areFixed && (hasFollowers || founders.join() !== keepers?.voters.join());

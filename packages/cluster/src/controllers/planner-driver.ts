@@ -1,5 +1,5 @@
 /**
- * Has the planner's steps carried out, on the node that leads the metadata group: every second it looks at the cell, makes a plan, and writes
+ * Has the planner's steps carried out, on the node that leads the metadata group: every second it looks at the cluster, makes a plan, and writes
  * the new placements down. What is under way stands in the metadata, so another leader goes on with it.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -7,9 +7,9 @@ import type { ShardMap } from "@quipu/routing";
 import { Recurring } from "@quipu/shard";
 import { place, type Placement, replicaNodes } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
-import type { CellPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cell-picture.ts";
+import type { ClusterPicture, PlannedNode, PlannedShard, SlotSpan } from "../planner/cluster-picture.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
-import { planCell } from "../planner/planner.ts";
+import { planCluster } from "../planner/planner.ts";
 import type { PlannerStep } from "../planner/steps.ts";
 
 /** What only the nodes themselves know of a shard. */
@@ -21,7 +21,7 @@ export interface SeenShard extends Pick<
   readonly serving: readonly number[];
 }
 
-export interface SeenCell {
+export interface SeenCluster {
   readonly nodes: readonly PlannedNode[];
   readonly shards: ReadonlyMap<number, SeenShard>;
 }
@@ -31,10 +31,10 @@ export interface PlannerDriverOptions {
   readonly map: () => ShardMap;
   /** This node leads the metadata group, and the planner is not paused. */
   readonly isInCharge: () => boolean;
-  /** Whether the node belongs to the cell. One that was taken out may run for a while longer. */
+  /** Whether the node belongs to the cluster. One that was taken out may run for a while longer. */
   readonly isMember: (node: number) => boolean;
   /** Undefined: not all nodes have told yet how they are. */
-  readonly look: () => SeenCell | undefined;
+  readonly look: () => SeenCluster | undefined;
   /** Slots leave a shard for a new one. Absent: no shard can be split. */
   readonly split?: (shard: number, slots: readonly SlotSpan[]) => Promise<void>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
@@ -100,7 +100,7 @@ export class PlannerDriver {
     try {
       const picture = this.#picture();
       if (picture === undefined) return;
-      const { steps, remarks } = planCell(picture, this.#settings);
+      const { steps, remarks } = planCluster(picture, this.#settings);
       this.#remarks = remarks;
       for (const step of steps) {
         if (this.#looks.isClosed || !isInCharge()) return;
@@ -117,7 +117,7 @@ export class PlannerDriver {
     return split === undefined ? { ...settings, shardsPerNodeMax: 0 } : settings;
   }
 
-  #picture(): CellPicture | undefined {
+  #picture(): ClusterPicture | undefined {
     const { look, map: presentMap, placements, clock, isMember } = this.#options;
     const seen = look();
     if (seen === undefined) return undefined;
@@ -150,7 +150,7 @@ export class PlannerDriver {
     return { nodes, shards, replicas: placements.replicas };
   }
 
-  async #carryOut(step: PlannerStep, { nodes }: CellPicture): Promise<void> {
+  async #carryOut(step: PlannerStep, { nodes }: ClusterPicture): Promise<void> {
     const { clock, split, onStep, onFailure } = this.#options;
     onStep?.(step);
     const memory = this.#memoryOf(step.shard);
@@ -170,7 +170,7 @@ export class PlannerDriver {
 
   async #place(step: Exclude<PlannerStep, { readonly type: "split" }>, nodes: readonly PlannedNode[]): Promise<void> {
     const { placements, clock } = this.#options;
-    const common = { cellNodes: nodes.map(({ node }) => node), reason: step.reason, nowMs: clock.wallMs() };
+    const common = { clusterNodes: nodes.map(({ node }) => node), reason: step.reason, nowMs: clock.wallMs() };
     await placements.change(step.shard, (present) => {
       if (step.type === "place") {
         // An operator may have moved it meanwhile.

@@ -9,7 +9,7 @@
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { GroupEngines, VirtualLog } from "@quipu/log";
-import { type CellMutation, Recurring } from "@quipu/shard";
+import { type ClusterMutation, Recurring } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
@@ -33,7 +33,7 @@ export interface ReplicaFollowerOptions {
   /** A broken invariant or a failed disk. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: CellMutation | undefined;
+  readonly mutation?: ClusterMutation | undefined;
 }
 
 /** What did not succeed is tried again so often; changes of placements are seen at once. */

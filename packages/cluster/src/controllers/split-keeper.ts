@@ -1,10 +1,10 @@
 /**
- * Carries out the splits that the cell's metadata announce (decision 0041). What is next is read there each time, so another node goes on
+ * Carries out the splits that the cluster's metadata announce (decision 0041). What is next is read there each time, so another node goes on
  * where this one fails, and a split that was announced is completed.
  *
  *   announced ──► the shard does not move ──► the new shard has a placement and a log ──► every replica opens that log
  *                                                                                            │
- *   the shard may move again ◄── the map of the cell is divided ◄── the record that splits ◄─┘
+ *   the shard may move again ◄── the map of the cluster is divided ◄── the record that splits ◄─┘
  *
  * All nodes open the logs of new shards, learn the map, and copy ahead what their replicas will give to the new shard. The rest is done by the node that leads the log of the shard.
  */
@@ -36,8 +36,8 @@ export interface SplitKeeperOptions {
   /** Undefined: the shard has no log yet. */
   readonly open: (shard: number) => Promise<VirtualLog> | undefined;
   readonly onLog: (shard: number, log: VirtualLog) => void;
-  /** Who belongs to the cell; undefined: not known. */
-  readonly cell: () => Configuration | undefined;
+  /** Who belongs to the cluster; undefined: not known. */
+  readonly cluster: () => Configuration | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
   /** A broken invariant. */
@@ -71,7 +71,7 @@ export class SplitKeeper {
     void this.#looks.close();
   }
 
-  /** Returns the map of the cell. */
+  /** Returns the map of the cluster. */
   #learn(): ShardMap | undefined {
     const { metadata, shards, logs } = this.#options;
     const register = knownMap(metadata);
@@ -134,9 +134,9 @@ export class SplitKeeper {
   }
 
   #leads(shard: number): boolean {
-    const { member, logs, chainOf, cell, placements } = this.#options;
+    const { member, logs, chainOf, cluster, placements } = this.#options;
     const view = logs.get(shard);
-    const members = membersOf(cell() ?? { voters: [], outgoing: [], learners: [], learnersNext: [] });
+    const members = membersOf(cluster() ?? { voters: [], outgoing: [], learners: [], learnersNext: [] });
     const nodes = placements.of(shard)?.nodes ?? members.map(nodeOf);
     return view !== undefined && leadsLog({ member, members, view, chain: chainOf(shard), nodes });
   }

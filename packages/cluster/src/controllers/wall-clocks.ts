@@ -1,5 +1,5 @@
 /**
- * What the wall clocks of a cell's voters show. Each node tells the others once a second, beside the log, whether it writes or
+ * What the wall clocks of a cluster's voters show. Each node tells the others once a second, beside the log, whether it writes or
  * not. So log time can follow the clocks of most voters, and a minority of wrong ones does not move it (decision 0025).
  */
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
@@ -10,8 +10,8 @@ import type { VotersClocks } from "@quipu/shard";
 export interface WallClocksOptions {
   readonly hub: Pick<PeerHub, "member" | "near" | "send" | "handle">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
-  /** Who belongs to the cell; undefined: not known. */
-  readonly cell: () => Configuration | undefined;
+  /** Who belongs to the cluster; undefined: not known. */
+  readonly cluster: () => Configuration | undefined;
   /** Once a second: the time to look at the clocks, also where nobody asks for log time. */
   readonly onTold: () => void;
 }
@@ -58,13 +58,13 @@ export class WallClocks implements VotersClocks {
   }
 
   #tell(): void {
-    const { hub, clock, cell, onTold } = this.#options;
+    const { hub, clock, cluster, onTold } = this.#options;
     const wallMs = Math.max(0, Math.floor(clock.wallMs()));
     for (const peer of hub.near()) hub.send(peer, { type: "wallTime", wallMs });
     for (const [member, { atMs }] of this.#heard) {
       if (clock.monotonicMs() - atMs > heardMsMax) this.#heard.delete(member);
     }
-    const configuration = cell();
+    const configuration = cluster();
     this.#voters =
       configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
     onTold();

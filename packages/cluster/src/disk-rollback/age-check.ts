@@ -29,9 +29,9 @@ export interface AgeCheckOptions {
   readonly durableFrames: () => number;
   /** Before that the log may still be made again, and has promised nothing. */
   readonly isMember: () => boolean;
-  /** Of the cell, as far as this disk knows; undefined: not known yet. */
+  /** Of the cluster, as far as this disk knows; undefined: not known yet. */
   readonly members: () => readonly MemberId[] | undefined;
-  /** Whether all of what a cell or a log has is, or was, with that member alone. */
+  /** Whether all of what a cluster or a log has is, or was, with that member alone. */
   readonly isAlone: (member: MemberId) => Promise<boolean>;
   /** Anything but a full disk. */
   readonly onFatal: (error: unknown) => void;
@@ -63,7 +63,7 @@ const patienceMs = 250;
 export class AgeCheck {
   /** Resolves when the disk turns out to have been set back. */
   readonly setBack: Promise<SetBack>;
-  /** Resolves when every member of the cell has confirmed this start, or had time to; and when the check is closed. */
+  /** Resolves when every member of the cluster has confirmed this start, or had time to; and when the check is closed. */
   readonly settled: Promise<void>;
   /** What everything else of the node is to use. */
   readonly hub: PeerHub;

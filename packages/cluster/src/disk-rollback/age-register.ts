@@ -8,7 +8,7 @@ import type { MetadataStore } from "@quipu/log";
 import type { DiskAge, DiskHistory, DiskStart } from "./age.ts";
 
 const key = "disk-ages";
-/** Members whose disks are remembered. A cell has a few; each lost disk leaves one behind. The first to be told go first. */
+/** Members whose disks are remembered. A cluster has a few; each lost disk leaves one behind. The first to be told go first. */
 const membersMax = 256;
 /** Starts that a disk remembers of itself. Others that were away for longer cannot tell whether it was set back. */
 const recentMax = 256;

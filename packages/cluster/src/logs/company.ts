@@ -1,5 +1,5 @@
 /**
- * Whether a node is the only one of its cell, at present. A node that is alone writes its logs as fast as a server that no other node can
+ * Whether a node is the only one of its cluster, at present. A node that is alone writes its logs as fast as a server that no other node can
  * join. The configurations in its groups say it: it hears of each one when that is written, before the new member can do anything.
  */
 import { type Configuration, type MemberId, membersOf } from "@quipu/consensus";

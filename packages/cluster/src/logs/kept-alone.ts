@@ -2,14 +2,14 @@
 import { type MemberId, memberOf } from "@quipu/consensus";
 import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
-import type { CellIdentity } from "../metadata/identity.ts";
+import type { ClusterIdentity } from "../metadata/identity.ts";
 import { chainsIn, metadataKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
 
 /** Of `member`: this one, or another. Needs neither log nor quorum. Rejects with LOG_CORRUPT where the file does not decode. */
 export async function keepsAlone(
   file: MetadataStore,
-  identity: CellIdentity,
+  identity: ClusterIdentity,
   member: MemberId = memberOf(identity.node, identity.generation),
 ): Promise<boolean> {
   const key = metadataKey(identity);

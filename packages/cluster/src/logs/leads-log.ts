@@ -6,11 +6,11 @@ import type { ShardChain } from "./shard-chain.ts";
 export interface LeadsLogOptions {
   /** This node. */
   readonly member: MemberId;
-  /** Of the cell. */
+  /** Of the cluster. */
   readonly members: readonly MemberId[];
   readonly view: LogView;
   readonly chain: Pick<ShardChain, "hasReplica" | "serves">;
-  /** Nodes with a replica, in the order in which they are to do it if no group of the cell keeps the log. */
+  /** Nodes with a replica, in the order in which they are to do it if no group of the cluster keeps the log. */
   readonly nodes: readonly number[];
 }
 

@@ -5,7 +5,7 @@ import { groupOf, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../met
 
 type Segment = ReturnType<VirtualLog["chain"]>["segments"][number];
 
-/** The members of the cell that keep a segment. */
+/** The members of the cluster that keep a segment. */
 export interface LogKeepers {
   readonly voters: readonly MemberId[];
   /** Voters and learners; during a change also those that are about to leave. */
@@ -34,7 +34,7 @@ export class LogView {
     this.#log = log;
   }
 
-  /** Keeps the present segment; undefined: this node has no part in that, or no group of the cell does it. */
+  /** Keeps the present segment; undefined: this node has no part in that, or no group of the cluster does it. */
   get group(): ConsensusGroup | undefined {
     const segment = this.segment;
     if (segment === undefined) return undefined;
@@ -48,14 +48,14 @@ export class LogView {
     return this.log.chain().segments.at(-1);
   }
 
-  /** Who keeps the present segment; undefined: none of the cell, or it is not known here. */
+  /** Who keeps the present segment; undefined: none of the cluster, or it is not known here. */
   get members(): readonly MemberId[] | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
     return staticMembersOf(segment) ?? (group === undefined ? undefined : membersOf(group.configuration));
   }
 
-  /** Who keeps the present segment. "service": etcd, say, and no member of the cell; undefined: this node does not know yet. */
+  /** Who keeps the present segment. "service": etcd, say, and no member of the cluster; undefined: this node does not know yet. */
   get keepers(): LogKeepers | "service" | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;

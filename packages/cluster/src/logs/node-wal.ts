@@ -1,4 +1,4 @@
-/** The write-ahead log of a cell's node: of a new member always an empty one, of any other what is there, or how it is damaged. */
+/** The write-ahead log of a cluster's node: of a new member always an empty one, of any other what is there, or how it is damaged. */
 import { type Clock, type Disk, QuipuError, type Random } from "@quipu/core";
 import {
   type LogMutation,
@@ -11,7 +11,7 @@ import {
 import { groupStateBytesMax } from "@quipu/protocol";
 import type { IdentityRegister } from "../metadata/identity.ts";
 
-export const cellWalDirectory = "wal";
+export const clusterWalDirectory = "wal";
 
 export interface WalOptions {
   readonly disk: Disk;
@@ -34,35 +34,35 @@ export interface OpenWal {
 export async function openWal(options: WalOptions, identity: IdentityRegister): Promise<OpenWal | string> {
   const { disk, mutations } = options;
   const isNew = identity.present.state === "new";
-  const isThere = await isUsed(disk, cellWalDirectory);
+  const isThere = await isUsed(disk, clusterWalDirectory);
   if (isNew && isThere) {
     await identity.store({ ...identity.present, attempt: identity.present.attempt + 1 });
-    await setAside(disk, cellWalDirectory);
+    await setAside(disk, clusterWalDirectory);
   }
-  if (!isNew && !isThere) return `${cellWalDirectory}/ is gone`;
+  if (!isNew && !isThere) return `${clusterWalDirectory}/ is gone`;
   const holder = { onSegmentBegun: (): void => undefined };
   try {
     const wal = await WriteAheadLog.open({
-      ...cellWal(options),
+      ...clusterWal(options),
       onSegmentBegun: () => holder.onSegmentBegun(),
       ...(mutations?.log === undefined ? {} : { mutation: mutations.log }),
     });
     if (isNew || wal.groups().length > 0) return Object.assign(holder, { wal });
     await wal.close();
-    return `${cellWalDirectory}/ holds no group`;
+    return `${clusterWalDirectory}/ holds no group`;
   } catch (error) {
     if (isNew || !isDamage(error)) throw error;
     return error.message;
   }
 }
 
-/** Where the log of a cell's node lies, and what its groups need of it. */
-export function cellWal({ disk, clock, random, onFatal, onTornTail, wal }: WalOptions): WriteAheadLogOptions {
+/** Where the log of a cluster's node lies, and what its groups need of it. */
+export function clusterWal({ disk, clock, random, onFatal, onTornTail, wal }: WalOptions): WriteAheadLogOptions {
   const limits = { hardStateBytesMax: groupStateBytesMax, ...wal };
   // What several nodes say in one turn, of several groups, shares a sync: a sync costs more than the rest of the turn.
   const gather = (): Promise<void> => new Promise((resolve) => clock.endOfTurn(resolve));
   const observer = onTornTail === undefined ? {} : { onTornTail };
-  return { disk, directory: cellWalDirectory, clock, random, onFatal, limits, gather, ...observer };
+  return { disk, directory: clusterWalDirectory, clock, random, onFatal, limits, gather, ...observer };
 }
 
 /** A directory with something in it. */

@@ -1,5 +1,5 @@
 /**
- * Whoever leads the cell writes to a log that a service keeps, for all nodes: two that write at once get into each other's way,
+ * Whoever leads the cluster writes to a log that a service keeps, for all nodes: two that write at once get into each other's way,
  * and what all have goes into one batch. Nothing depends on it but speed: a node that knows no leader writes by itself, and
  * so does one whose leader says no. What was asked of a leader that does not answer is in doubt, and the replica appends it
  * again under the same record id.

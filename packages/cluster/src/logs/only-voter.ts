@@ -1,5 +1,5 @@
 /**
- * Stores whether this node is the only voter of its cell, in its metadata file, which survives a damaged log. If it is, no other node
+ * Stores whether this node is the only voter of its cluster, in its metadata file, which survives a damaged log. If it is, no other node
  * has its data, so its damaged files must not be moved away.
  *
  * A node is the only voter while either half of the group's configuration is this node alone, committed or not.
@@ -14,7 +14,7 @@
 import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
-import { type CellIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { keepsAlone } from "./kept-alone.ts";
 
 interface StoredVoter {
@@ -46,7 +46,7 @@ export class OnlyVoterRegister {
   }
 
   /** What is known durably. Without a word about this member, the founders say it: who joined was no voter at first. */
-  isOnlyVoter(identity: CellIdentity): boolean {
+  isOnlyVoter(identity: ClusterIdentity): boolean {
     const member = memberOf(identity.node, identity.generation);
     if (this.#stored?.member === member) return this.#stored.isOnly;
     return identity.founders.length === 1 && identity.founders[0] === identity.node;
@@ -56,7 +56,7 @@ export class OnlyVoterRegister {
    * To be told of every configuration in the log of a group. Writes what is new, one after another; the last word counts.
    * It is so as long as it is so in any group: what one of them keeps may be the only copy.
    */
-  onConfiguration(identity: CellIdentity, { voters, outgoing }: Configuration, group: number): void {
+  onConfiguration(identity: ClusterIdentity, { voters, outgoing }: Configuration, group: number): void {
     const member = memberOf(identity.node, identity.generation);
     const isAlone = [voters, outgoing].some((half) => half.length === 1 && half[0] === member);
     if (isAlone) this.#alone.add(group);
@@ -105,8 +105,9 @@ export function onlyVoterDamage(damage: string): QuipuError {
 /** Of a disk that was set back to an earlier state: its node cannot get from others what is missing. */
 export function onlyVoterSetBack(text: string): QuipuError {
   const what =
-    "It was its cell's only voter, or alone kept a part of its log, so no other node can give back what is missing";
-  const advice = "Put the newer disk back. If it is gone, make the node that has most a new cell (quipu cell recover)";
+    "It was its cluster's only voter, or alone kept a part of its log, so no other node can give back what is missing";
+  const advice =
+    "Put the newer disk back. If it is gone, make the node that has most a new cluster (quipu cluster recover)";
   return new QuipuError("LOG_CORRUPT", `${text}. ${what}. ${advice}`);
 }
 

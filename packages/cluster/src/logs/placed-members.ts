@@ -1,18 +1,18 @@
-/** The members of a cell on which a shard is placed, and who founds the next group that keeps its log. */
+/** The members of a cluster on which a shard is placed, and who founds the next group that keeps its log. */
 import { type Configuration, foundingConfiguration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Placement, replicaNodes } from "../placement/placement.ts";
 import type { LogKeepers } from "./log-view.ts";
 
-/** Those that have a replica, or are to get one. All of the cell, as they are there, if the shard is not placed. */
-export function placedMembers(cell: Configuration, placement: Placement | undefined): Configuration {
-  if (placement === undefined) return cell;
+/** Those that have a replica, or are to get one. All of the cluster, as they are there, if the shard is not placed. */
+export function placedMembers(cluster: Configuration, placement: Placement | undefined): Configuration {
+  if (placement === undefined) return cluster;
   const nodes = replicaNodes(placement);
-  const members = membersOf(cell).filter((member) => nodes.includes(nodeOf(member)));
-  return members.length === 0 ? cell : foundingConfiguration(members);
+  const members = membersOf(cluster).filter((member) => nodes.includes(nodeOf(member)));
+  return members.length === 0 ? cluster : foundingConfiguration(members);
 }
 
 export interface NextFounders {
-  readonly cell: Configuration;
+  readonly cluster: Configuration;
   readonly placement: Placement;
   /** Who keeps the log now; undefined: a service does, or this node does not know. */
   readonly keepers: Pick<LogKeepers, "voters" | "members"> | undefined;
@@ -26,8 +26,8 @@ export interface NextFounders {
  * The voters of the next group that keeps the log. They are those that keep it now, which have all data; where the members of a
  * group never change, new ones come in with the next group, and leave with the one after that, when the others have the data.
  */
-export function nextFounders({ cell, placement, keepers, serves, areFixed }: NextFounders): readonly MemberId[] {
-  const placed = membersOf(placedMembers(cell, placement));
+export function nextFounders({ cluster, placement, keepers, serves, areFixed }: NextFounders): readonly MemberId[] {
+  const placed = membersOf(placedMembers(cluster, placement));
   // A member that only follows could not follow the next group.
   const keeping = areFixed ? keepers?.members : keepers?.voters;
   // A node without a replica knows neither the keepers nor who serves. Those that are drained may forget the log at any moment.

@@ -30,7 +30,7 @@ const appendsMax = 1024;
 /** A request's number is its stream, and its place there. */
 const placesOfStream = 0x1_0000;
 const streamsMax = 2 ** 32;
-/** Nodes whose place in their stream is remembered: more than any cell has, with those they replaced. */
+/** Nodes whose place in their stream is remembered: more than any cluster has, with those they replaced. */
 const sendersMax = 256;
 
 interface Append {

@@ -1,5 +1,5 @@
 /**
- * The virtual log of one shard of a cell: a chain of its own, kept in a register of the cell's metadata, and what this node
+ * The virtual log of one shard of a cluster: a chain of its own, kept in a register of the cluster's metadata, and what this node
  * remembers of the groups that keep or kept it. A node without a replica of the shard has the log open all the same, but no part of
  * it: it knows the chain.
  */
@@ -17,7 +17,7 @@ import {
   type VirtualLog,
   type VirtualLogMutation,
 } from "@quipu/log";
-import type { CellMutation, SnapshotLink } from "@quipu/shard";
+import type { ClusterMutation, SnapshotLink } from "@quipu/shard";
 import {
   firstSegmentOf,
   foundersIn,
@@ -25,7 +25,7 @@ import {
   type GroupFloors,
   groupOf,
   groupsOf,
-  isCellEngine,
+  isClusterEngine,
   metadataGroup,
   shardOfGroup,
 } from "../metadata/group-numbers.ts";
@@ -46,14 +46,14 @@ export interface ShardChainOptions {
   readonly groups: GroupEngines;
   /** Those engines by name, `local` as well. */
   readonly engines: Readonly<Record<string, LogletEngine>>;
-  /** Engines that are no groups of this cell. */
+  /** Engines that are no groups of this cluster. */
   readonly services: Readonly<Record<string, LogletEngine>>;
   readonly floors: GroupFloors;
   /** Up to which group this node has given up its part in the log: it never takes part in those again. */
   readonly givenUp: GroupFloors;
   readonly identity: IdentityRegister;
   readonly onlyVoter: OnlyVoterRegister;
-  /** Who belongs to the cell. */
+  /** Who belongs to the cluster. */
   readonly configuration: () => Configuration;
   /** Of this shard, as this node knows it. */
   readonly placement: () => Placement | undefined;
@@ -63,7 +63,7 @@ export interface ShardChainOptions {
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
   readonly mutation: VirtualLogMutation | undefined;
-  readonly cellMutation: CellMutation | undefined;
+  readonly clusterMutation: ClusterMutation | undefined;
 }
 
 export class ShardChain {
@@ -104,7 +104,7 @@ export class ShardChain {
   }
 
   get #isForgetful(): boolean {
-    return this.#options.cellMutation === "comes-back-without-memory";
+    return this.#options.clusterMutation === "comes-back-without-memory";
   }
 
   /** Undefined before the log is open. */
@@ -112,7 +112,7 @@ export class ShardChain {
     return this.#log === undefined ? undefined : new LogView(this.#log, this.#options.groups);
   }
 
-  /** The members of the cell that have a replica, or are to get one. */
+  /** The members of the cluster that have a replica, or are to get one. */
   get configuration(): Configuration {
     return placedMembers(this.#options.configuration(), this.#options.placement());
   }
@@ -134,7 +134,7 @@ export class ShardChain {
     const members = membersOf(configuration());
     const hasAll = (node: number): boolean =>
       members.some((member) => nodeOf(member) === node && this.#stored.serves(member, upTo));
-    return isCopied && (nodes.every(hasAll) || this.#options.cellMutation === "drops-what-is-not-copied");
+    return isCopied && (nodes.every(hasAll) || this.#options.clusterMutation === "drops-what-is-not-copied");
   }
 
   isAlive(member: MemberId): boolean {
@@ -151,7 +151,7 @@ export class ShardChain {
     this.#stored.say();
   }
 
-  /** Undefined: the groups that keep the log follow the members of the cell. */
+  /** Undefined: the groups that keep the log follow the members of the cluster. */
   groupPlacement(): GroupPlacement | undefined {
     const placement = this.#options.placement();
     if (placement === undefined) return undefined;
@@ -271,14 +271,16 @@ export class ShardChain {
     const { shard, metadata, identity, engines, services, mutation } = this.#options;
     const startsAfter = startOf(identity.present, shard);
     const initialEngine = engineAbove(startsAfter, this.#options.initialEngine);
-    const first = isCellEngine(initialEngine) ? firstSegmentOf(shard, founders, startsAfter, initialEngine) : undefined;
+    const first = isClusterEngine(initialEngine)
+      ? firstSegmentOf(shard, founders, startsAfter, initialEngine)
+      : undefined;
     const founding = founders.length === 0 ? ("waits" as const) : first;
-    const ofCell = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
+    const ofCluster = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
     const outside = Object.entries(services).map(([name, engine]) => [name, this.#outside(engine)] as const);
     const log = await openVirtualLog({
       metadata,
       key: chainKey(shard),
-      engines: Object.fromEntries([...ofCell, ...outside]),
+      engines: Object.fromEntries([...ofCluster, ...outside]),
       initialEngine,
       ...(founding === undefined ? {} : { founding }),
       members: {
@@ -310,7 +312,7 @@ export class ShardChain {
     const placement = this.#options.placement();
     if (this.#chain === undefined || (placement !== undefined && isMoving(placement))) return true;
     const { segments, next } = this.#chain;
-    const isGroup = ({ engine }: { readonly engine: string }): boolean => isCellEngine(engine) && engine !== "local";
+    const isGroup = ({ engine }: { readonly engine: string }): boolean => isClusterEngine(engine) && engine !== "local";
     return next !== undefined || segments.length > 1 || !segments.every(isGroup);
   }
 

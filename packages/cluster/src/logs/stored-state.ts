@@ -19,7 +19,7 @@ export interface StoredStateOptions {
   readonly machine: CounterMachine;
   /** Where the state in the store stood before. */
   readonly storedUpTo: Lsn;
-  /** The only founder of the cell whose log begins here. */
+  /** The only founder of the cluster whose log begins here. */
   readonly founder: MemberId;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Messages between nodes that do not belong to a cell yet, and the port that carries them. JSON values, checked here:
+ * Messages between nodes that do not belong to a cluster yet, and the port that carries them. JSON values, checked here:
  * whatever a peer sends, nothing throws.
  */
 import { QuipuError } from "@quipu/core";
@@ -18,9 +18,9 @@ export interface FoundingLink {
   onMessage(handler: (from: string, message: unknown) => void): void;
 }
 
-/** A cell that may come to be. It does once every listed node has it on its disk. */
+/** A cluster that may come to be. It does once every listed node has it on its disk. */
 export interface Proposal {
-  readonly cell: number;
+  readonly cluster: number;
   readonly coordinator: string;
   readonly names: readonly string[];
 }
@@ -28,14 +28,14 @@ export interface Proposal {
 /** Where a node stands. */
 export type Standing =
   | { readonly state: "empty" }
-  /** Its directory was a cell's and has lost its identity: only a cell that is there can take it back. */
+  /** Its directory was a cluster's and has lost its identity: only a cluster that is there can take it back. */
   | { readonly state: "damaged" }
-  /** Empty, and it has accepted that cell. */
-  | { readonly state: "founding"; readonly cell: number; readonly coordinator: string }
-  /** `number`: that of who asks, in the cell's roster. "unknown": this node cannot tell yet; null: it is not in it. */
-  | { readonly state: "member"; readonly cell: number; readonly number: number | "unknown" | null };
+  /** Empty, and it has accepted that cluster. */
+  | { readonly state: "founding"; readonly cluster: number; readonly coordinator: string }
+  /** `number`: that of who asks, in the cluster's roster. "unknown": this node cannot tell yet; null: it is not in it. */
+  | { readonly state: "member"; readonly cluster: number; readonly number: number | "unknown" | null };
 
-/** A node of a cell, and where others reach it. */
+/** A node of a cluster, and where others reach it. */
 export interface KnownNode {
   readonly name: string;
   readonly node: number;
@@ -43,9 +43,9 @@ export interface KnownNode {
   readonly port: number;
 }
 
-/** What a node tells about itself that wants to join a cell. */
+/** What a node tells about itself that wants to join a cluster. */
 export interface JoinRequest {
-  /** Null: the cell chooses a name. */
+  /** Null: the cluster chooses a name. */
   readonly name: string | null;
   /** Null: the address from which it connects. */
   readonly host: string | null;
@@ -56,16 +56,16 @@ export interface JoinRequest {
   readonly labels: readonly string[];
   /** The newest feature level that it understands (decision 0012). */
   readonly featureLevelMax: number;
-  /** As its operator expects it of the cell; null: not said. */
+  /** As its operator expects it of the cluster; null: not said. */
   readonly shards: number | null;
-  /** What it was started with, in a form that the server defines. The cell refuses a node that lacks one of its secrets. */
+  /** What it was started with, in a form that the server defines. The cluster refuses a node that lacks one of its secrets. */
   readonly settings?: string | undefined;
 }
 
 export type JoinReply =
   | {
       readonly type: "joined";
-      readonly cell: number;
+      readonly cluster: number;
       readonly node: number;
       readonly name: string;
       /** Some other nodes, so that the new one is not lost if the one that it asked fails. */
@@ -82,9 +82,9 @@ export type FoundingMessage =
       readonly standing: Standing;
       readonly names: readonly string[];
     }
-  /** `expects`: the cell that the addressee has accepted before, else 0. A late one changes nothing. */
+  /** `expects`: the cluster that the addressee has accepted before, else 0. A late one changes nothing. */
   | { readonly type: "propose"; readonly proposal: Proposal; readonly expects: number }
-  | { readonly type: "accepted"; readonly cell: number }
+  | { readonly type: "accepted"; readonly cluster: number }
   | { readonly type: "join"; readonly question: number; readonly request: JoinRequest }
   | (JoinReply & { readonly question: number });
 
@@ -92,7 +92,7 @@ export type FoundingMessage =
 export const listedNodesMax = 7;
 /** A host name has at most so many characters, and a node's name is no longer. */
 const nameCharactersMax = 253;
-const cellMax = 2 ** 48 - 1;
+const clusterMax = 2 ** 48 - 1;
 /** A joining node needs some that run; it gets the others with the log. They fit a control message of 16 KiB. */
 export const nodesToldMax = 32;
 const labelsMax = 16;
@@ -100,7 +100,7 @@ const labelCharactersMax = 128;
 const textCharactersMax = 1_000;
 const nodeNumberMax = 1023;
 
-/** Rejects what no cell can be founded with. */
+/** Rejects what no cluster can be founded with. */
 export function checkNames({ name, names }: Pick<FoundingLink, "name" | "names">): void {
   const listed = names.join(", ");
   if (!names.includes(name)) {
@@ -108,7 +108,7 @@ export function checkNames({ name, names }: Pick<FoundingLink, "name" | "names">
   }
   if (isNames(names)) return;
   const wanted = `1 to ${listedNodesMax} names, ascending, without repeats, each at most ${nameCharactersMax} characters`;
-  throw new QuipuError("INVALID_CONFIGURATION", `a cell is founded by ${wanted}; listed: ${listed}`);
+  throw new QuipuError("INVALID_CONFIGURATION", `a cluster is founded by ${wanted}; listed: ${listed}`);
 }
 
 export function isSameNames(left: readonly string[], right: readonly string[]): boolean {
@@ -118,7 +118,7 @@ export function isSameNames(left: readonly string[], right: readonly string[]): 
 /** Undefined: no message that this version knows. */
 export function parseFoundingMessage(value: unknown): FoundingMessage | undefined {
   if (!isObject(value)) return undefined;
-  const { type, question, cell, expects, names } = value;
+  const { type, question, cluster, expects, names } = value;
   switch (type) {
     case "ask":
       return isCount(question) ? { type, question } : undefined;
@@ -129,11 +129,11 @@ export function parseFoundingMessage(value: unknown): FoundingMessage | undefine
     }
     case "propose": {
       const proposal = parseProposal(value["proposal"]);
-      const isSound = proposal !== undefined && (expects === 0 || isCell(expects));
+      const isSound = proposal !== undefined && (expects === 0 || isCluster(expects));
       return isSound ? { type, proposal, expects: expects as number } : undefined;
     }
     case "accepted":
-      return isCell(cell) ? { type, cell } : undefined;
+      return isCluster(cluster) ? { type, cluster } : undefined;
     case "join": {
       const request = parseJoinRequest(value["request"]);
       return isCount(question) && request !== undefined ? { type, question, request } : undefined;
@@ -169,18 +169,18 @@ function parseJoinRequest(value: unknown): JoinRequest | undefined {
 }
 
 function parseJoinReply(type: JoinReply["type"], value: Readonly<Record<string, unknown>>): JoinReply | undefined {
-  const { cell, node, name, nodes, text, isFinal } = value;
+  const { cluster, node, name, nodes, text, isFinal } = value;
   if (type === "notJoined") {
     return isText(text, textCharactersMax) && typeof isFinal === "boolean" ? { type, text, isFinal } : undefined;
   }
   const isSound =
-    isCell(cell) &&
+    isCluster(cluster) &&
     isNodeNumber(node) &&
     isName(name) &&
     Array.isArray(nodes) &&
     nodes.length <= nodesToldMax &&
     nodes.every(isKnownNode);
-  return isSound ? { type, cell, node, name, nodes } : undefined;
+  return isSound ? { type, cluster, node, name, nodes } : undefined;
 }
 
 export function isKnownNode(value: unknown): value is KnownNode {
@@ -205,24 +205,24 @@ function isText(value: unknown, charactersMax: number): value is string {
 
 export function parseProposal(value: unknown): Proposal | undefined {
   if (!isObject(value)) return undefined;
-  const { cell, coordinator, names } = value;
-  if (!isCell(cell) || !isName(coordinator) || !isNames(names)) return undefined;
-  return names.includes(coordinator) ? { cell, coordinator, names } : undefined;
+  const { cluster, coordinator, names } = value;
+  if (!isCluster(cluster) || !isName(coordinator) || !isNames(names)) return undefined;
+  return names.includes(coordinator) ? { cluster, coordinator, names } : undefined;
 }
 
 function parseStanding(value: unknown): Standing | undefined {
   if (!isObject(value)) return undefined;
-  const { state, cell, coordinator, number } = value;
+  const { state, cluster, coordinator, number } = value;
   switch (state) {
     case "empty":
     case "damaged":
       return { state };
     case "founding":
-      return isCell(cell) && isName(coordinator) ? { state, cell, coordinator } : undefined;
+      return isCluster(cluster) && isName(coordinator) ? { state, cluster, coordinator } : undefined;
     case "member":
-      if (!isCell(cell)) return undefined;
-      if (number === "unknown" || number === null) return { state, cell, number };
-      return isNodeNumber(number) ? { state, cell, number } : undefined;
+      if (!isCluster(cluster)) return undefined;
+      if (number === "unknown" || number === null) return { state, cluster, number };
+      return isNodeNumber(number) ? { state, cluster, number } : undefined;
     default:
       return undefined;
   }
@@ -236,8 +236,8 @@ function isCount(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 0;
 }
 
-function isCell(value: unknown): value is number {
-  return isCount(value) && value >= 1 && value <= cellMax;
+function isCluster(value: unknown): value is number {
+  return isCount(value) && value >= 1 && value <= clusterMax;
 }
 
 function isName(value: unknown): value is string {

@@ -1,5 +1,5 @@
 /**
- * Numbers of the groups of a cell. They are given out by the metadata store, and never again: 1 is the metadata store's own
+ * Numbers of the groups of a cluster. They are given out by the metadata store, and never again: 1 is the metadata store's own
  * group. Each shard has a range of them for the groups that keep its log, one after another, so a number says whose it is: in a
  * shard's range a higher one is a later one. A node remembers up to which number groups have passed it by, in each range, so
  * that no late word makes it take part, without memory, in one that it has given back.
@@ -53,10 +53,10 @@ export async function takeGroupNumber(metadata: MetadataStore, shard: number): P
   throw new QuipuError("OVERLOADED", "too many want the number of a new group");
 }
 
-/** Engines that every cell has by itself: groups of its own nodes keep the log. */
-export type CellEngine = "raft" | "multi-paxos" | "local";
+/** Engines that every cluster has by itself: groups of its own nodes keep the log. */
+export type ClusterEngine = "raft" | "multi-paxos" | "local";
 
-export function isCellEngine(engine: string): engine is CellEngine {
+export function isClusterEngine(engine: string): engine is ClusterEngine {
   return engine === "raft" || engine === "multi-paxos" || engine === "local";
 }
 
@@ -68,15 +68,15 @@ export function firstSegmentOf(
   shard: number,
   founders: readonly MemberId[],
   startsAfter: number,
-  engine: CellEngine,
+  engine: ClusterEngine,
 ): LogletName {
   const after: { readonly after?: LogIndex } = startsAfter === 0 ? {} : { after: logIndex(startsAfter) };
   return { engine, parameters: encodeGroupParameters({ group: firstGroupOf(shard), members: founders, ...after }) };
 }
 
-/** Of a loglet that a group of this cell keeps; else undefined. */
+/** Of a loglet that a group of this cluster keeps; else undefined. */
 export function groupOf({ engine, parameters }: LogletName): number | undefined {
-  return isCellEngine(engine) ? decodeGroupParameters(parameters).group : undefined;
+  return isClusterEngine(engine) ? decodeGroupParameters(parameters).group : undefined;
 }
 
 /** The founding voters of a loglet whose members never change. */
@@ -109,7 +109,7 @@ export function foundersIn(chain: Chain, group: number): readonly MemberId[] {
 
 /** None of a loglet that a service keeps. */
 export function foundersOf({ engine, parameters }: LogletName): readonly MemberId[] {
-  return isCellEngine(engine) ? decodeGroupParameters(parameters).members : [];
+  return isClusterEngine(engine) ? decodeGroupParameters(parameters).members : [];
 }
 
 function namesIn({ segments, next }: Chain): readonly LogletName[] {

@@ -1,5 +1,5 @@
 /**
- * Who a node is, in a register of its metadata file: cell, node number, generation (of its disk), incarnation (of its
+ * Who a node is, in a register of its metadata file: cluster, node number, generation (of its disk), incarnation (of its
  * process and its replicas), and whether its log may be relied upon.
  *
  * A member may have promised something only after its identity says "member", and that is durable before its log is
@@ -12,8 +12,8 @@ import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { StoredMap } from "./stored-map.ts";
 
-export interface CellIdentity {
-  readonly cell: number;
+export interface ClusterIdentity {
+  readonly cluster: number;
   readonly node: number;
   /** 0 for a founder on its first disk; else random. */
   readonly generation: number;
@@ -22,13 +22,13 @@ export interface CellIdentity {
   readonly state: "new" | "member";
   /** Logs begun under this generation: one that a crash left half-made is not gone on with. */
   readonly attempt: number;
-  /** Node numbers that the cell was founded with, as this node was told; empty in one that joined. */
+  /** Node numbers that the cluster was founded with, as this node was told; empty in one that joined. */
   readonly founders: readonly number[];
   /**
-   * The log of shard 0 begins above this position: that of the cell whose state the founder recovered. 0: at 1.
+   * The log of shard 0 begins above this position: that of the cluster whose state the founder recovered. 0: at 1.
    */
   readonly startsAfter: number;
-  /** Of a recovered cell of several shards. */
+  /** Of a recovered cluster of several shards. */
   readonly shards?: RecoveredShards | undefined;
 }
 
@@ -38,8 +38,8 @@ export interface RecoveredShards {
   readonly startAfter: readonly (readonly [shard: number, position: number])[];
 }
 
-/** Above which position the log of a shard begins that this founder's cell is founded with. */
-export function startOf({ startsAfter, shards }: CellIdentity, shard: number): number {
+/** Above which position the log of a shard begins that this founder's cluster is founded with. */
+export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number): number {
   return shard === 0 ? startsAfter : (shards?.startAfter.find(([of]) => of === shard)?.[1] ?? 0);
 }
 
@@ -48,7 +48,7 @@ const incarnationMax = 0xffff_ffff;
 
 export class IdentityRegister {
   readonly #metadata: MetadataStore;
-  #identity: CellIdentity | undefined;
+  #identity: ClusterIdentity | undefined;
   #version = 0;
   #raising: Promise<number> | undefined;
 
@@ -57,7 +57,7 @@ export class IdentityRegister {
   }
 
   /** Undefined on a disk without identity. */
-  async load(): Promise<CellIdentity | undefined> {
+  async load(): Promise<ClusterIdentity | undefined> {
     const stored = await this.#metadata.get(identityKey);
     if (stored === undefined) return undefined;
     this.#version = stored.version;
@@ -65,7 +65,7 @@ export class IdentityRegister {
     return this.#identity;
   }
 
-  get present(): CellIdentity {
+  get present(): ClusterIdentity {
     if (this.#identity === undefined) throw new QuipuError("LOG_CORRUPT", "the node has no identity yet");
     return this.#identity;
   }
@@ -75,7 +75,7 @@ export class IdentityRegister {
   }
 
   /** Durable when it resolves. */
-  async store(identity: CellIdentity): Promise<void> {
+  async store(identity: ClusterIdentity): Promise<void> {
     const value = new TextEncoder().encode(JSON.stringify(identity));
     if (!(await this.#metadata.compareAndSet(identityKey, this.#version, value))) {
       throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's identity at the same time");
@@ -115,7 +115,7 @@ export function newGeneration(random: Random, last: number | undefined): number 
   }
 }
 
-function decode(value: Uint8Array): CellIdentity {
+function decode(value: Uint8Array): ClusterIdentity {
   let stored: unknown;
   try {
     stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value));
@@ -126,10 +126,11 @@ function decode(value: Uint8Array): CellIdentity {
   return stored;
 }
 
-function isIdentity(value: unknown): value is CellIdentity {
+function isIdentity(value: unknown): value is ClusterIdentity {
   if (typeof value !== "object" || value === null) return false;
-  const { cell, node, generation, incarnation, state, attempt, founders, startsAfter } = value as Partial<CellIdentity>;
-  const numbers = [cell, node, generation, incarnation, attempt, startsAfter];
+  const { cluster, node, generation, incarnation, state, attempt, founders, startsAfter } =
+    value as Partial<ClusterIdentity>;
+  const numbers = [cluster, node, generation, incarnation, attempt, startsAfter];
   const isNumbers = numbers.every((number) => Number.isSafeInteger(number));
   return isNumbers && (state === "new" || state === "member") && Array.isArray(founders);
 }

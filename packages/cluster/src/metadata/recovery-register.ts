@@ -1,17 +1,17 @@
 /**
- * The recovery that made a node's cell, or is about to, in a register of its metadata file. It is under way as long as the
- * identity is that of another cell: the state store may then be ahead of what the old cell has decided, so a node that
+ * The recovery that made a node's cluster, or is about to, in a register of its metadata file. It is under way as long as the
+ * identity is that of another cluster: the state store may then be ahead of what the old cluster has decided, so a node that
  * started under the old identity could differ from the others.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
-import type { CellIdentity } from "./identity.ts";
+import type { ClusterIdentity } from "./identity.ts";
 
 export interface Recovery {
-  /** The cell whose quorum is lost. */
+  /** The cluster whose quorum is lost. */
   readonly from: number;
   /** The new one, and the generation of its founder. */
-  readonly cell: number;
+  readonly cluster: number;
   readonly generation: number;
   /** When it was begun, ms since the Unix epoch by that machine's clock. */
   readonly atMs: number;
@@ -37,8 +37,8 @@ export class RecoveryRegister {
   }
 
   /** The one that was begun for this identity and is not through. */
-  pendingFor(identity: CellIdentity): Recovery | undefined {
-    return this.#recovery?.from === identity.cell ? this.#recovery : undefined;
+  pendingFor(identity: ClusterIdentity): Recovery | undefined {
+    return this.#recovery?.from === identity.cluster ? this.#recovery : undefined;
   }
 
   /** Durable when it resolves. */
@@ -53,20 +53,20 @@ export class RecoveryRegister {
 }
 
 /** Of a node's start: rejects with INVALID_CONFIGURATION while a recovery is under way. */
-export async function requireNoRecovery(metadata: MetadataStore, identity: CellIdentity): Promise<void> {
+export async function requireNoRecovery(metadata: MetadataStore, identity: ClusterIdentity): Promise<void> {
   const register = new RecoveryRegister(metadata);
   await register.load();
   const pending = register.pendingFor(identity);
   if (pending === undefined) return;
-  const what = `the recovery of this data directory from cell ${pending.from.toString(16)} is not through`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${what}. Finish it: quipu cell recover --data DIR --yes`);
+  const what = `the recovery of this data directory from cluster ${pending.from.toString(16)} is not through`;
+  throw new QuipuError("INVALID_CONFIGURATION", `${what}. Finish it: quipu cluster recover --data DIR --yes`);
 }
 
 function decode(value: Uint8Array): Recovery {
   try {
     const stored = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)) as Partial<Recovery> | null;
-    const { from, cell, generation, atMs } = stored ?? {};
-    const isWhole = [from, cell, generation].every((number) => Number.isSafeInteger(number));
+    const { from, cluster, generation, atMs } = stored ?? {};
+    const isWhole = [from, cluster, generation].every((number) => Number.isSafeInteger(number));
     if (isWhole && typeof atMs === "number") return stored as Recovery;
   } catch (cause) {
     throw new QuipuError("STORE_CORRUPT", "the recovery of the node does not decode", { cause });

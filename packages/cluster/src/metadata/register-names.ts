@@ -1,20 +1,20 @@
-/** Registers of a cell: what they are called, in a node's own file and in the metadata that the cell shares. */
+/** Registers of a cluster: what they are called, in a node's own file and in the metadata that the cluster shares. */
 import { type Chain, decodeChain, type Register } from "@quipu/log";
-import type { CellIdentity } from "./identity.ts";
+import type { ClusterIdentity } from "./identity.ts";
 
-/** In this node's file: the cell's registers as this member has them. */
-export function metadataKey({ generation, attempt }: CellIdentity): string {
-  return `cell-metadata/${generation}.${attempt}`;
+/** In this node's file: the cluster's registers as this member has them. */
+export function metadataKey({ generation, attempt }: ClusterIdentity): string {
+  return `cluster-metadata/${generation}.${attempt}`;
 }
 
 const chainKeys = "chain/";
 
-/** Register of a shard's chain, in the cell's metadata. */
+/** Register of a shard's chain, in the cluster's metadata. */
 export function chainKey(shard: number): string {
   return `${chainKeys}${shard}`;
 }
 
-/** Register of a shard's placement. Absent: every node of the cell has a replica. */
+/** Register of a shard's placement. Absent: every node of the cluster has a replica. */
 export function placementKey(shard: number): string {
   return `replicas/${shard}`;
 }

@@ -1,5 +1,5 @@
 /**
- * The state machine of a cell's metadata: versioned registers, changed by compare-and-set. Pure. Its commands and its
+ * The state machine of a cluster's metadata: versioned registers, changed by compare-and-set. Pure. Its commands and its
  * whole state as bytes.
  *
  * Command: u8 format, f64 id (random), key, varint expected version, value, and perhaps key and varint version of a second register.

@@ -1,6 +1,6 @@
 /**
- * The division of the slots into shards, as a register of the cell's metadata: written once, by whichever founder comes first,
- * before any shard has a chain. Cells of earlier versions have none, and one shard.
+ * The division of the slots into shards, as a register of the cluster's metadata: written once, by whichever founder comes first,
+ * before any shard has a chain. Clusters of earlier versions have none, and one shard.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
@@ -10,24 +10,24 @@ import { fromStoredMap, type StoredMap, toStoredMap } from "./stored-map.ts";
 
 export interface ShardMapOptions {
   readonly metadata: MetadataStore;
-  /** What this node was told; undefined: nothing, and where it founds the cell, one shard. */
+  /** What this node was told; undefined: nothing, and where it founds the cluster, one shard. */
   readonly shards: number | undefined;
   /** Others wait until it is there. */
   readonly mayFound: boolean;
-  /** The founder brings the state of shards that are divided so: those of a recovered cell. */
+  /** The founder brings the state of shards that are divided so: those of a recovered cluster. */
   readonly given: ShardMap | undefined;
 }
 
 const mapKey = "shards";
 
-/** Rejects with INVALID_CONFIGURATION where the cell has another number of shards than this node was told. */
+/** Rejects with INVALID_CONFIGURATION where the cluster has another number of shards than this node was told. */
 export async function openShardMap(options: ShardMapOptions): Promise<ShardMap> {
   const map = knownMap(options.metadata) ?? (await storedMap(options));
   const { shards } = options;
-  // A cell whose division has changed since is not what its nodes were started with.
+  // A cluster whose division has changed since is not what its nodes were started with.
   if (shards === undefined || shards === map.shards.length || map.epoch > 1) return map;
-  const text = `the cell has ${count(map.shards.length)}, and this node was told ${shards}`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cell is founded`);
+  const text = `the cluster has ${count(map.shards.length)}, and this node was told ${shards}`;
+  throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is founded`);
 }
 
 /** What this node knows without a quorum. */
@@ -44,8 +44,8 @@ async function storedMap({ metadata, shards, mayFound, given }: ShardMapOptions)
   if (known !== undefined) return known;
   if (!mayFound) return await appears(metadata);
   if (given?.epoch === 1 && shards !== undefined && shards !== given.shards.length) {
-    const text = `the data that are there make a cell of ${count(given.shards.length)}, not of ${shards}`;
-    throw new QuipuError("INVALID_CONFIGURATION", `${text}: found the cell empty, or leave --shards out`);
+    const text = `the data that are there make a cluster of ${count(given.shards.length)}, not of ${shards}`;
+    throw new QuipuError("INVALID_CONFIGURATION", `${text}: found the cluster empty, or leave --shards out`);
   }
   const map = given ?? ShardMap.even(shards ?? 1);
   if (await metadata.compareAndSet(mapKey, 0, encode(map))) return map;

@@ -1,7 +1,7 @@
-/** The division of the slots into shards as it is stored, in the cell's metadata and in the identity of a recovered cell's founder. */
+/** The division of the slots into shards as it is stored, in the cluster's metadata and in the identity of a recovered cluster's founder. */
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 
-/** `[shard, first, last]` for each range. What a cell without splits does not need is missing. */
+/** `[shard, first, last]` for each range. What a cluster without splits does not need is missing. */
 export interface StoredMap {
   readonly epoch: number;
   readonly ranges: readonly (readonly [shard: number, first: number, last: number])[];

@@ -1,16 +1,19 @@
-/** What the log of a cell's node gets of the node's own options. */
-import type { CellLogOptions } from "../backends/node-log.ts";
-import type { CellMember, CellNodeOptions } from "./cell-node-options.ts";
+/** What the log of a cluster's node gets of the node's own options. */
+import type { ClusterLogOptions } from "../backends/node-log.ts";
+import type { ClusterMember, ClusterNodeOptions } from "./cluster-node-options.ts";
 
-export function cellLogOptions(options: CellNodeOptions & CellMember, isStopped: () => boolean): CellLogOptions {
-  const { disk, network, clock, random, cell, node, bootstrap, settings, onFatal, mutations } = options;
+export function clusterLogOptions(
+  options: ClusterNodeOptions & ClusterMember,
+  isStopped: () => boolean,
+): ClusterLogOptions {
+  const { disk, network, clock, random, cluster, node, bootstrap, settings, onFatal, mutations } = options;
   const { observeGroup, onTornTail, onWaiting, initialEngine, engines, serviceOf, shards, replicas } = options;
   return {
     disk,
     network,
     clock,
     random,
-    cell,
+    cluster,
     node,
     bootstrap,
     onFatal,

@@ -1,15 +1,15 @@
 /** What each shard of a node gets of the node's own options. */
-import type { CellMutation, ShardMutation, ShardOptions } from "@quipu/shard";
+import type { ClusterMutation, ShardMutation, ShardOptions } from "@quipu/shard";
 import { serviceReplicaLimits } from "../backends/service-home.ts";
-import type { CellNodeOptions } from "./cell-node-options.ts";
+import type { ClusterNodeOptions } from "./cluster-node-options.ts";
 
-export function shardExtras(options: CellNodeOptions): Partial<ShardOptions> {
+export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> {
   const { settings, mutations, featureLevelMax, onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate } =
     options;
-  const isInCell = options.home === undefined;
-  const cell = mutations?.cell;
-  const isShards = cell !== undefined && !isNodes(cell);
-  const drifts = cell === "state-drifts-on-one-node" && isInCell && options.node === 1;
+  const isInCluster = options.home === undefined;
+  const cluster = mutations?.cluster;
+  const isShards = cluster !== undefined && !isNodes(cluster);
+  const drifts = cluster === "state-drifts-on-one-node" && isInCluster && options.node === 1;
   const counters = drifts ? "bounds-lost-on-set" : mutations?.counters;
   return {
     machine: {
@@ -24,16 +24,16 @@ export function shardExtras(options: CellNodeOptions): Partial<ShardOptions> {
     ...(onGivenUp === undefined ? {} : { onGivenUp }),
     ...(writeTimes === undefined ? {} : { writeTimes }),
     ...(gate === undefined ? {} : { gate }),
-    replica: { ...(isInCell ? {} : serviceReplicaLimits), ...settings?.replica },
+    replica: { ...(isInCluster ? {} : serviceReplicaLimits), ...settings?.replica },
     ...(settings?.checkpoints === undefined ? {} : { checkpoints: settings.checkpoints }),
     ...(settings?.snapshots === undefined ? {} : { snapshots: settings.snapshots }),
-    ...(isShards ? { mutation: cell } : {}),
+    ...(isShards ? { mutation: cluster } : {}),
     ...(mutations?.replica === undefined ? {} : { replicaMutation: mutations.replica }),
     ...(mutations?.checkpointer === undefined ? {} : { checkpointerMutation: mutations.checkpointer }),
   };
 }
 
-function isNodes(mutation: CellMutation): mutation is Exclude<CellMutation, ShardMutation> {
+function isNodes(mutation: ClusterMutation): mutation is Exclude<ClusterMutation, ShardMutation> {
   return (
     mutation === "rejoin-under-old-identity" ||
     mutation === "set-back-disk-believed" ||

@@ -6,7 +6,7 @@ export interface DrainRequest {
   readonly node: number;
   /** Those of all placed shards. */
   readonly placements: ReadonlyMap<number, Placement>;
-  /** Other nodes of the cell that run, and are not to be switched off themselves. */
+  /** Other nodes of the cluster that run, and are not to be switched off themselves. */
   readonly takers: readonly number[];
   /** How many replicas a shard is to have. */
   readonly replicas: number;
@@ -40,7 +40,7 @@ export function drainPlan(request: DrainRequest): ReadonlyMap<number, readonly n
       const what = `shard ${shard} has ${needed}, and only ${others} than ${nameOf(node)} can have one`;
       throw new QuipuError(
         "INVALID_ARGUMENT",
-        `${what}. Start or add another node first, or lower the number: quipu cell replicas`,
+        `${what}. Start or add another node first, or lower the number: quipu cluster replicas`,
       );
     }
     replicas.set(taker, (replicas.get(taker) ?? 0) + 1);

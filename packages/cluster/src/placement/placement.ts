@@ -5,7 +5,7 @@
  *                                                                                                      │
  *   forget the replica ◄── settled ◄── the group that keeps the log lets the drained nodes go ◄────────┘
  *
- * Without a placement every node of the cell has a replica. Shard 0 never has one: it holds the system database.
+ * Without a placement every node of the cluster has a replica. Shard 0 never has one: it holds the system database.
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
@@ -46,15 +46,15 @@ const reasonLengthMax = 120;
 
 export interface PlaceRequest {
   readonly nodes: readonly number[];
-  /** Nodes of the cell: without a placement all of them have a replica. */
-  readonly cellNodes: readonly number[];
+  /** Nodes of the cluster: without a placement all of them have a replica. */
+  readonly clusterNodes: readonly number[];
   readonly reason: string;
   readonly nowMs: number;
 }
 
 /** The replicas are to be on these nodes. Returns `present` if they are already. */
 export function place(present: Placement | undefined, request: PlaceRequest): Placement {
-  const { nodes, cellNodes, reason, nowMs } = request;
+  const { nodes, clusterNodes, reason, nowMs } = request;
   const isValid = nodes.length >= 1 && nodes.length <= replicasMax && new Set(nodes).size === nodes.length;
   if (!isValid) {
     const what = `a shard has 1 to ${replicasMax} replicas, each on another node`;
@@ -68,7 +68,7 @@ export function place(present: Placement | undefined, request: PlaceRequest): Pl
     );
   }
   const { leaving = [], drained = [], renewAbove = 0, settled = { group: 0, index: 0 } } = present ?? {};
-  const before = [...(present?.nodes ?? cellNodes), ...leaving];
+  const before = [...(present?.nodes ?? clusterNodes), ...leaving];
   return {
     nodes: [...nodes],
     leaving: ascending(before.filter((node) => !nodes.includes(node))),

@@ -1,10 +1,10 @@
-/** The {@link Placement} of each shard, in registers of the cell's metadata, which every node knows. */
+/** The {@link Placement} of each shard, in registers of the cluster's metadata, which every node knows. */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore, Subscription } from "@quipu/log";
 import { drainingKey, placementKey, replicasKey } from "../metadata/register-names.ts";
 import { decodePlacement, encodePlacement, type Placement } from "./placement.ts";
 
-/** Numbers of replicas that a cell can have by default: an even number survives no more failures than the odd one below. */
+/** Numbers of replicas that a cluster can have by default: an even number survives no more failures than the odd one below. */
 export const replicaCounts = [1, 3, 5, 7] as const;
 const replicasDefault = 3;
 
@@ -30,7 +30,7 @@ export class Placements {
     this.#metadata = metadata;
   }
 
-  /** As this node knows it. Undefined: every node of the cell has a replica. */
+  /** As this node knows it. Undefined: every node of the cluster has a replica. */
   of(shard: number): Placement | undefined {
     const key = placementKey(shard);
     const stored = this.#metadata.known?.(key);
@@ -76,7 +76,7 @@ export class Placements {
     return replicaCounts.find((count) => count === replicas) ?? replicasDefault;
   }
 
-  /** The planner follows. Rejects with INVALID_ARGUMENT if no cell can have that number. */
+  /** The planner follows. Rejects with INVALID_ARGUMENT if no cluster can have that number. */
   async setReplicas(replicas: number): Promise<void> {
     if (!replicaCounts.some((count) => count === replicas)) {
       throw new QuipuError("INVALID_ARGUMENT", `a shard has ${replicaCounts.join(", ")} replicas, not ${replicas}`);
@@ -84,7 +84,7 @@ export class Placements {
     await this.#set(replicasKey, String(replicas));
   }
 
-  /** The first founder of a cell that says a number is right. */
+  /** The first founder of a cluster that says a number is right. */
   async found(replicas: number): Promise<void> {
     const value = new TextEncoder().encode(String(replicas));
     if ((await this.#metadata.get(replicasKey)) === undefined)
@@ -107,7 +107,7 @@ export class Placements {
     const value = new TextEncoder().encode(text);
     if (stored !== undefined && new TextDecoder().decode(stored.value) === text) return;
     if (await this.#metadata.compareAndSet(key, stored?.version ?? 0, value)) return;
-    throw new QuipuError("OVERLOADED", `another request changed "${key}" of the cell at the same time; retry`);
+    throw new QuipuError("OVERLOADED", `another request changed "${key}" of the cluster at the same time; retry`);
   }
 }
 

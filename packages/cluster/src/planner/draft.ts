@@ -1,9 +1,9 @@
 /**
- * The cell as it will be when everything that is under way, and every step of this plan so far, is done: which nodes have which
+ * The cluster as it will be when everything that is under way, and every step of this plan so far, is done: which nodes have which
  * shards, and how much work that makes. The rules of the planner look at it, and change it with each step that they add.
  */
 import { invariant } from "@quipu/core";
-import { type CellPicture, type PlannedNode, type PlannedShard, systemShard } from "./cell-picture.ts";
+import { type ClusterPicture, type PlannedNode, type PlannedShard, systemShard } from "./cluster-picture.ts";
 import type { PlannerSettings } from "./planner-settings.ts";
 import type { PlannerStep } from "./steps.ts";
 import { leaderWork, replicaWork, sizeLabel } from "./work.ts";
@@ -44,7 +44,7 @@ export class Draft {
   readonly replicas: number;
   readonly #byNumber: ReadonlyMap<number, DraftNode>;
 
-  constructor(picture: CellPicture, settings: PlannerSettings) {
+  constructor(picture: ClusterPicture, settings: PlannerSettings) {
     this.settings = settings;
     const zones = this.#zonesOf(picture.nodes);
     this.nodes = picture.nodes
@@ -58,14 +58,14 @@ export class Draft {
     for (const shard of this.shards) this.#count(shard);
   }
 
-  /** Undefined: it has left the cell. */
+  /** Undefined: it has left the cluster. */
   find(node: number): DraftNode | undefined {
     return this.#byNumber.get(node);
   }
 
   node(number: number): DraftNode {
     const found = this.find(number);
-    invariant(found !== undefined, `the cell has no node ${number}`);
+    invariant(found !== undefined, `the cluster has no node ${number}`);
     return found;
   }
 

@@ -1,11 +1,11 @@
 /**
- * Decides what is placed where in a cell, and which shard is divided: from how the cell is now to the next few steps. A pure function: it
+ * Decides what is placed where in a cluster, and which shard is divided: from how the cluster is now to the next few steps. A pure function: it
  * remembers nothing, so any node can make the next plan, and a step that was lost is in that one again.
  *
  * In this order, and at most one step for each shard: replicas that are lost or missing, shards that are too large, replicas in
  * different zones, work evenly over the nodes, leaders evenly over the nodes (decision 0043).
  */
-import type { CellPicture } from "./cell-picture.ts";
+import type { ClusterPicture } from "./cluster-picture.ts";
 import { Draft } from "./draft.ts";
 import { planLeaders } from "./leaders.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
@@ -14,7 +14,7 @@ import { planSplit } from "./splits.ts";
 import type { Plan } from "./steps.ts";
 import { remarkWishes } from "./wishes.ts";
 
-export function planCell(picture: CellPicture, settings: PlannerSettings = defaultPlannerSettings): Plan {
+export function planCluster(picture: ClusterPicture, settings: PlannerSettings = defaultPlannerSettings): Plan {
   const alive = picture.nodes.filter(({ isAlive }) => isAlive).length;
   if (alive * 2 <= picture.nodes.length) {
     const text = `only ${alive} of ${picture.nodes.length} nodes can be reached`;

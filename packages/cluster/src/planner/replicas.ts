@@ -4,7 +4,7 @@
  * A step says where the replicas are to be. Whoever carries it out keeps the old ones until the new ones have the data, so that a shard
  * never has fewer than before.
  */
-import { systemShard } from "./cell-picture.ts";
+import { systemShard } from "./cluster-picture.ts";
 import { burden, type Draft, type DraftNode, type DraftShard, isServing, isSettled } from "./draft.ts";
 import { smallest, sum } from "./smallest.ts";
 import { replicaWork } from "./work.ts";
@@ -46,7 +46,7 @@ function placed({ shards }: Draft): readonly DraftShard[] {
   return shards.filter(({ shard, isTaken }) => shard !== systemShard && !isTaken);
 }
 
-/** A cell that is no larger than its shards need: nothing is written down, and every node has everything. */
+/** A cluster that is no larger than its shards need: nothing is written down, and every node has everything. */
 function isOnEveryNode({ nodes, replicas }: Draft, { placement }: DraftShard): boolean {
   return placement === undefined && nodes.length <= replicas;
 }
@@ -59,14 +59,14 @@ function hasMajority(draft: Draft, shard: DraftShard): boolean {
 }
 
 /**
- * A shard that all nodes have, in a cell that has become larger than that needs: it stays on some of those that have it already.
+ * A shard that all nodes have, in a cluster that has become larger than that needs: it stays on some of those that have it already.
  * This copies nothing, so there is no limit to how many do it at once.
  */
 function settleOnFew(draft: Draft, shard: DraftShard): void {
   const stays = (node: number): boolean => draft.find(node)?.isAlive === true && draft.standingOf(node) !== "draining";
   const able = shard.nodes.filter((node) => isServing(shard, node) && stays(node));
   if (able.length < draft.replicas) return;
-  const why = `${draft.replicas} replicas are enough, and the cell has ${draft.nodes.length} nodes`;
+  const why = `${draft.replicas} replicas are enough, and the cluster has ${draft.nodes.length} nodes`;
   place(draft, shard, onlyNeeded(draft, able), why);
 }
 
@@ -98,7 +98,7 @@ function onlyNeeded(draft: Draft, nodes: readonly number[]): readonly number[] {
 function addReplica(draft: Draft, shard: DraftShard, staying: readonly number[], why: string): void {
   const taker = bestTaker(draft, shard, staying);
   if (taker === undefined) {
-    // A node that has left the cell never comes back, and what waits for it would wait for ever.
+    // A node that has left the cluster never comes back, and what waits for it would wait for ever.
     const hasLeft = shard.nodes.some((node) => !staying.includes(node) && draft.find(node) === undefined);
     return hasLeft && staying.length > 0 ? place(draft, shard, staying, why) : remarkNoTaker(draft, shard, why);
   }
@@ -114,7 +114,7 @@ function remarkNoTaker(draft: Draft, { shard, nodes }: DraftShard, text: string)
   const ofNone =
     drained === undefined
       ? "all that run have one; add a node"
-      : `add a node, or run quipu cell drain ${drained.name} --cancel`;
+      : `add a node, or run quipu cluster drain ${drained.name} --cancel`;
   const why = others.length === 0 ? ofNone : "the others are full; add a node";
   draft.remarks.push(`shard ${shard}: ${text}, but no node can take another replica: ${why}`);
 }

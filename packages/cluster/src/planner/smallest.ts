@@ -1,4 +1,4 @@
-/** Choices of the planner: always the same one for the same cell, so that a plan can be made again. */
+/** Choices of the planner: always the same one for the same cluster, so that a plan can be made again. */
 
 /** The item with the smallest key, compared number by number; of equal ones the first. Undefined: there is none. */
 export function smallest<Item>(items: readonly Item[], keyOf: (item: Item) => readonly number[]): Item | undefined {

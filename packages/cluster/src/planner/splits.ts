@@ -2,11 +2,11 @@
  * Which shard is divided next: one that takes too long to copy, or that is too much of a node's work to be placed evenly. Where half
  * of its commands are for one slot, that slot gets a shard of its own, and with it the hottest counter.
  *
- * In a large cell the first shard gives away all slots but one: every node has a replica of it, so its keys cost all of them.
+ * In a large cluster the first shard gives away all slots but one: every node has a replica of it, so its keys cost all of them.
  *
- * Only in a cell with more nodes than a shard has replicas: with fewer, every node has everything anyway, and one log is faster.
+ * Only in a cluster with more nodes than a shard has replicas: with fewer, every node has everything anyway, and one log is faster.
  */
-import { type SlotSpan, systemShard } from "./cell-picture.ts";
+import { type SlotSpan, systemShard } from "./cluster-picture.ts";
 import { type Draft, type DraftShard, isSettled } from "./draft.ts";
 import { smallest, sum } from "./smallest.ts";
 import { replicaWork } from "./work.ts";

@@ -1,5 +1,5 @@
 /** What the planner wants done. Each step may be repeated, and may be dropped: the next plan is made from what is there then. */
-import type { SlotSpan } from "./cell-picture.ts";
+import type { SlotSpan } from "./cluster-picture.ts";
 
 export type PlannerStep =
   /** The shard is to have its replicas on these nodes, and no others. The first one that is well leads. */

@@ -1,4 +1,4 @@
-/** Wishes that the cell cannot fulfil as they are, in words: what the planner does instead. */
+/** Wishes that the cluster cannot fulfil as they are, in words: what the planner does instead. */
 import { type Draft } from "./draft.ts";
 import { sizeLabel } from "./work.ts";
 
@@ -6,7 +6,7 @@ export function remarkWishes(draft: Draft, replicas: number): void {
   const { nodes, remarks } = draft;
   if (replicas > nodes.length && nodes.length > 1) {
     remarks.push(
-      `${replicas} replicas are wanted, but the cell has ${nodes.length} nodes: each shard is on all of them`,
+      `${replicas} replicas are wanted, but the cluster has ${nodes.length} nodes: each shard is on all of them`,
     );
   }
   for (const node of nodes) {

@@ -2,7 +2,7 @@
  * One number for how much a shard asks of a node, so that nodes can be compared: 1 is about what a node of size 1 can do. The
  * constant part makes idle shards count as well, and keeps small changes of small loads from moving anything.
  */
-import type { PlannedNode, PlannedShard } from "./cell-picture.ts";
+import type { PlannedNode, PlannedShard } from "./cluster-picture.ts";
 
 /** Only their ratios matter to the planner. Measured on one core: docs/benchmarks.md. */
 const commandsPerNode = 100_000;

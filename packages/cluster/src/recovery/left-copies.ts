@@ -1,22 +1,22 @@
 /**
- * What several nodes that remain of a cell have together. In a cell with more nodes than a shard has replicas, none of them may have every
+ * What several nodes that remain of a cluster have together. In a cluster with more nodes than a shard has replicas, none of them may have every
  * shard. Of a shard that several have, the copy that is furthest ahead counts.
  */
 import { QuipuError } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
-import { cellMetadataDirectory } from "../backends/node-log.ts";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
 import { isUsed } from "../logs/node-wal.ts";
-import { type CellIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { toStoredMap } from "../metadata/stored-map.ts";
 import { type LeftLogs, type LeftLogsOptions, type LeftShard, nothing, replayLeftLogs } from "./left-logs.ts";
 
-/** The data directory of another node of the same cell, which is stopped too. It is only read. */
+/** The data directory of another node of the same cluster, which is stopped too. It is only read. */
 export type OtherDirectory = Pick<LeftLogsOptions, "disk" | "store">;
 
-/** `own` with what the others have beside it. Rejects if one of them is of another cell. */
+/** `own` with what the others have beside it. Rejects if one of them is of another cluster. */
 export async function withOthers(
   options: LeftLogsOptions,
-  present: CellIdentity,
+  present: ClusterIdentity,
   own: LeftLogs,
   others: readonly OtherDirectory[],
 ): Promise<LeftLogs> {
@@ -25,15 +25,15 @@ export async function withOthers(
   return all;
 }
 
-async function leftOf(options: LeftLogsOptions, { cell, node }: CellIdentity): Promise<LeftLogs> {
+async function leftOf(options: LeftLogsOptions, { cluster, node }: ClusterIdentity): Promise<LeftLogs> {
   const { disk, onFatal } = options;
-  if (!(await isUsed(disk, cellMetadataDirectory))) throw nothing("of another node lacks its metadata/");
-  const metadata = await fileMetadataStore(disk, cellMetadataDirectory, onFatal);
+  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("of another node lacks its metadata/");
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
     const other = await new IdentityRegister(metadata).load();
-    if (other === undefined || other.cell !== cell || other.node === node) {
-      const whose = other === undefined ? "no node" : `node ${other.node} of cell ${other.cell.toString(16)}`;
-      const needed = `another node of cell ${cell.toString(16)}`;
+    if (other === undefined || other.cluster !== cluster || other.node === node) {
+      const whose = other === undefined ? "no node" : `node ${other.node} of cluster ${other.cluster.toString(16)}`;
+      const needed = `another node of cluster ${cluster.toString(16)}`;
       throw new QuipuError("INVALID_CONFIGURATION", `a data directory is that of ${whose}, not of ${needed}`);
     }
     return await replayLeftLogs(options, metadata, other);

@@ -1,5 +1,5 @@
 /**
- * What a cell's node that is left alone has of the cell's logs: the state of each shard in its store, and above that what its
+ * What a cluster's node that is left alone has of the cluster's logs: the state of each shard in its store, and above that what its
  * write-ahead log holds, committed or not.
  */
 import { type LogIndex, type MemberId, memberOf, membersOf } from "@quipu/consensus";
@@ -16,10 +16,10 @@ import {
 import { ShardMap } from "@quipu/routing";
 import { loadMachine, recordNotUnderstood, ShardStores, VoidedCommands } from "@quipu/shard";
 import { CounterMachine, readRecordId } from "@quipu/state";
-import { cellMetadataDirectory, formerChainKey } from "../backends/node-log.ts";
-import { cellWal, cellWalDirectory, isUsed } from "../logs/node-wal.ts";
+import { clusterMetadataDirectory, formerChainKey } from "../backends/node-log.ts";
+import { clusterWal, clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
-import type { CellIdentity } from "../metadata/identity.ts";
+import type { ClusterIdentity } from "../metadata/identity.ts";
 import { chainsIn, metadataKey, placementKey } from "../metadata/register-names.ts";
 import { decodeState } from "../metadata/registers.ts";
 import { mapIn } from "../metadata/shard-map-register.ts";
@@ -45,11 +45,11 @@ export interface MissingLog {
 
 export interface LeftShard {
   readonly shard: number;
-  /** Up to here the cell had decided for sure, as far as this node knew. */
+  /** Up to here the cluster had decided for sure, as far as this node knew. */
   readonly storedPosition: Lsn;
   /** Records above that, of which this node cannot know whether a majority had them: they are kept. */
   readonly keptRecords: number;
-  /** Where the new cell's log goes on. */
+  /** Where the new cluster's log goes on. */
   readonly position: Lsn;
   /** Who kept what comes above that: this node has nothing of it. */
   readonly missing: MissingLog | undefined;
@@ -74,7 +74,7 @@ export interface LeftLogs {
   readonly shards: readonly LeftShard[];
   /** Shards of which this node has nothing. */
   readonly elsewhere: readonly ShardElsewhere[];
-  /** Whose votes the cell needed. */
+  /** Whose votes the cluster needed. */
   readonly voters: readonly MemberId[];
 }
 
@@ -85,15 +85,15 @@ export function storesOf(store: KeyValueStore, { shards }: ShardMap): (shard: nu
   return (shard) => stores.of(shard);
 }
 
-/** Rejects with INVALID_CONFIGURATION where the cell needs no recovery from here, LOG_CORRUPT, STORE_CORRUPT where data are damaged. */
+/** Rejects with INVALID_CONFIGURATION where the cluster needs no recovery from here, LOG_CORRUPT, STORE_CORRUPT where data are damaged. */
 export async function replayLeftLogs(
   options: LeftLogsOptions,
   metadata: MetadataStore,
-  present: CellIdentity,
+  present: ClusterIdentity,
 ): Promise<LeftLogs> {
-  if (!(await isUsed(options.disk, cellWalDirectory))) throw damaged(`${cellWalDirectory}/ is gone`);
+  if (!(await isUsed(options.disk, clusterWalDirectory))) throw damaged(`${clusterWalDirectory}/ is gone`);
   const { map: stored, segmentsOf, placementOf, decidingGroup, voided } = await chainsOf(metadata, present);
-  const wal = await WriteAheadLog.open(cellWal(options));
+  const wal = await WriteAheadLog.open(clusterWal(options));
   try {
     const { voters, isMember, isAlone } = await decidersOf(wal, decidingGroup, present);
     if (!isMember) throw outsider(voters);
@@ -111,7 +111,7 @@ export async function replayLeftLogs(
         elsewhere.push({ shard, nodes: replicaNodes(placement).filter((node) => node !== present.node) });
         continue;
       }
-      if (segments === undefined) throw damaged(`${cellMetadataDirectory}/ has no chain of shard ${shard} yet`);
+      if (segments === undefined) throw damaged(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
       const store = stores.of(shard);
       let machine = new CounterMachine({ seed: options.random.uint32() });
       await loadMachine(store, machine, options.clock);
@@ -135,9 +135,9 @@ export async function replayLeftLogs(
       }
       shards.push({ shard, storedPosition, ...replayed, position: machine.appliedLsn, machine, store, isOwn: true });
     }
-    // A cell that this node alone decides for has lost nothing but what a service kept for it.
+    // A cluster that this node alone decides for has lost nothing but what a service kept for it.
     if (isAlone && elsewhere.length === 0 && shards.every(({ missing }) => missing === undefined)) {
-      throw nothing("is that of its cell's only voter, which needs nobody else: start it, as ever");
+      throw nothing("is that of its cluster's only voter, which needs nobody else: start it, as ever");
     }
     if (shards.every(({ position }) => position === 0)) {
       throw nothing("holds no record: start its node empty instead");
@@ -174,13 +174,13 @@ async function replayShard(
   return { keptRecords, missing: undefined };
 }
 
-/** Who decides for the cell, as the log of this group has it, committed or not. */
+/** Who decides for the cluster, as the log of this group has it, committed or not. */
 async function decidersOf(
   wal: WriteAheadLog,
   group: number,
-  present: CellIdentity,
+  present: ClusterIdentity,
 ): Promise<{ readonly voters: readonly MemberId[]; readonly isMember: boolean; readonly isAlone: boolean }> {
-  if (wal.hardState(group) === undefined) throw damaged(`${cellWalDirectory}/ lacks group ${group}`);
+  if (wal.hardState(group) === undefined) throw damaged(`${clusterWalDirectory}/ lacks group ${group}`);
   const { start, entries } = await restoreGroup(wal, group);
   const changes = entries.filter((entry) => entry.kind === "configuration");
   const configuration = changes.at(-1)?.configuration ?? start.configuration;
@@ -198,7 +198,7 @@ async function replaySegment(
   applyRecord: ApplyRecord,
 ): Promise<number> {
   if (wal.hardState(group) === undefined) {
-    throw damaged(`${cellWalDirectory}/ lacks group ${group}, which the chain names`);
+    throw damaged(`${clusterWalDirectory}/ lacks group ${group}, which the chain names`);
   }
   const { start, entries } = await restoreGroup(wal, group);
   const positionOf = (index: LogIndex): Lsn => lsn(base - 1 + index);
@@ -229,7 +229,7 @@ async function replayLocal(
   let next = machine.appliedLsn + 1 - (base - 1);
   while (next < wal.nextIndex(group)) {
     const records = await wal.read(group, next);
-    if (records === undefined) throw damaged(`${cellWalDirectory}/ lacks record ${next} of group ${group}`);
+    if (records === undefined) throw damaged(`${clusterWalDirectory}/ lacks record ${next} of group ${group}`);
     for (const record of records) applyRecord(lsn(base - 1 + next++), record);
     kept += records.length;
   }
@@ -273,11 +273,11 @@ interface LeftChains {
   readonly segmentsOf: (shard: number) => readonly RecoverableSegment[] | undefined;
   /** Undefined: the shard has a replica on every node. */
   readonly placementOf: (shard: number) => Placement | undefined;
-  /** Its configuration says who decides for the cell. */
+  /** Its configuration says who decides for the cluster. */
   readonly decidingGroup: number;
 }
 
-async function chainsOf(metadata: MetadataStore, present: CellIdentity): Promise<LeftChains> {
+async function chainsOf(metadata: MetadataStore, present: ClusterIdentity): Promise<LeftChains> {
   const key = metadataKey(present);
   const stored = await metadata.get(key);
   const former = await metadata.get(formerChainKey(present));
@@ -299,7 +299,7 @@ async function chainsOf(metadata: MetadataStore, present: CellIdentity): Promise
   return { map: mapIn(registers), segmentsOf, placementOf, decidingGroup: metadataGroup, voided };
 }
 
-/** Of the first version of cells: one Raft group, and its chain in the node's own file. */
+/** Of the first version of clusters: one Raft group, and its chain in the node's own file. */
 function formerChainOf({ segments }: Chain): LeftChains {
   const [segment] = segments;
   if (segments.length !== 1 || segment?.engine !== "raft") throw damaged("the chain is not that of one Raft group");
@@ -318,7 +318,7 @@ function damaged(what: string): QuipuError {
 /** Its log was begun anew: the state in the store may be all that it has of what it once acknowledged. */
 function outsider(voters: readonly MemberId[]): QuipuError {
   const who = voters.length === 0 ? "knows no voter" : "is no member of the configuration that its log has";
-  const what = `this node ${who}: its former log was lost or damaged (see ${cellWalDirectory}.damaged-*), and the cell has not`;
+  const what = `this node ${who}: its former log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
   const advice = "Recover another node, or restore this data directory as a whole from before the damage";
   return new QuipuError("INVALID_CONFIGURATION", `${what} taken it back since. ${advice}.`);
 }

@@ -1,13 +1,13 @@
 /**
  * Recovery from a quorum, or a service with the log, that is lost for good: a node's directory becomes that of the only
- * founder of a *new* cell, which goes on from everything that this node has. Offline; an operator's decision, for it may
+ * founder of a *new* cluster, which goes on from everything that this node has. Offline; an operator's decision, for it may
  * lose what others had.
  *
- *   begun      the register `recovery` names the new cell: from here on the directory starts as no cell's
+ *   begun      the register `recovery` names the new cluster: from here on the directory starts as no cluster's
  *   stored     the log, its uncommitted end included, is replayed into the state store, which says how a log goes on there
- *   recovered  the identity is that of the new cell; the old log is put out of the way
+ *   recovered  the identity is that of the new cluster; the old log is put out of the way
  *
- * Each step may be begun again after a crash. The new cell has another id, so nobody of the old one can speak to it; its
+ * Each step may be begun again after a crash. The new cluster has another id, so nobody of the old one can speak to it; its
  * founder has another generation, so it is another member and another writer than any before; its incarnations go on.
  *
  * Why the end of the log is kept, although it may not be committed: it may hold what was acknowledged (the leader needed
@@ -19,12 +19,12 @@ import { fileMetadataStore, setAside } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { copyState, loadMachine } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
-import { cellMetadataDirectory } from "../backends/node-log.ts";
-import { drawCell } from "../bootstrap/protocol.ts";
-import { cellWalDirectory, isUsed } from "../logs/node-wal.ts";
+import { clusterMetadataDirectory } from "../backends/node-log.ts";
+import { drawCluster } from "../bootstrap/protocol.ts";
+import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { storeState } from "../logs/stored-state.ts";
 import {
-  type CellIdentity,
+  type ClusterIdentity,
   IdentityRegister,
   newGeneration,
   type RecoveredShards,
@@ -44,7 +44,7 @@ import {
   storesOf,
 } from "./left-logs.ts";
 
-export interface RecoverCellOptions extends LeftLogsOptions {
+export interface RecoverClusterOptions extends LeftLogsOptions {
   /** False: only looks, and says what would be done. */
   readonly isMeant: boolean;
   /** Of other nodes that remain. */
@@ -55,56 +55,58 @@ export interface RecoveryReport {
   /** `would`: nothing was changed. `already`: an earlier call did it, and the node was not started since. */
   readonly outcome: "would" | "recovered" | "already";
   readonly node: number;
-  readonly fromCell: number;
+  readonly fromCluster: number;
   /** Undefined where nothing was changed. */
-  readonly toCell: number | undefined;
+  readonly toCluster: number | undefined;
   /** In the order of their numbers. */
   readonly shards: readonly LeftShard[];
   /** Shards that no directory has. Only where nothing was changed. */
   readonly elsewhere: readonly ShardElsewhere[];
-  /** Whose votes the old cell needed. */
+  /** Whose votes the old cluster needed. */
   readonly oldVoters: readonly MemberId[];
 }
 
 /** Rejects with INVALID_CONFIGURATION where there is nothing to recover, LOG_CORRUPT or STORE_CORRUPT where data are damaged. */
-export async function recoverCell(options: RecoverCellOptions): Promise<RecoveryReport> {
+export async function recoverCluster(options: RecoverClusterOptions): Promise<RecoveryReport> {
   const { disk, clock, random, isMeant, onFatal } = options;
-  if (!(await isUsed(disk, cellMetadataDirectory))) throw nothing("is empty, or lacks its metadata/");
-  const metadata = await fileMetadataStore(disk, cellMetadataDirectory, onFatal);
+  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothing("is empty, or lacks its metadata/");
+  const metadata = await fileMetadataStore(disk, clusterMetadataDirectory, onFatal);
   try {
     const identity = new IdentityRegister(metadata);
     const present = await identity.load();
-    if (present === undefined) throw nothing("belongs to no cell");
+    if (present === undefined) throw nothing("belongs to no cluster");
     const register = new RecoveryRegister(metadata);
     const last = await register.load();
     if (present.state === "new") {
-      if (last?.cell === present.cell) return await alreadyRecovered(options, present, last);
-      throw nothing(`is that of node ${present.node} of cell ${hex(present.cell)}, which it has never been a part of`);
+      if (last?.cluster === present.cluster) return await alreadyRecovered(options, present, last);
+      throw nothing(
+        `is that of node ${present.node} of cluster ${hex(present.cluster)}, which it has never been a part of`,
+      );
     }
     const own = await replayLeftLogs(options, metadata, present);
     const left = await withOthers(options, present, own, options.others ?? []);
     const { shards, elsewhere, voters } = left;
-    const report = { node: present.node, fromCell: present.cell, shards, elsewhere, oldVoters: voters };
-    if (!isMeant) return { outcome: "would", toCell: undefined, ...report };
+    const report = { node: present.node, fromCluster: present.cluster, shards, elsewhere, oldVoters: voters };
+    if (!isMeant) return { outcome: "would", toCluster: undefined, ...report };
     if (elsewhere.length > 0) throw incomplete(elsewhere);
     let recovery = register.pendingFor(present);
     if (recovery === undefined) {
       const generation = newGeneration(random, present.generation);
       const atMs = clock.wallMs();
-      recovery = { from: present.cell, cell: otherCell(random, present.cell), generation, atMs };
+      recovery = { from: present.cluster, cluster: otherCluster(random, present.cluster), generation, atMs };
       await register.store(recovery);
     }
     await finish(options, identity, recovery, left);
-    return { outcome: "recovered", toCell: recovery.cell, ...report };
+    return { outcome: "recovered", toCluster: recovery.cluster, ...report };
   } finally {
     await metadata.close?.();
   }
 }
 
 async function finish(
-  options: RecoverCellOptions,
+  options: RecoverClusterOptions,
   identity: IdentityRegister,
-  { cell, generation }: Recovery,
+  { cluster, generation }: Recovery,
   { map, shards }: LeftLogs,
 ): Promise<void> {
   const { present } = identity;
@@ -117,12 +119,12 @@ async function finish(
   }
   const { node, incarnation } = present;
   const fresh = { state: "new", attempt: present.attempt + 1, founders: [node] } as const;
-  await identity.store({ cell, node, generation, incarnation, ...fresh, ...startsOf(map, shards) });
+  await identity.store({ cluster, node, generation, incarnation, ...fresh, ...startsOf(map, shards) });
   // The next start would do it as well: a log under a new identity is never gone on with.
-  await setAside(options.disk, cellWalDirectory);
+  await setAside(options.disk, clusterWalDirectory);
 }
 
-function startsOf(map: ShardMap, shards: readonly LeftShard[]): Pick<CellIdentity, "startsAfter" | "shards"> {
+function startsOf(map: ShardMap, shards: readonly LeftShard[]): Pick<ClusterIdentity, "startsAfter" | "shards"> {
   const startsAfter = shards.find(({ shard }) => shard === 0)?.position ?? 0;
   if (shards.length === 1) return { startsAfter };
   const others = shards.filter(({ shard }) => shard !== 0);
@@ -135,8 +137,8 @@ function startsOf(map: ShardMap, shards: readonly LeftShard[]): Pick<CellIdentit
 
 /** A crash behind the last step but one, or a second call. */
 async function alreadyRecovered(
-  { disk, store, clock, isMeant }: RecoverCellOptions,
-  present: CellIdentity,
+  { disk, store, clock, isMeant }: RecoverClusterOptions,
+  present: ClusterIdentity,
   { from }: Recovery,
 ): Promise<RecoveryReport> {
   const map = present.shards === undefined ? ShardMap.even(1) : fromStoredMap(present.shards.map);
@@ -152,22 +154,22 @@ async function alreadyRecovered(
     const rest = { keptRecords: 0, missing: undefined, isOwn: true } as const;
     shards.push({ shard, storedPosition: position, position, machine, store, ...rest });
   }
-  if (isMeant && (await isUsed(disk, cellWalDirectory))) await setAside(disk, cellWalDirectory);
+  if (isMeant && (await isUsed(disk, clusterWalDirectory))) await setAside(disk, clusterWalDirectory);
   return {
     outcome: "already",
     node: present.node,
-    fromCell: from,
-    toCell: present.cell,
+    fromCluster: from,
+    toCluster: present.cluster,
     shards,
     elsewhere: [],
     oldVoters: [],
   };
 }
 
-function otherCell(random: Random, cell: number): number {
+function otherCluster(random: Random, cluster: number): number {
   for (;;) {
-    const drawn = drawCell(random);
-    if (drawn !== cell) return drawn;
+    const drawn = drawCluster(random);
+    if (drawn !== cluster) return drawn;
   }
 }
 
@@ -179,6 +181,6 @@ function incomplete(elsewhere: readonly ShardElsewhere[]): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `${what}. Add the data directory of a node that has it: --also DIR`);
 }
 
-function hex(cell: number): string {
-  return cell.toString(16);
+function hex(cluster: number): string {
+  return cluster.toString(16);
 }

@@ -51,7 +51,7 @@ export class Guests {
       },
       epoch: () => shards()?.map.epochOf(shard) ?? firstEpoch,
       onSentBack: (epoch, takenBack) => shards()?.returned(shard, epoch, takenBack),
-      // Every node has a replica of the first shard, and log time follows the clocks of the cell in all shards.
+      // Every node has a replica of the first shard, and log time follows the clocks of the cluster in all shards.
       logClock: () => {
         const first = shards()?.find(0);
         return first?.isServing === true ? first.parts.replica?.logClock : undefined;

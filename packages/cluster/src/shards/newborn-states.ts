@@ -8,7 +8,7 @@ import type { CounterMachine } from "@quipu/state";
 import type { ShardSplit } from "@quipu/routing";
 
 export interface NewbornStatesOptions {
-  /** The split that creates a shard; undefined: the cell was founded with it. */
+  /** The split that creates a shard; undefined: the cluster was founded with it. */
   readonly birthOf: (shard: number) => ShardSplit | undefined;
   /** This node has a replica of the shard. */
   readonly hasReplica: (shard: number) => boolean;

@@ -26,7 +26,7 @@ export function versionsReached(logs: Logs, shards: Pick<NodeShards, "find"> | u
   return sum;
 }
 
-/** Of every log that a group of the cell keeps, and whose clients this node serves itself. `metadata`: leads those that no group keeps. */
+/** Of every log that a group of the cluster keeps, and whose clients this node serves itself. `metadata`: leads those that no group keeps. */
 export function areLeadersKnown(
   logs: Logs,
   shards: Pick<NodeShards, "hasReplica"> | undefined,

@@ -1,5 +1,5 @@
 /**
- * The shards of a cell's node: a replica of each that is placed here, on one state store and under one number for their writers.
+ * The shards of a cluster's node: a replica of each that is placed here, on one state store and under one number for their writers.
  * Replicas come and go while the node runs.
  */
 import { invariant, type KeyValueStore, QuipuError } from "@quipu/core";
@@ -8,7 +8,7 @@ import type { ShardMap } from "@quipu/routing";
 import {
   type BusyKey,
   type BusySlot,
-  type CellMutation,
+  type ClusterMutation,
   GroupCommit,
   hasState,
   isStateRejected,
@@ -50,7 +50,7 @@ export interface NodeShardsOptions {
   readonly isArchived?: (() => boolean) | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** Tests only. */
-  readonly mutation?: CellMutation | undefined;
+  readonly mutation?: ClusterMutation | undefined;
 }
 
 /** An archiver that has not come so long after the start will not come, and moves go on without it. */
@@ -103,7 +103,7 @@ export class NodeShards implements ShardSet {
     };
   }
 
-  /** A new object if the shards of the cell have changed, or the doors through which this node reaches them. */
+  /** A new object if the shards of the cluster have changed, or the doors through which this node reaches them. */
   get map(): ShardMap {
     return this.#splits.map;
   }
@@ -128,7 +128,7 @@ export class NodeShards implements ShardSet {
     await Promise.all(this.all().map((shard) => shard.stop()));
   }
 
-  /** The first other node joins the cell; see {@link Shard.share}. */
+  /** The first other node joins the cluster; see {@link Shard.share}. */
   share(): void {
     for (const shard of this.#shards.values()) shard.share();
   }
@@ -213,7 +213,7 @@ export class NodeShards implements ShardSet {
 
   // Splits
 
-  /** What the cell's metadata say of the division of the slots. */
+  /** What the cluster's metadata say of the division of the slots. */
   learn(register: ShardMap): void {
     this.#splits.learn(register);
   }
@@ -357,7 +357,7 @@ export class NodeShards implements ShardSet {
     return this.#keptLogs.add(shard, position, this.#recordBytesOf(shard));
   }
 
-  /** A replica cell reads from this position on, and will come again: the same for some time. */
+  /** A replica cluster reads from this position on, and will come again: the same for some time. */
   expectAgain(shard: number, position: number): void {
     this.#keptLogs.expectAgain(shard, position, this.#recordBytesOf(shard), this.#options.common.clock);
   }
@@ -395,10 +395,10 @@ export class NodeShards implements ShardSet {
 }
 
 /** The shards of a node, as readers of events see them. */
-export function watchedShards(shards: NodeShards, cell?: string): WatchedShards {
+export function watchedShards(shards: NodeShards, cluster?: string): WatchedShards {
   return {
     map: shards.map,
-    cell,
+    cluster,
     machineOf(number) {
       const shard = shards.hasReplica(number) ? shards.find(number) : undefined;
       return shard?.isServing === true ? shard.machine : undefined;

@@ -8,7 +8,7 @@
 import type { Clock } from "@quipu/core";
 import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
 import {
-  type CellMutation,
+  type ClusterMutation,
   type OneShardDoor,
   refuseAll,
   type Shard,
@@ -37,7 +37,7 @@ export interface NodeSplitsOptions {
   readonly takesPart: (shard: number) => boolean;
   readonly serveHere: (shard: number) => void;
   /** Tests only. */
-  readonly mutation: CellMutation | undefined;
+  readonly mutation: ClusterMutation | undefined;
 }
 
 /** If the replica of a new shard has its state and does not serve after this time, clients of this node use that of another one. */
@@ -47,7 +47,7 @@ export class NodeSplits {
   readonly #options: NodeSplitsOptions;
   readonly #states: NewbornStates;
   #map: ShardMap;
-  /** As the cell's metadata have it. */
+  /** As the cluster's metadata have it. */
   #register: ShardMap;
   /** Of new shards whose replica on this node does not serve yet. */
   readonly #held = new Map<number, HeldDoor>();
@@ -279,7 +279,7 @@ export class NodeSplits {
     if (slots !== undefined && this.#map.epochOf(shard) > epoch) return this.sendAgain(takenBack, slots);
     const kept = [...(this.#returned.get(shard) ?? []), ...takenBack];
     this.#returned.set(shard, kept);
-    // This node may hear nothing of the cell's metadata.
+    // This node may hear nothing of the cluster's metadata.
     this.#options.clock.setTimer(heldMsMax, () => {
       if (this.#returned.get(shard) !== kept) return;
       this.#returned.delete(shard);

@@ -1,5 +1,5 @@
 /**
- * Whether the forecast is worth its code: on recorded days it wants nodes earlier than the same autoscaler without it, so that the cell is
+ * Whether the forecast is worth its code: on recorded days it wants nodes earlier than the same autoscaler without it, so that the cluster is
  * short of nodes for less time, and not more of them over the day (decision 0044).
  */
 import { readFileSync } from "node:fs";
@@ -86,7 +86,7 @@ function compare(series: readonly number[]): {
 }
 
 describe("the forecast", () => {
-  test("on days with a shape: nodes come earlier, the cell is short of them for half the time or less, and has no more", () => {
+  test("on days with a shape: nodes come earlier, the cluster is short of them for half the time or less, and has no more", () => {
     const found = compare(recorded("departures.txt"));
     expect(found.earlierBy).toBeGreaterThan(10);
     expect(found.with.minutesShort).toBeLessThan(0.5 * found.without.minutesShort);

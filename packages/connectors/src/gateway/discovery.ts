@@ -1,9 +1,9 @@
-/** Finds the nodes of a cell from the status of one of them. */
+/** Finds the nodes of a cluster from the status of one of them. */
 import { isLoopback } from "quipudb/config/loopback";
 import type { ListenAddress, NodeStatus } from "quipudb/status/node-status";
 
 export interface NodeAddresses {
-  /** The node's name in the cell, or its HTTP address if it is not in a cell. */
+  /** The node's name in the cluster, or its HTTP address if it is not in a cluster. */
   readonly name: string;
   readonly resp: ListenAddress;
   readonly http: ListenAddress;
@@ -11,19 +11,19 @@ export interface NodeAddresses {
   readonly isTls: boolean;
 }
 
-/** `askedUrl`: the HTTP address under which this process reached the answering node. The nodes of a cell all use TLS, or none. */
+/** `askedUrl`: the HTTP address under which this process reached the answering node. The nodes of a cluster all use TLS, or none. */
 export function nodesIn(status: NodeStatus, askedUrl: string): readonly NodeAddresses[] {
   const asked = addressOf(askedUrl);
   const isTls = new URL(askedUrl).protocol === "https:";
-  const { cell, endpoints } = status;
+  const { cluster, endpoints } = status;
   const self = {
-    name: cell?.name ?? `${asked.host}:${asked.port}`,
+    name: cluster?.name ?? `${asked.host}:${asked.port}`,
     // The node may know its own host only as "every address" (0.0.0.0).
     resp: { host: asked.host, port: endpoints.resp.port },
     http: asked,
     isTls,
   };
-  const others = (cell?.nodes ?? []).flatMap(({ name, resp, http }) => {
+  const others = (cluster?.nodes ?? []).flatMap(({ name, resp, http }) => {
     if (name === self.name || resp === null || http === null) return [];
     // Skip loopback addresses of another machine: here they would point to this machine.
     const isElsewhere = [resp, http].some(({ host }) => isLoopback(host)) && !isLoopback(asked.host);

@@ -1,5 +1,5 @@
 /**
- * The nodes behind a gateway. The gateway finds them through the cell's status, asks each whether it is ready, and chooses
+ * The nodes behind a gateway. The gateway finds them through the cluster's status, asks each whether it is ready, and chooses
  * one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is ready.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
@@ -19,7 +19,7 @@ export interface GatewayNodesOptions {
   readonly zones: ReadonlyMap<string, string>;
   /** Zone of the gateway itself. */
   readonly zone: string | undefined;
-  /** The token with which the gateway reads the cell's status. Clients send their own tokens. */
+  /** The token with which the gateway reads the cluster's status. Clients send their own tokens. */
   readonly token: string | undefined;
   /** Use only nodes that require a token, because the gateway accepts connections from other machines. */
   readonly mustRequireToken: boolean;
@@ -126,7 +126,7 @@ export class GatewayNodes {
       } catch (error) {
         if (isFirst && error instanceof QuipuError && error.code !== "CONNECTION_LOST") throw error;
         const fields = { endpoint, error: error instanceof Error ? error.message : String(error) };
-        const text = "could not read the cell's status from a node; the gateway tries again";
+        const text = "could not read the cluster's status from a node; the gateway tries again";
         if (isFirst) this.#options.log.warn(fields, text);
         else this.#options.log.debug(fields, text);
       }

@@ -1,5 +1,5 @@
 /**
- * `quipu gateway`: one address for a whole cell, for clients that support only one. It stores nothing, so you can run
+ * `quipu gateway`: one address for a whole cluster, for clients that support only one. It stores nothing, so you can run
  * several.
  */
 import type { Server } from "node:net";

@@ -25,7 +25,7 @@ export const connectTimeoutMs = 2_000;
 export const probeMs = 1_000;
 export const probeTimeoutMs = 2_000;
 
-/** How often the gateway reads the members of the cell. Operators rarely add nodes. */
+/** How often the gateway reads the members of the cluster. Operators rarely add nodes. */
 export const discoveryMs = 5_000;
 
 /**

@@ -13,7 +13,7 @@ export interface OpenedSession {
 /** As long as a server allows: an interrupted import can continue within this time. */
 export const sessionMs: number = 7 * 24 * 3_600_000;
 
-/** A node that is overloaded, or a cell that elects a leader, answers again in seconds. */
+/** A node that is overloaded, or a cluster that elects a leader, answers again in seconds. */
 const retryMs = 200;
 const attemptsMax = 300;
 const temporary: ReadonlySet<string> = new Set([

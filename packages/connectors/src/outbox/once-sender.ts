@@ -30,7 +30,7 @@ export interface Sent extends Settled {
   readonly needsNewToken: boolean;
 }
 
-/** A node that is overloaded, or a cell that elects a leader, answers again soon. */
+/** A node that is overloaded, or a cluster that elects a leader, answers again soon. */
 const retryMs = 50;
 /** Then the rows behind those that wait get their turn. */
 const retriesMsMax = 1_000;

@@ -6,7 +6,7 @@ import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Socket } from "node:net";
 import type { Readable } from "node:stream";
 import type { Clock } from "@quipu/core";
-import { namePattern } from "quipudb/config/cell-settings";
+import { namePattern } from "quipudb/config/cluster-settings";
 import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
 
 /** Clouds take minutes for a machine; a command need not wait for it. */

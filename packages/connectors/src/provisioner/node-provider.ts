@@ -1,10 +1,10 @@
-/** Whoever has machines for a cell: starts nodes that join it, and takes back nodes that the cell does not need any more. */
+/** Whoever has machines for a cluster: starts nodes that join it, and takes back nodes that the cluster does not need any more. */
 export interface NodeProvider {
   /** For messages: "./provider". */
   readonly name: string;
   /** Resolves when a new node is on its way; to its name, if that is known. */
   add(): Promise<string | undefined>;
-  /** The node has left the cell. Resolves when its machine is about to stop, or is gone already: it may be asked again after a failure. */
+  /** The node has left the cluster. Resolves when its machine is about to stop, or is gone already: it may be asked again after a failure. */
   remove(name: string): Promise<void>;
 }
 

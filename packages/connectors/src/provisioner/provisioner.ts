@@ -1,22 +1,27 @@
 /**
- * Gives a cell as many nodes as it wants: asks a provider for nodes, empties those that are too many, and gives them back. One change at a
- * time. It can be stopped and started again at any moment: the cell remembers the rest, also the machines that the provider has yet to take
+ * Gives a cluster as many nodes as it wants: asks a provider for nodes, empties those that are too many, and gives them back. One change at a
+ * time. It can be stopped and started again at any moment: the cluster remembers the rest, also the machines that the provider has yet to take
  * back.
  *
- * A provider that fails, or does not do what it says, is tried again after growing pauses; the cell stays as it is meanwhile.
+ * A provider that fails, or does not do what it says, is tried again after growing pauses; the cluster stays as it is meanwhile.
  */
 import { randomUUID } from "node:crypto";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CellAnswer, CellRequest } from "quipudb/api/cell-requests";
+import type { ClusterAnswer, ClusterRequest } from "quipudb/api/cluster-requests";
 import type { LeftMachine } from "quipudb/api/planning-requests";
-import { type CellNodeStatus, type CellStatus, type PlanningStatus, unknownNodeText } from "quipudb/status/node-status";
+import {
+  type ClusterNodeStatus,
+  type ClusterStatus,
+  type PlanningStatus,
+  unknownNodeText,
+} from "quipudb/status/node-status";
 import { type NodeProvider, ProviderFailure } from "./node-provider.ts";
 
 export interface ProvisionerOptions {
   readonly provider: NodeProvider;
   /** From any node. Rejects where none answers. */
-  readonly status: () => Promise<CellStatus>;
-  readonly ask: (request: CellRequest) => Promise<CellAnswer>;
+  readonly status: () => Promise<ClusterStatus>;
+  readonly ask: (request: ClusterRequest) => Promise<ClusterAnswer>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** One line for the operator. */
   readonly tell: (text: string) => void;
@@ -25,7 +30,7 @@ export interface ProvisionerOptions {
 
 export interface ProvisionerSettings {
   readonly lookMs: number;
-  /** A new node has to be in the cell after this time, and one that is to leave has to be out of it. */
+  /** A new node has to be in the cluster after this time, and one that is to leave has to be out of it. */
   readonly patienceMs: number;
   /** A node that is away for so long does not come back. */
   readonly lostMs: number;
@@ -54,7 +59,7 @@ interface Pause {
 export class Provisioner {
   readonly #options: ProvisionerOptions;
   readonly #settings: ProvisionerSettings;
-  /** Tells the cell which run of it has asked for a machine. */
+  /** Tells the cluster which run of it has asked for a machine. */
   readonly #id: string = randomUUID();
   /** By name: since when it cannot be reached. */
   readonly #away: Map<string, number> = new Map();
@@ -105,26 +110,29 @@ export class Provisioner {
     const { autoscale, draining } = planning;
     await this.#returnMachines(nodes, planning);
     if (autoscale === null)
-      throw new QuipuError("INVALID_ARGUMENT", "the cell was not asked how many nodes it wants: add --min and --max");
+      throw new QuipuError(
+        "INVALID_ARGUMENT",
+        "the cluster was not asked how many nodes it wants: add --min and --max",
+      );
     const { wanted, reason } = autoscale;
     if (wanted === null) return;
     const lost = nodes.filter((node) => this.#isLost(node));
     const staying = nodes.filter((node) => !lost.includes(node) && !draining.includes(node.name));
     if (staying.length < wanted) {
       if (!(await this.#order(nodes))) return;
-      this.#tell(`the cell has ${staying.length} nodes and wants ${wanted}: ${reason}`);
+      this.#tell(`the cluster has ${staying.length} nodes and wants ${wanted}: ${reason}`);
       return await this.#add(nodes, planning.machines);
     }
     const leaving = nodes.find(({ name }) => draining.includes(name)) ?? lost[0];
     if (leaving !== undefined) return await this.#giveBack(leaving);
     if (staying.length === wanted) return;
-    this.#tell(`the cell has ${staying.length} nodes and wants ${wanted}: ${reason}`);
+    this.#tell(`the cluster has ${staying.length} nodes and wants ${wanted}: ${reason}`);
     // The newest, always: clients know the first ones, and some providers can end only their last machine.
     const [newest] = staying.toSorted((left, right) => (right.node ?? 0) - (left.node ?? 0));
     if (newest !== undefined) await this.#giveBack(newest);
   }
 
-  #isLost({ name, isReachable }: CellNodeStatus): boolean {
+  #isLost({ name, isReachable }: ClusterNodeStatus): boolean {
     const nowMs = this.#options.clock.monotonicMs();
     if (isReachable) this.#away.delete(name);
     else if (!this.#away.has(name)) this.#away.set(name, nowMs);
@@ -133,10 +141,10 @@ export class Provisioner {
   }
 
   /**
-   * The cell remembers that a machine is on its way: for the next run, if this one is stopped, and for others that run at the same time.
+   * The cluster remembers that a machine is on its way: for the next run, if this one is stopped, and for others that run at the same time.
    * Resolves to false if one of them has asked for a machine.
    */
-  async #order(present: readonly CellNodeStatus[]): Promise<boolean> {
+  async #order(present: readonly ClusterNodeStatus[]): Promise<boolean> {
     try {
       await this.#options.ask(this.#orderOf(present, false, endingMs));
       return true;
@@ -147,7 +155,7 @@ export class Provisioner {
     }
   }
 
-  #orderOf(present: readonly CellNodeStatus[], isOver: boolean, extraMs: number = 0): CellRequest {
+  #orderOf(present: readonly ClusterNodeStatus[], isOver: boolean, extraMs: number = 0): ClusterRequest {
     const newest = Math.max(0, ...present.map(({ node }) => node ?? 0));
     return {
       type: "order",
@@ -158,10 +166,10 @@ export class Provisioner {
     };
   }
 
-  async #add(present: readonly CellNodeStatus[], owed: readonly LeftMachine[]): Promise<void> {
+  async #add(present: readonly ClusterNodeStatus[], owed: readonly LeftMachine[]): Promise<void> {
     const { provider } = this.#options;
     const { patienceMs } = this.#settings;
-    // The time for the machine begins when the provider has ended. If the cell does not hear it, or has the new node by now, that does no harm.
+    // The time for the machine begins when the provider has ended. If the cluster does not hear it, or has the new node by now, that does no harm.
     const say = (isOver: boolean): Promise<unknown> =>
       this.#options.ask(this.#orderOf(present, isOver)).catch(() => undefined);
     const name = await provider.add().catch(async (error: unknown) => {
@@ -170,10 +178,10 @@ export class Provisioner {
       throw error;
     });
     await say(false);
-    const isKnown = (node: CellNodeStatus): boolean => present.some((each) => each.name === node.name);
+    const isKnown = (node: ClusterNodeStatus): boolean => present.some((each) => each.name === node.name);
     // Each call may have started a machine that costs money. So the next one waits, whatever was wrong with this one.
     if (name !== undefined && present.some((node) => node.name === name)) {
-      const text = `${provider.name} add printed ${name}, which was in the cell before: it has to print the name of the new node, or nothing`;
+      const text = `${provider.name} add printed ${name}, which was in the cluster before: it has to print the name of the new node, or nothing`;
       throw new ProviderFailure(text, patienceMs);
     }
     // The provider uses the name again, so the former machine is gone.
@@ -183,14 +191,14 @@ export class Provisioner {
     this.#tell(`${provider.name} starts ${what}`);
     const joined = await this.#until((nodes) => nodes.find((node) => node.isReady && !isKnown(node)));
     if (joined === undefined) {
-      throw this.#broken(`${provider.name} add succeeded, but ${what} has not joined the cell`);
+      throw this.#broken(`${provider.name} add succeeded, but ${what} has not joined the cluster`);
     }
-    const other = `, but ${provider.name} add printed ${name}. It will be asked to remove this node as ${joined.name}: check that it prints the name in the cell`;
+    const other = `, but ${provider.name} add printed ${name}. It will be asked to remove this node as ${joined.name}: check that it prints the name in the cluster`;
     this.#tell(`${joined.name} has joined${name === undefined || name === joined.name ? "" : other}`);
   }
 
-  /** The machine runs until the cell needs nothing of it any more. */
-  async #giveBack({ name, node }: CellNodeStatus): Promise<void> {
+  /** The machine runs until the cluster needs nothing of it any more. */
+  async #giveBack({ name, node }: ClusterNodeStatus): Promise<void> {
     this.#tell(`${name} is emptied`);
     await this.#repeat({ type: "drain", name, isCancelled: false });
     const machine = node === null ? undefined : { name, node };
@@ -206,7 +214,7 @@ export class Provisioner {
     if (machine !== undefined) await this.#returnMachine(machine);
   }
 
-  async #returnMachines(nodes: readonly CellNodeStatus[], { machines, draining }: PlanningStatus): Promise<void> {
+  async #returnMachines(nodes: readonly ClusterNodeStatus[], { machines, draining }: PlanningStatus): Promise<void> {
     for (const machine of machines) {
       const present = nodes.find(({ name }) => name === machine.name);
       if (present === undefined) {
@@ -224,7 +232,7 @@ export class Provisioner {
     this.#pauses.delete(machine.name);
   }
 
-  /** A failure holds up nothing else: the cell may need more nodes meanwhile. */
+  /** A failure holds up nothing else: the cluster may need more nodes meanwhile. */
   async #returnMachine(machine: LeftMachine): Promise<void> {
     const { provider, clock } = this.#options;
     const { name } = machine;
@@ -237,18 +245,18 @@ export class Provisioner {
       return;
     }
     await this.#forget(machine);
-    this.#tell(`${name} has left the cell, and was given back`);
+    this.#tell(`${name} has left the cluster, and was given back`);
   }
 
   /** What takes longer than a request may is asked for again. */
-  async #repeat(request: CellRequest): Promise<void> {
+  async #repeat(request: ClusterRequest): Promise<void> {
     const untilMs = this.#options.clock.monotonicMs() + this.#settings.patienceMs;
     for (;;) {
       try {
         await this.#options.ask(request);
         return;
       } catch (error) {
-        // It led the cell, or still has something.
+        // It led the cluster, or still has something.
         const isUnderWay = error instanceof QuipuError && (error.code === "OVERLOADED" || error.outcome === "unknown");
         if (!isUnderWay || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) throw error;
         await this.#wait(this.#settings.lookMs);
@@ -262,7 +270,7 @@ export class Provisioner {
   }
 
   /** Undefined: it was not so in time. */
-  async #until<T>(find: (nodes: readonly CellNodeStatus[]) => T | undefined): Promise<T | undefined> {
+  async #until<T>(find: (nodes: readonly ClusterNodeStatus[]) => T | undefined): Promise<T | undefined> {
     const untilMs = this.#options.clock.monotonicMs() + this.#settings.patienceMs;
     for (;;) {
       const status = await this.#options.status().catch(() => undefined);

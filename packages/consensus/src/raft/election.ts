@@ -7,14 +7,14 @@ import type { RequestVote, VoteReply } from "./messages.ts";
 import type { Candidate, Follower, PreCandidate } from "./role.ts";
 import type { RaftState } from "./state.ts";
 
-/** Numbers are exact up to here; a cell with an election every second would reach it after 285 million years. */
+/** Numbers are exact up to here; a cluster with an election every second would reach it after 285 million years. */
 const termMax = Number.MAX_SAFE_INTEGER;
 
 /** One tick for a member that is not the leader. */
 export function tickElection(state: RaftState, role: Follower | PreCandidate | Candidate): void {
   role.elapsedTicks += 1;
   if (role.elapsedTicks < role.timeoutTicks) return;
-  // Learners, removed members and members without a cell never campaign; they only forget the leader.
+  // Learners, removed members and members without a cluster never campaign; they only forget the leader.
   if (mayCampaign(state)) preCampaign(state);
   else state.becomeFollower(state.term, undefined);
 }

@@ -14,8 +14,8 @@ import {
 } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import { CellOf, type CellOptions, foundingState, type SeatOf } from "../cell.ts";
-import { writtenSlots } from "../multi-paxos/cell.ts";
+import { ClusterOf, type ClusterOptions, foundingState, type SeatOf } from "../cluster.ts";
+import { writtenSlots } from "../multi-paxos/cluster.ts";
 import { newRaft, settingsOf } from "../raft/cores.ts";
 
 const seeds = 30;
@@ -36,17 +36,17 @@ interface Pending {
   readonly index: number;
 }
 
-/** A cell of either kind, a caller, and all possible faults. */
+/** A cluster of either kind, a caller, and all possible faults. */
 class Workload<Message> {
-  readonly #cell: CellOf<Message>;
+  readonly #cluster: ClusterOf<Message>;
   readonly #random: Random;
   readonly #acknowledged: number[] = [];
   readonly #refused: number[] = [];
   #number = 0;
   #pending: Pending | undefined;
 
-  constructor(cell: CellOf<Message>, random: Random) {
-    this.#cell = cell;
+  constructor(cluster: ClusterOf<Message>, random: Random) {
+    this.#cluster = cluster;
     this.#random = random;
   }
 
@@ -55,15 +55,15 @@ class Workload<Message> {
       this.#disorder();
       this.#call();
     }
-    this.#cell.heal();
-    for (const seat of this.#cell.seats) if (seat.core === undefined) this.#cell.restart(seat.member);
+    this.#cluster.heal();
+    for (const seat of this.#cluster.seats) if (seat.core === undefined) this.#cluster.restart(seat.member);
     for (let tick = 0; tick < 120; tick++) {
-      for (const { member } of this.#cell.seats) this.#cell.step(member, { type: "tick" });
-      this.#cell.stabilize();
+      for (const { member } of this.#cluster.seats) this.#cluster.step(member, { type: "tick" });
+      this.#cluster.stabilize();
       this.#call();
     }
-    this.#cell.stabilize();
-    const logs = this.#cell.seats.map((seat) => numbersOf(seat));
+    this.#cluster.stabilize();
+    const logs = this.#cluster.seats.map((seat) => numbersOf(seat));
     for (const log of logs) expect(log).toEqual(logs[0]);
     return {
       delivered: logs[0] ?? [],
@@ -74,7 +74,7 @@ class Workload<Message> {
   }
 
   #disorder(): void {
-    const { network, seats } = this.#cell;
+    const { network, seats } = this.#cluster;
     const random = this.#random;
     const up = seats.filter(({ core }) => core !== undefined);
     const seat = seats[random.below(seats.length)] as SeatOf<Message>;
@@ -83,39 +83,39 @@ class Workload<Message> {
     if (draw < 130 && network.length > 0) {
       // Usually the oldest, sometimes any.
       const next = draw < 100 ? network[0] : flight;
-      if (next !== undefined) this.#cell.deliver(next, draw === 129);
-    } else if (draw < 134 && flight !== undefined) this.#cell.drop(flight);
+      if (next !== undefined) this.#cluster.deliver(next, draw === 129);
+    } else if (draw < 134 && flight !== undefined) this.#cluster.drop(flight);
     else if (draw < 165) {
-      if (seat.core !== undefined) this.#cell.persist(seat.member, 1 + random.below(3));
+      if (seat.core !== undefined) this.#cluster.persist(seat.member, 1 + random.below(3));
     } else if (draw < 195) {
-      if (seat.core !== undefined) this.#cell.step(seat.member, { type: "tick" });
+      if (seat.core !== undefined) this.#cluster.step(seat.member, { type: "tick" });
     } else if (draw === 195 && up.length > 0) {
-      if (seat.core !== undefined) this.#cell.crash(seat.member, random.below(seat.pending.length + 1));
+      if (seat.core !== undefined) this.#cluster.crash(seat.member, random.below(seat.pending.length + 1));
     } else if (draw < 198) {
-      if (seat.core === undefined) this.#cell.restart(seat.member);
+      if (seat.core === undefined) this.#cluster.restart(seat.member);
     } else if (draw === 198) {
       const other = seats[random.below(seats.length)] as SeatOf<Message>;
-      this.#cell.cut(seat.member, other.member);
-    } else this.#cell.heal();
+      this.#cluster.cut(seat.member, other.member);
+    } else this.#cluster.heal();
   }
 
   /** Proposes one record at a time: the next one when this one is delivered at its leader, or its leader has lost its role. */
   #call(): void {
     if (this.#pending !== undefined) this.#settle(this.#pending);
     if (this.#pending !== undefined || !this.#random.chance(1, 4)) return;
-    const leaders = this.#cell.seats.filter(({ core }) => core?.inspect().role === "leader");
+    const leaders = this.#cluster.seats.filter(({ core }) => core?.inspect().role === "leader");
     const leader = leaders[this.#random.below(Math.max(1, leaders.length))];
     if (leader === undefined) return;
     const number = ++this.#number;
     const records = [new TextEncoder().encode(String(number))];
-    const effects = this.#cell.step(leader.member, { type: "propose", request: number, records });
+    const effects = this.#cluster.step(leader.member, { type: "propose", request: number, records });
     const taken = effects.find((effect) => effect.type === "proposed");
     if (taken?.type !== "proposed") this.#refused.push(number);
     else this.#pending = { number, member: leader.member, term: taken.term, index: taken.first };
   }
 
   #settle(pending: Pending): void {
-    const { core, delivered } = this.#cell.seat(pending.member);
+    const { core, delivered } = this.#cluster.seat(pending.member);
     const view = core?.inspect();
     const isLeading = view?.role === "leader" && view.term === pending.term;
     if (core !== undefined && isLeading && delivered >= pending.index) {
@@ -143,16 +143,16 @@ type Create<Message> = (
   random: Random,
 ) => NonNullable<SeatOf<Message>["core"]>;
 
-function outcomeOf<Message>(seed: number, create: Create<Message>, write?: CellOptions<Message>["write"]): Outcome {
+function outcomeOf<Message>(seed: number, create: Create<Message>, write?: ClusterOptions<Message>["write"]): Outcome {
   const random = new SeededRandom(seed);
-  const cell = new CellOf<Message>({
+  const cluster = new ClusterOf<Message>({
     create: (member, restored) => create(member, restored, new SeededRandom(random.uint32())),
     watch: () => {},
     ...(write === undefined ? {} : { write }),
   });
   const members = Array.from({ length: seed % 3 === 0 ? 5 : 3 }, (_, place) => memberId(place + 1));
-  for (const member of members) cell.add(member, foundingState(members));
-  return new Workload(cell, random).run();
+  for (const member of members) cluster.add(member, foundingState(members));
+  return new Workload(cluster, random).run();
 }
 
 const settings = { electionTicks: 4, heartbeatTicks: 1 };

@@ -1,7 +1,7 @@
 /** Describes effects, messages and entries in one line each, for traces. Ballots are written as `round.ordinal`. */
 import type { CoreView, Entry, PaxosMessage, Term } from "@quipu/consensus";
 import { ordinalsMax, roundOf } from "../../src/multi-paxos/ballot.ts";
-import type { Flight, PaxosEffect, Persist } from "./cell.ts";
+import type { Flight, PaxosEffect, Persist } from "./cluster.ts";
 
 const decoder = new TextDecoder();
 

@@ -1,7 +1,7 @@
 /**
- * Random exploration of a small cell: one to five members with explicit disks and network. Faults: loss, duplication,
+ * Random exploration of a small cluster: one to five members with explicit disks and network. Faults: loss, duplication,
  * reordering, partitions, crashes between any two effects, trims, snapshots, changes of the leader, seals. The invariants
- * must hold after every step. At the end all faults stop, and the cell must make progress. Each seed chooses its own mix.
+ * must hold after every step. At the end all faults stop, and the cluster must make progress. Each seed chooses its own mix.
  */
 import {
   defaultMultiPaxosSettings,
@@ -13,8 +13,8 @@ import {
   type MultiPaxosSettings,
 } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
-import { foundingState } from "../cell.ts";
-import { type CellEvent, leaderOf, PaxosCell, type Seat, writtenSlots } from "./cell.ts";
+import { foundingState } from "../cluster.ts";
+import { type ClusterEvent, leaderOf, PaxosCluster, type Seat, writtenSlots } from "./cluster.ts";
 import { describeView } from "./describe.ts";
 import { PaxosInvariants } from "./invariants.ts";
 
@@ -73,7 +73,7 @@ class Exploration {
   readonly seen = new Map<string, number>();
   traceHash = 0;
   readonly #random: Random;
-  readonly #cell: PaxosCell;
+  readonly #cluster: PaxosCluster;
   readonly #invariants: PaxosInvariants;
   readonly #chances: readonly (readonly [Action, number])[];
   readonly #chanceSum: number;
@@ -93,7 +93,7 @@ class Exploration {
     const settings = drawSettings(random, size);
     const majority = Math.floor(size / 2) + 1;
     this.#invariants = new PaxosInvariants(() => settings.phase2Quorum || majority);
-    this.#cell = new PaxosCell({
+    this.#cluster = new PaxosCluster({
       create: (member, restored) => {
         const own = new SeededRandom(random.uint32());
         return new MultiPaxos({
@@ -108,7 +108,7 @@ class Exploration {
       write: writtenSlots,
     });
     const founders = Array.from({ length: size }, (_, place) => memberId(place + 1));
-    for (const founder of founders) this.#cell.add(founder, foundingState(founders));
+    for (const founder of founders) this.#cluster.add(founder, foundingState(founders));
   }
 
   get committed(): number {
@@ -123,32 +123,32 @@ class Exploration {
       this.#take(action);
       break;
     }
-    if (this.#cell.network.length > networkMax) this.#cell.network = this.#cell.network.slice(-networkMax);
+    if (this.#cluster.network.length > networkMax) this.#cluster.network = this.#cluster.network.slice(-networkMax);
   }
 
   /** Ends all faults. Within some election timeouts, there must be a leader, and all members must have its log. */
   demandProgress(): void {
-    this.#cell.heal();
-    for (const seat of this.#cell.seats) if (seat.core === undefined) this.#cell.restart(seat.member);
+    this.#cluster.heal();
+    for (const seat of this.#cluster.seats) if (seat.core === undefined) this.#cluster.restart(seat.member);
     for (let tick = 0; tick < healingTicksMax; tick++) {
-      for (const { member } of this.#cell.seats) this.#cell.step(member, { type: "tick" });
-      this.#cell.stabilize();
+      for (const { member } of this.#cluster.seats) this.#cluster.step(member, { type: "tick" });
+      this.#cluster.stabilize();
       for (const [member, atLeast] of this.#needs) this.#install(member, atLeast);
-      this.#cell.stabilize();
+      this.#cluster.stabilize();
       if (tick % 20 === 19 && this.#isSettled()) return;
-      const leader = leaderOf(this.#cell);
+      const leader = leaderOf(this.#cluster);
       if (tick % 20 === 10 && leader !== undefined) this.#propose(leader);
     }
-    const views = this.#cell.seats.map(({ core }) => (core === undefined ? "down" : describeView(core.inspect())));
+    const views = this.#cluster.seats.map(({ core }) => (core === undefined ? "down" : describeView(core.inspect())));
     throw new Error(`Progress: not settled after ${healingTicksMax} ticks:\n${views.join("\n")}`);
   }
 
   #isSettled(): boolean {
-    const member = leaderOf(this.#cell);
+    const member = leaderOf(this.#cluster);
     if (member === undefined) return false;
-    const leader = this.#cell.core(member).inspect();
+    const leader = this.#cluster.core(member).inspect();
     const end = leader.sealedAt ?? leader.last;
-    return this.#cell.seats.every(({ core }) => {
+    return this.#cluster.seats.every(({ core }) => {
       const view = core?.inspect();
       return view?.delivered === end && view.leader === member;
     });
@@ -156,17 +156,17 @@ class Exploration {
 
   #take(action: Action): void {
     const random = this.#random;
-    const { network } = this.#cell;
+    const { network } = this.#cluster;
     const flight = network.length === 0 ? undefined : this.#pick(network);
     switch (action) {
       case "tick":
-        this.#withUp(({ member }) => this.#cell.step(member, { type: "tick" }));
+        this.#withUp(({ member }) => this.#cluster.step(member, { type: "tick" }));
         break;
       case "pause": {
-        const paused = this.#pick(this.#cell.seats);
+        const paused = this.#pick(this.#cluster.seats);
         for (let tick = 0; tick < 12; tick++) {
           this.#withUp(({ member }) => {
-            if (member !== paused.member) this.#cell.step(member, { type: "tick" });
+            if (member !== paused.member) this.#cluster.step(member, { type: "tick" });
           });
         }
         break;
@@ -175,26 +175,26 @@ class Exploration {
         this.#coup();
         break;
       case "deliver":
-        if (network.length > 0) this.#cell.deliver(this.#pick(network.slice(0, 4)));
+        if (network.length > 0) this.#cluster.deliver(this.#pick(network.slice(0, 4)));
         break;
       case "deliverAny":
       case "duplicate":
-        if (flight !== undefined) this.#cell.deliver(flight, action === "duplicate");
+        if (flight !== undefined) this.#cluster.deliver(flight, action === "duplicate");
         break;
       case "drop":
-        if (flight !== undefined) this.#cell.drop(flight);
+        if (flight !== undefined) this.#cluster.drop(flight);
         break;
       case "persist": {
-        const busy = this.#cell.seats.filter(({ pending }) => pending.length > 0);
-        if (busy.length > 0) this.#cell.persist(this.#pick(busy).member, 1 + random.below(3));
+        const busy = this.#cluster.seats.filter(({ pending }) => pending.length > 0);
+        if (busy.length > 0) this.#cluster.persist(this.#pick(busy).member, 1 + random.below(3));
         break;
       }
       case "crash":
-        this.#withLeader(({ member, pending }) => this.#cell.crash(member, random.below(pending.length + 1)));
+        this.#withLeader(({ member, pending }) => this.#cluster.crash(member, random.below(pending.length + 1)));
         break;
       case "restart": {
-        const down = this.#cell.seats.filter(({ core }) => core === undefined);
-        if (down.length > 0) this.#cell.restart(this.#pick(down).member);
+        const down = this.#cluster.seats.filter(({ core }) => core === undefined);
+        if (down.length > 0) this.#cluster.restart(this.#pick(down).member);
         break;
       }
       default:
@@ -209,9 +209,9 @@ class Exploration {
     >,
   ): void {
     const random = this.#random;
-    const other = this.#pick(this.#cell.seats).member;
-    const step = (input: Parameters<PaxosCell["step"]>[1]): void =>
-      this.#withLeader(({ member }) => this.#cell.step(member, input));
+    const other = this.#pick(this.#cluster.seats).member;
+    const step = (input: Parameters<PaxosCluster["step"]>[1]): void =>
+      this.#withLeader(({ member }) => this.#cluster.step(member, input));
     switch (action) {
       case "propose":
         this.#withLeader(({ member }) => this.#propose(member));
@@ -222,13 +222,13 @@ class Exploration {
       case "transfer":
         this.#withLeader(({ member }) => {
           // To itself: it would take over, as after the message of a leader, and leave fewer gaps to fill.
-          if (member !== other) this.#cell.step(member, { type: "transferLeadership", to: other });
+          if (member !== other) this.#cluster.step(member, { type: "transferLeadership", to: other });
         });
         break;
       case "trim":
         this.#withUp(({ member, core, delivered }) => {
           const start = core?.inspect().start.index ?? 0;
-          this.#cell.step(member, { type: "trim", upTo: logIndex(start + random.below(delivered - start + 1)) });
+          this.#cluster.step(member, { type: "trim", upTo: logIndex(start + random.below(delivered - start + 1)) });
         });
         break;
       case "install":
@@ -238,7 +238,7 @@ class Exploration {
         this.#partition();
         break;
       case "heal":
-        this.#cell.heal();
+        this.#cluster.heal();
         break;
       case "unreachable":
         step({ type: "peerUnreachable", member: other });
@@ -253,59 +253,59 @@ class Exploration {
 
   /** Isolates some members. They elect one of them if they can, and continue for a while. */
   #coup(): void {
-    const rebels = this.#cell.seats.filter(({ core }) => core !== undefined && this.#random.chance(2, 3));
+    const rebels = this.#cluster.seats.filter(({ core }) => core !== undefined && this.#random.chance(2, 3));
     const members = rebels.map(({ member }) => member);
     for (let tick = 0; tick < 14; tick++) {
-      for (const { member, core } of rebels) if (core !== undefined) this.#cell.step(member, { type: "tick" });
-      if (this.#random.chance(3, 4)) this.#cell.stabilize(members);
+      for (const { member, core } of rebels) if (core !== undefined) this.#cluster.step(member, { type: "tick" });
+      if (this.#random.chance(3, 4)) this.#cluster.stabilize(members);
     }
-    const leader = leaderOf(this.#cell);
+    const leader = leaderOf(this.#cluster);
     if (leader === undefined) return;
     this.#propose(leader);
-    if (this.#random.chance(1, 2)) this.#cell.stabilize(members);
+    if (this.#random.chance(1, 2)) this.#cluster.stabilize(members);
   }
 
   #propose(member: MemberId): void {
     const count = 1 + this.#random.below(3);
     const records = Array.from({ length: count }, () => new TextEncoder().encode(`x${++this.#records}`));
-    this.#cell.step(member, { type: "propose", request: ++this.#requests, records });
+    this.#cluster.step(member, { type: "propose", request: ++this.#requests, records });
   }
 
   /** A member that needs a snapshot, or a random one, fetches it from any member that has a recent enough one. */
   #install(member: MemberId, atLeast: number | undefined): void {
-    if (atLeast === undefined || this.#cell.seat(member).core === undefined) return;
-    for (const source of this.#cell.seats) {
+    if (atLeast === undefined || this.#cluster.seat(member).core === undefined) return;
+    for (const source of this.#cluster.seats) {
       if (source.member === member || source.core === undefined) continue;
       const at = logIndex(Math.max(0, source.delivered - this.#random.below(2)));
       const start = source.core.startAt(at) ?? source.core.startAt(source.core.inspect().start.index);
       if (start === undefined || start.index < atLeast) continue;
       this.#needs.delete(member);
-      this.#cell.step(member, { type: "installed", start });
+      this.#cluster.step(member, { type: "installed", start });
       return;
     }
   }
 
   /** Disconnects random links; most of these partitions are partial or in one direction. */
   #partition(): void {
-    this.#cell.heal();
-    const victim = this.#pick(this.#cell.seats).member;
+    this.#cluster.heal();
+    const victim = this.#pick(this.#cluster.seats).member;
     const isolates = this.#random.chance(1, 3);
-    for (const { member: from } of this.#cell.seats) {
-      for (const { member: to } of this.#cell.seats) {
+    for (const { member: from } of this.#cluster.seats) {
+      for (const { member: to } of this.#cluster.seats) {
         const cut = isolates ? from === victim || to === victim : this.#random.chance(1, 3);
-        if (cut) this.#cell.cut(from, to);
+        if (cut) this.#cluster.cut(from, to);
       }
     }
   }
 
   #withUp(take: (seat: Seat) => void): void {
-    const up = this.#cell.seats.filter(({ core }) => core !== undefined);
+    const up = this.#cluster.seats.filter(({ core }) => core !== undefined);
     if (up.length > 0) take(this.#pick(up));
   }
 
   /** Usually a member that believes it is the leader, otherwise any member. */
   #withLeader(take: (seat: Seat) => void): void {
-    const leaders = this.#cell.seats.filter(({ core }) => core?.inspect().role === "leader");
+    const leaders = this.#cluster.seats.filter(({ core }) => core?.inspect().role === "leader");
     if (leaders.length > 0 && this.#random.chance(9, 10)) take(this.#pick(leaders));
     else this.#withUp(take);
   }
@@ -314,7 +314,7 @@ class Exploration {
     return items[this.#random.below(items.length)] as Item;
   }
 
-  #watch(event: CellEvent): void {
+  #watch(event: ClusterEvent): void {
     this.#invariants.watch(event);
     if (event.type === "sent") {
       const { from, to, message } = event.flight;

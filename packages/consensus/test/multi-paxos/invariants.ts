@@ -1,18 +1,18 @@
 /**
- * Rules that must hold in a cell after every step, by name: the conditions of "Paxos Made Simple", the promises of the
+ * Rules that must hold in a cluster after every step, by name: the conditions of "Paxos Made Simple", the promises of the
  * contract, and the order rule. Unlike the cores, this code knows the content of each disk: a value is chosen when the disks
  * of a quorum have accepted it in one ballot.
  */
 import type { CoreView, Entry, LogStart, MemberId, PaxosMessage } from "@quipu/consensus";
 import {
-  type CellEvent,
+  type ClusterEvent,
   type Disk,
   type Flight,
   type PaxosEffect,
   type Persist,
   type Seat,
   slotOnDisk,
-} from "./cell.ts";
+} from "./cluster.ts";
 import { describeBallot, describeContent, describeEntry, describeFlight, describeView } from "./describe.ts";
 
 function demand(condition: boolean, name: string, what: () => string): asserts condition {
@@ -47,7 +47,7 @@ export class PaxosInvariants {
     return this.#committedMax;
   }
 
-  watch(event: CellEvent): void {
+  watch(event: ClusterEvent): void {
     switch (event.type) {
       case "started":
         this.#seats.set(event.seat.member, event.seat);

@@ -4,7 +4,7 @@
  */
 import { logIndex, memberId, type MultiPaxosSettings, term } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import { elect, leaderOf, newCell, type PaxosCell, propose, run } from "./cell.ts";
+import { elect, leaderOf, newCluster, type PaxosCluster, propose, run } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
 import { Lone, sentOf } from "./lone.ts";
 
@@ -13,36 +13,41 @@ const electionTicks = 10;
 /**
  * The last of `size` members missed slots that all others have chosen and trimmed, and is back. The former leader 1 is gone.
  */
-function cellWithLaggard(size: number, settings: Partial<MultiPaxosSettings> = {}): PaxosCell {
+function clusterWithLaggard(size: number, settings: Partial<MultiPaxosSettings> = {}): PaxosCluster {
   const invariants = new PaxosInvariants();
-  const cell = newCell({ size, settings: { electionTicks, ...settings }, watch: (event) => invariants.watch(event) });
+  const cluster = newCluster({
+    size,
+    settings: { electionTicks, ...settings },
+    watch: (event) => invariants.watch(event),
+  });
   const last = memberId(size);
-  elect(cell, 1);
-  for (const { member } of cell.seats) {
+  elect(cluster, 1);
+  for (const { member } of cluster.seats) {
     if (member === last) continue;
-    cell.cut(member, last);
-    cell.cut(last, member);
+    cluster.cut(member, last);
+    cluster.cut(last, member);
   }
-  for (const text of ["a", "b", "c", "d"]) propose(cell, memberId(1), text);
-  run(cell, 1);
-  for (const { member } of cell.seats) if (member !== last) cell.step(member, { type: "trim", upTo: logIndex(3) });
-  cell.stabilize();
-  cell.crash(memberId(1));
-  cell.heal();
-  return cell;
+  for (const text of ["a", "b", "c", "d"]) propose(cluster, memberId(1), text);
+  run(cluster, 1);
+  for (const { member } of cluster.seats)
+    if (member !== last) cluster.step(member, { type: "trim", upTo: logIndex(3) });
+  cluster.stabilize();
+  cluster.crash(memberId(1));
+  cluster.heal();
+  return cluster;
 }
 
 /** All members are isolated for a while; then this one times out first. */
-function stand(cell: PaxosCell, member: number): void {
+function stand(cluster: PaxosCluster, member: number): void {
   for (let tick = 0; tick < 2 * electionTicks; tick++) {
-    for (const seat of cell.seats) if (seat.core !== undefined) cell.step(seat.member, { type: "tick" });
-    cell.network = [];
+    for (const seat of cluster.seats) if (seat.core !== undefined) cluster.step(seat.member, { type: "tick" });
+    cluster.network = [];
   }
-  for (let tick = 0; tick < electionTicks && cell.core(memberId(member)).inspect().role !== "candidate"; tick++) {
-    cell.step(memberId(member), { type: "tick" });
-    cell.stabilize();
+  for (let tick = 0; tick < electionTicks && cluster.core(memberId(member)).inspect().role !== "candidate"; tick++) {
+    cluster.step(memberId(member), { type: "tick" });
+    cluster.stabilize();
   }
-  expect(cell.core(memberId(member)).inspect().role).toBe("candidate");
+  expect(cluster.core(memberId(member)).inspect().role).toBe("candidate");
 }
 
 describe("a candidate that lacks slots that all others have trimmed", () => {
@@ -66,27 +71,27 @@ describe("a candidate that lacks slots that all others have trimmed", () => {
   });
 
   test("does not prevent others from leading, even if every offer is lost and no snapshot arrives", () => {
-    const cell = cellWithLaggard(3);
-    cell.loses = "takeOver";
-    stand(cell, 3);
-    run(cell, 4 * electionTicks);
-    expect(leaderOf(cell)).toBe(2);
+    const cluster = clusterWithLaggard(3);
+    cluster.loses = "takeOver";
+    stand(cluster, 3);
+    run(cluster, 4 * electionTicks);
+    expect(leaderOf(cluster)).toBe(2);
   });
 
   test("still becomes the leader once it can, if no other member does", () => {
     // The member that has trimmed does not know that it could lead: only the candidate's offer tells it that it reaches a
     // quorum.
-    const cell = cellWithLaggard(5);
-    cell.loses = "takeOver";
+    const cluster = clusterWithLaggard(5);
+    cluster.loses = "takeOver";
     for (const one of [2, 3, 4]) {
-      for (const other of [2, 3, 4]) cell.cut(memberId(one), memberId(other));
+      for (const other of [2, 3, 4]) cluster.cut(memberId(one), memberId(other));
     }
-    stand(cell, 5);
-    run(cell, 8 * electionTicks);
-    expect(leaderOf(cell)).toBe(undefined);
-    const start = cell.core(memberId(2)).startAt(logIndex(4));
-    cell.step(memberId(5), { type: "installed", start: start as NonNullable<typeof start> });
-    run(cell, 2 * electionTicks);
-    expect(leaderOf(cell)).toBe(5);
+    stand(cluster, 5);
+    run(cluster, 8 * electionTicks);
+    expect(leaderOf(cluster)).toBe(undefined);
+    const start = cluster.core(memberId(2)).startAt(logIndex(4));
+    cluster.step(memberId(5), { type: "installed", start: start as NonNullable<typeof start> });
+    run(cluster, 2 * electionTicks);
+    expect(leaderOf(cluster)).toBe(5);
   });
 });

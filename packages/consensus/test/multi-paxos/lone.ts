@@ -23,8 +23,8 @@ import {
 } from "@quipu/consensus";
 import { invariant, SeededRandom } from "@quipu/core";
 import { ballotOf } from "../../src/multi-paxos/ballot.ts";
-import { restoredState } from "../cell.ts";
-import { type Disk, PaxosCell, type PaxosEffect, type PaxosInput, writtenSlots } from "./cell.ts";
+import { restoredState } from "../cluster.ts";
+import { type Disk, PaxosCluster, type PaxosEffect, type PaxosInput, writtenSlots } from "./cluster.ts";
 
 export type Sent = Envelope<PaxosMessage>;
 export type Ballot = readonly [round: number, ordinal: number];
@@ -47,7 +47,7 @@ export interface LoneOptions {
 
 export class Lone {
   readonly member: MemberId;
-  readonly #cell: PaxosCell;
+  readonly #cluster: PaxosCluster;
   #effects: PaxosEffect[] = [];
   #requests = 0;
 
@@ -55,7 +55,7 @@ export class Lone {
     this.member = memberId(options.member ?? 1);
     const settings = { ...defaultMultiPaxosSettings, ...options.settings };
     const { mutation } = options;
-    this.#cell = new PaxosCell({
+    this.#cluster = new PaxosCluster({
       create: (member, restored) => {
         const random = new SeededRandom(1);
         return new MultiPaxos({ member, random, settings, restored, ...(mutation === undefined ? {} : { mutation }) });
@@ -65,19 +65,19 @@ export class Lone {
       },
       write: writtenSlots,
     });
-    this.#cell.add(this.member, diskOf(options));
+    this.#cluster.add(this.member, diskOf(options));
   }
 
   get view(): CoreView {
-    return this.#cell.core(this.member).inspect();
+    return this.#cluster.core(this.member).inspect();
   }
 
   get disk(): Disk {
-    return this.#cell.seat(this.member).disk;
+    return this.#cluster.seat(this.member).disk;
   }
 
-  get core(): ReturnType<PaxosCell["core"]> {
-    return this.#cell.core(this.member);
+  get core(): ReturnType<PaxosCluster["core"]> {
+    return this.#cluster.core(this.member);
   }
 
   /** Initial content of the slots, as text; `-` is an empty slot. */
@@ -98,7 +98,7 @@ export class Lone {
 
   /** Passes one input to the core. Returns the messages that are sent before the disk has finished. */
   input(input: PaxosInput): readonly Sent[] {
-    this.#cell.step(this.member, input);
+    this.#cluster.step(this.member, input);
     return this.#drain();
   }
 
@@ -119,7 +119,7 @@ export class Lone {
   }
 
   persist(count = Infinity): readonly Sent[] {
-    this.#cell.persist(this.member, count);
+    this.#cluster.persist(this.member, count);
     return this.#drain();
   }
 
@@ -128,8 +128,8 @@ export class Lone {
   }
 
   restart(durable = 0): void {
-    this.#cell.crash(this.member, durable);
-    this.#cell.restart(this.member);
+    this.#cluster.crash(this.member, durable);
+    this.#cluster.restart(this.member);
     this.#effects = [];
   }
 
@@ -210,8 +210,8 @@ export class Lone {
   }
 
   #drain(): readonly Sent[] {
-    const sent = this.#cell.network.map(({ to, message }) => ({ to, message }));
-    this.#cell.network = [];
+    const sent = this.#cluster.network.map(({ to, message }) => ({ to, message }));
+    this.#cluster.network = [];
     return sent;
   }
 }

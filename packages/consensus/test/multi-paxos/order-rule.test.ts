@@ -4,24 +4,24 @@
  */
 import { type LogIndex, type MemberId, memberId, type MultiPaxosMutation, type PaxosMessage } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import { deliveredTexts, leaderOf, newCell, type PaxosCell, propose } from "./cell.ts";
+import { deliveredTexts, leaderOf, newCluster, type PaxosCluster, propose } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
 import { accept, ballot, heartbeat, Lone, prepare, sentOf, slot } from "./lone.ts";
 
 const [one, two, three] = [1, 2, 3].map(memberId) as [MemberId, MemberId, MemberId];
 
 /** Only these two members run and are connected, until `leader` leads. */
-function electAmong(cell: PaxosCell, leader: MemberId, other: MemberId): void {
-  for (let tries = 0; tries < 20 && leaderOf(cell) !== leader; tries++) {
+function electAmong(cluster: PaxosCluster, leader: MemberId, other: MemberId): void {
+  for (let tries = 0; tries < 20 && leaderOf(cluster) !== leader; tries++) {
     for (let tick = 0; tick < 10; tick++) {
-      for (const member of [leader, other]) cell.step(member, { type: "tick" });
-      cell.stabilize([leader, other]);
+      for (const member of [leader, other]) cluster.step(member, { type: "tick" });
+      cluster.stabilize([leader, other]);
     }
-    const now = leaderOf(cell);
-    if (now === other) cell.step(other, { type: "transferLeadership", to: leader });
-    cell.stabilize([leader, other]);
+    const now = leaderOf(cluster);
+    if (now === other) cluster.step(other, { type: "transferLeadership", to: leader });
+    cluster.stabilize([leader, other]);
   }
-  expect(leaderOf(cell)).toBe(leader);
+  expect(leaderOf(cluster)).toBe(leader);
 }
 
 /**
@@ -30,22 +30,22 @@ function electAmong(cell: PaxosCell, leader: MemberId, other: MemberId): void {
  */
 function schedule(mutation?: MultiPaxosMutation): string[] {
   const invariants = new PaxosInvariants();
-  const cell = newCell({ size: 3, mutation, watch: (event) => invariants.watch(event) });
-  electAmong(cell, one, two);
+  const cluster = newCluster({ size: 3, mutation, watch: (event) => invariants.watch(event) });
+  electAmong(cluster, one, two);
   // Messages to 2 and 3 are lost. With a single persist, slot 1 would also be missing on its own disk.
-  propose(cell, one, "given up");
-  propose(cell, one, "old");
-  cell.persist(one);
-  cell.network = [];
-  electAmong(cell, two, three);
-  propose(cell, two, "new");
-  cell.stabilize([two, three]);
-  expect(deliveredTexts(cell.seat(two))).toEqual(["new"]);
-  cell.network = [];
-  electAmong(cell, one, three);
-  propose(cell, one, "last");
-  cell.stabilize();
-  return deliveredTexts(cell.seat(one));
+  propose(cluster, one, "given up");
+  propose(cluster, one, "old");
+  cluster.persist(one);
+  cluster.network = [];
+  electAmong(cluster, two, three);
+  propose(cluster, two, "new");
+  cluster.stabilize([two, three]);
+  expect(deliveredTexts(cluster.seat(two))).toEqual(["new"]);
+  cluster.network = [];
+  electAmong(cluster, one, three);
+  propose(cluster, one, "last");
+  cluster.stabilize();
+  return deliveredTexts(cluster.seat(one));
 }
 
 describe("order rule", () => {

@@ -6,21 +6,21 @@ import { logIndex, memberId, type MultiPaxosMutation, term } from "@quipu/consen
 import { describe, expect, test } from "vitest";
 import { quorumsOf } from "../../src/multi-paxos/quorums.ts";
 import { defaultMultiPaxosSettings } from "../../src/multi-paxos/settings.ts";
-import { foundingState } from "../cell.ts";
-import { deliveredTexts, elect, leaderOf, newCell, type PaxosCell, propose, run } from "./cell.ts";
+import { foundingState } from "../cluster.ts";
+import { deliveredTexts, elect, leaderOf, newCluster, type PaxosCluster, propose, run } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
 import { accept, ballot, heartbeat, heartbeatReply, Lone, prepare, sentOf, slot } from "./lone.ts";
 
 const members = [1, 2, 3].map(memberId);
 
-/** A cell of three members, led by 1, in which these records are chosen and delivered everywhere. */
-function cellWith(count: number, mutation?: MultiPaxosMutation): PaxosCell {
+/** A cluster of three members, led by 1, in which these records are chosen and delivered everywhere. */
+function clusterWith(count: number, mutation?: MultiPaxosMutation): PaxosCluster {
   const invariants = new PaxosInvariants();
-  const cell = newCell({ size: 3, mutation, watch: (event) => invariants.watch(event) });
-  elect(cell, 1);
-  for (let record = 1; record <= count; record++) propose(cell, memberId(1), `r${record}`);
-  cell.stabilize();
-  return cell;
+  const cluster = newCluster({ size: 3, mutation, watch: (event) => invariants.watch(event) });
+  elect(cluster, 1);
+  for (let record = 1; record <= count; record++) propose(cluster, memberId(1), `r${record}`);
+  cluster.stabilize();
+  return cluster;
 }
 
 function reasonOf(one: Lone): string | undefined {
@@ -136,54 +136,54 @@ describe("phase 2", () => {
   });
 
   test("a gap is filled after a while, even without new proposals", () => {
-    const cell = cellWith(1);
-    propose(cell, memberId(1), "lost");
-    cell.network = [];
-    run(cell, 5);
-    for (const seat of cell.seats) expect(deliveredTexts(seat)).toEqual(["r1", "lost"]);
+    const cluster = clusterWith(1);
+    propose(cluster, memberId(1), "lost");
+    cluster.network = [];
+    run(cluster, 5);
+    for (const seat of cluster.seats) expect(deliveredTexts(seat)).toEqual(["r1", "lost"]);
   });
 
   test("a member that lacks chosen slots learns their values from the leader, not only their positions", () => {
-    const cell = cellWith(2);
-    cell.crash(memberId(3));
-    for (let record = 3; record <= 30; record++) propose(cell, memberId(1), `r${record}`);
-    run(cell, 5);
+    const cluster = clusterWith(2);
+    cluster.crash(memberId(3));
+    for (let record = 3; record <= 30; record++) propose(cluster, memberId(1), `r${record}`);
+    run(cluster, 5);
     // A new leader: the slots were chosen in a ballot in which it does not propose them.
-    cell.step(memberId(1), { type: "transferLeadership", to: memberId(2) });
-    run(cell, 5);
-    cell.restart(memberId(3));
-    run(cell, 20);
-    expect(deliveredTexts(cell.seat(memberId(3)))).toHaveLength(30);
+    cluster.step(memberId(1), { type: "transferLeadership", to: memberId(2) });
+    run(cluster, 5);
+    cluster.restart(memberId(3));
+    run(cluster, 20);
+    expect(deliveredTexts(cluster.seat(memberId(3)))).toHaveLength(30);
   });
 
   test("a voter takes over by itself from a leader that does not know that it has to go", () => {
-    const cell = cellWith(2);
-    cell.step(memberId(3), { type: "transferLeadership", to: memberId(3) });
-    run(cell, 5);
-    expect(cell.core(memberId(3)).inspect().role).toBe("leader");
-    propose(cell, memberId(3), "from the new one");
-    run(cell, 5);
-    for (const seat of cell.seats) expect(deliveredTexts(seat)).toEqual(["r1", "r2", "from the new one"]);
+    const cluster = clusterWith(2);
+    cluster.step(memberId(3), { type: "transferLeadership", to: memberId(3) });
+    run(cluster, 5);
+    expect(cluster.core(memberId(3)).inspect().role).toBe("leader");
+    propose(cluster, memberId(3), "from the new one");
+    run(cluster, 5);
+    for (const seat of cluster.seats) expect(deliveredTexts(seat)).toEqual(["r1", "r2", "from the new one"]);
   });
 
   test("a member that forgot, in a restart, which values are chosen is informed again", () => {
-    const cell = cellWith(0);
-    for (const from of [1, 2]) cell.cut(memberId(from), memberId(3));
-    propose(cell, memberId(1), "a", "b");
-    cell.stabilize();
-    cell.step(memberId(1), { type: "transferLeadership", to: memberId(2) });
-    cell.stabilize();
-    cell.heal();
-    run(cell, 10);
-    propose(cell, memberId(2), "c");
-    cell.stabilize();
-    expect(deliveredTexts(cell.seat(memberId(3)))).toEqual(["a", "b", "c"]);
-    cell.crash(memberId(3));
-    cell.restart(memberId(3));
+    const cluster = clusterWith(0);
+    for (const from of [1, 2]) cluster.cut(memberId(from), memberId(3));
+    propose(cluster, memberId(1), "a", "b");
+    cluster.stabilize();
+    cluster.step(memberId(1), { type: "transferLeadership", to: memberId(2) });
+    cluster.stabilize();
+    cluster.heal();
+    run(cluster, 10);
+    propose(cluster, memberId(2), "c");
+    cluster.stabilize();
+    expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["a", "b", "c"]);
+    cluster.crash(memberId(3));
+    cluster.restart(memberId(3));
     // The first two slots have a lower ballot than that of the leader, so the leader's position says nothing about them.
-    expect(cell.core(memberId(3)).inspect()).toMatchObject({ committed: 0, persisted: 3 });
-    run(cell, 5);
-    expect(deliveredTexts(cell.seat(memberId(3)))).toEqual(["a", "b", "c"]);
+    expect(cluster.core(memberId(3)).inspect()).toMatchObject({ committed: 0, persisted: 3 });
+    run(cluster, 5);
+    expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["a", "b", "c"]);
   });
 
   test("a position alone proves nothing about values accepted in another ballot", () => {
@@ -235,24 +235,24 @@ describe("phase 2", () => {
   test("a member that lost its disk is dangerous if it returns with the same id and an empty log", () => {
     // Members 1 and 2 choose "a". Then 1 loses its disk and returns under its old id, which is forbidden: 3 learns nothing of
     // "a".
-    const cell = newCell({ size: 3 });
-    elect(cell, 1);
-    cell.crash(memberId(3));
-    propose(cell, memberId(1), "a");
-    cell.stabilize();
-    expect(deliveredTexts(cell.seat(memberId(1)))).toEqual(["a"]);
-    cell.crash(memberId(1));
-    cell.crash(memberId(2));
-    const wiped = cell.seat(memberId(1));
+    const cluster = newCluster({ size: 3 });
+    elect(cluster, 1);
+    cluster.crash(memberId(3));
+    propose(cluster, memberId(1), "a");
+    cluster.stabilize();
+    expect(deliveredTexts(cluster.seat(memberId(1)))).toEqual(["a"]);
+    cluster.crash(memberId(1));
+    cluster.crash(memberId(2));
+    const wiped = cluster.seat(memberId(1));
     wiped.disk = foundingState(members);
-    cell.restart(memberId(1));
-    cell.restart(memberId(3));
-    run(cell, 60);
-    const leader = leaderOf(cell);
-    if (leader !== undefined) propose(cell, leader, "b");
-    cell.stabilize();
+    cluster.restart(memberId(1));
+    cluster.restart(memberId(3));
+    run(cluster, 60);
+    const leader = leaderOf(cluster);
+    if (leader !== undefined) propose(cluster, leader, "b");
+    cluster.stabilize();
     // The value is lost. So a node must give a member without its disk a new id (decision 0011).
-    expect(deliveredTexts(cell.seat(memberId(3)))).toEqual(["b"]);
+    expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["b"]);
   });
 });
 
@@ -392,22 +392,22 @@ describe("logs", () => {
   });
 
   test("a member that needs trimmed slots fetches a snapshot and continues from there", () => {
-    const cell = cellWith(2);
-    cell.crash(memberId(3));
-    for (let record = 3; record <= 20; record++) propose(cell, memberId(1), `r${record}`);
-    cell.stabilize();
-    for (const member of [1, 2]) cell.step(memberId(member), { type: "trim", upTo: logIndex(15) });
-    cell.restart(memberId(3));
-    run(cell, 12);
-    const progress = cell
+    const cluster = clusterWith(2);
+    cluster.crash(memberId(3));
+    for (let record = 3; record <= 20; record++) propose(cluster, memberId(1), `r${record}`);
+    cluster.stabilize();
+    for (const member of [1, 2]) cluster.step(memberId(member), { type: "trim", upTo: logIndex(15) });
+    cluster.restart(memberId(3));
+    run(cluster, 12);
+    const progress = cluster
       .core(memberId(1))
       .inspect()
       .progress.find(({ member }) => member === 3);
     expect(progress?.state).toBe("snapshot");
-    const start = cell.core(memberId(1)).startAt(logIndex(18));
-    if (start !== undefined) cell.step(memberId(3), { type: "installed", start });
-    run(cell, 5);
-    expect(deliveredTexts(cell.seat(memberId(3)))).toEqual(["r19", "r20"]);
+    const start = cluster.core(memberId(1)).startAt(logIndex(18));
+    if (start !== undefined) cluster.step(memberId(3), { type: "installed", start });
+    run(cluster, 5);
+    expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["r19", "r20"]);
   });
 
   test("every member refuses membership changes", () => {
@@ -427,13 +427,13 @@ describe("elections", () => {
   });
 
   test("a returning member does not replace a leader that others can reach", () => {
-    const cell = cellWith(1);
-    const { term: before } = cell.core(memberId(1)).inspect();
-    cell.crash(memberId(3));
-    run(cell, 40);
-    cell.restart(memberId(3));
-    run(cell, 40);
-    expect(cell.core(memberId(1)).inspect()).toMatchObject({ role: "leader", term: before });
+    const cluster = clusterWith(1);
+    const { term: before } = cluster.core(memberId(1)).inspect();
+    cluster.crash(memberId(3));
+    run(cluster, 40);
+    cluster.restart(memberId(3));
+    run(cluster, 40);
+    expect(cluster.core(memberId(1)).inspect()).toMatchObject({ role: "leader", term: before });
   });
 
   test("of two candidates in a round, the one with the higher priority has the higher ballot", () => {
@@ -447,22 +447,22 @@ describe("elections", () => {
 
   test("a dead leader is replaced within about one and a half election timeouts", () => {
     for (let seed = 1; seed <= 20; seed++) {
-      const cell = newCell({ size: 3, seed });
-      elect(cell, 1);
-      run(cell, seed % 7);
-      cell.crash(memberId(1));
+      const cluster = newCluster({ size: 3, seed });
+      elect(cluster, 1);
+      run(cluster, seed % 7);
+      cluster.crash(memberId(1));
       let ticks = 0;
-      for (; leaderOf(cell) === undefined; ticks++) run(cell, 1);
+      for (; leaderOf(cluster) === undefined; ticks++) run(cluster, 1);
       expect(ticks).toBeLessThanOrEqual(20);
     }
   });
 
   test("leadership is transferred without delay, and proposals are refused during the transfer", () => {
-    const cell = cellWith(3);
-    cell.step(memberId(1), { type: "transferLeadership", to: memberId(2) });
-    expect(propose(cell, memberId(1), "meanwhile")).toBe(false);
-    cell.stabilize();
-    expect(leaderOf(cell)).toBe(2);
+    const cluster = clusterWith(3);
+    cluster.step(memberId(1), { type: "transferLeadership", to: memberId(2) });
+    expect(propose(cluster, memberId(1), "meanwhile")).toBe(false);
+    cluster.stabilize();
+    expect(leaderOf(cluster)).toBe(2);
   });
 
   test("a reply that is more than four rounds late, or from before a restart, is ignored", () => {
@@ -481,16 +481,16 @@ describe("elections", () => {
   });
 
   test("a value with unknown outcome is proposed again by the next leader, in its own ballot", () => {
-    const cell = cellWith(1);
-    const first = cell.core(memberId(1)).inspect().term;
-    propose(cell, memberId(1), "in doubt");
-    cell.persist(memberId(1));
-    for (const flight of [...cell.network]) if (flight.to === 2) cell.deliver(flight);
-    cell.persist(memberId(2));
-    cell.crash(memberId(1));
-    cell.network = [];
-    elect(cell, 2);
-    expect(deliveredTexts(cell.seat(memberId(3)))).toEqual(["r1", "in doubt"]);
-    expect(cell.core(memberId(3)).entry(logIndex(2))?.term).toBeGreaterThan(first);
+    const cluster = clusterWith(1);
+    const first = cluster.core(memberId(1)).inspect().term;
+    propose(cluster, memberId(1), "in doubt");
+    cluster.persist(memberId(1));
+    for (const flight of [...cluster.network]) if (flight.to === 2) cluster.deliver(flight);
+    cluster.persist(memberId(2));
+    cluster.crash(memberId(1));
+    cluster.network = [];
+    elect(cluster, 2);
+    expect(deliveredTexts(cluster.seat(memberId(3)))).toEqual(["r1", "in doubt"]);
+    expect(cluster.core(memberId(3)).entry(logIndex(2))?.term).toBeGreaterThan(first);
   });
 });

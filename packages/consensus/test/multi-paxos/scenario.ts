@@ -6,9 +6,9 @@
 import { defaultMultiPaxosSettings, logIndex, type MemberId, memberId, MultiPaxos } from "@quipu/consensus";
 import { invariant } from "@quipu/core";
 import { Arguments } from "../arguments.ts";
-import { foundingState } from "../cell.ts";
+import { foundingState } from "../cluster.ts";
 import { stubRandom } from "../raft/cores.ts";
-import { type CellEvent, type Flight, PaxosCell, type PaxosInput, writtenSlots } from "./cell.ts";
+import { type ClusterEvent, type Flight, PaxosCluster, type PaxosInput, writtenSlots } from "./cluster.ts";
 import {
   describeBallot,
   describeEffect,
@@ -26,13 +26,13 @@ const silenceTicks = 12;
 export class PaxosScenario {
   readonly #invariants = new PaxosInvariants();
   #settings = defaultMultiPaxosSettings;
-  readonly #cell: PaxosCell;
+  readonly #cluster: PaxosCluster;
   #lines: string[] = [];
   #quiet = false;
   #requests = 0;
 
   constructor() {
-    this.#cell = new PaxosCell({
+    this.#cluster = new PaxosCluster({
       create: (member, restored) =>
         new MultiPaxos({ member, random: stubRandom(0), settings: this.#settings, restored }),
       watch: (event) => {
@@ -56,11 +56,11 @@ export class PaxosScenario {
   }
 
   readonly commands: Readonly<Record<string, (given: Arguments) => void>> = {
-    /** `members 1 2 3 messageEntriesMax=1`: creates the cell. */
+    /** `members 1 2 3 messageEntriesMax=1`: creates the cluster. */
     members: (given) => {
       const numbers = [...given.options].map(([name, value]) => [name, Number(value)]);
       this.#settings = { ...this.#settings, ...Object.fromEntries(numbers) };
-      for (const member of given.members()) this.#cell.add(member, foundingState(given.members()));
+      for (const member of given.members()) this.#cluster.add(member, foundingState(given.members()));
     },
     /** `campaign 1 with 2`: both are isolated for a while, then 1 times out first and becomes leader. */
     campaign: (given) => {
@@ -71,8 +71,8 @@ export class PaxosScenario {
       }
       for (let tick = 0; tick < ticksMax; tick++) {
         this.#step(given.member, { type: "tick" });
-        this.#cell.stabilize(all);
-        if (this.#cell.core(given.member).inspect().role === "leader") break;
+        this.#cluster.stabilize(all);
+        if (this.#cluster.core(given.member).inspect().role === "leader") break;
       }
       this.#dropElections();
     },
@@ -85,9 +85,9 @@ export class PaxosScenario {
       }
       for (let tick = 0; tick < ticksMax; tick++) {
         this.#step(given.member, { type: "tick" });
-        if (this.#cell.core(given.member).inspect().role === "candidate") break;
-        for (const flight of this.#cell.network.filter(isElection)) this.#cell.deliver(flight);
-        for (const flight of this.#cell.network.filter(isElection)) this.#cell.deliver(flight);
+        if (this.#cluster.core(given.member).inspect().role === "candidate") break;
+        for (const flight of this.#cluster.network.filter(isElection)) this.#cluster.deliver(flight);
+        for (const flight of this.#cluster.network.filter(isElection)) this.#cluster.deliver(flight);
       }
       this.#dropElections();
     },
@@ -100,7 +100,7 @@ export class PaxosScenario {
     round: (given) => {
       for (let round = 0; round < given.number("times", 1); round++) {
         for (const member of this.#named(given)) this.#step(member, { type: "tick" });
-        this.#cell.stabilize(this.#named(given));
+        this.#cluster.stabilize(this.#named(given));
       }
     },
     /** `propose 1 a b`: one proposal. */
@@ -113,46 +113,46 @@ export class PaxosScenario {
     transfer: (given) =>
       this.#step(given.member, { type: "transferLeadership", to: given.members("to")[0] as MemberId }),
     /** `disk 1 count=1`: makes the first pending persist, or all of them, durable, and informs the core. */
-    disk: (given) => this.#cell.persist(given.member, given.number("count", Infinity)),
+    disk: (given) => this.#cluster.persist(given.member, given.number("count", Infinity)),
     /** `deliver from=1 to=2 type=accept first=1`: delivers messages in order; `reverse=yes`: last first. */
-    deliver: (given) => this.#select(given).forEach((flight) => this.#cell.deliver(flight)),
-    duplicate: (given) => this.#select(given).forEach((flight) => this.#cell.deliver(flight, true)),
+    deliver: (given) => this.#select(given).forEach((flight) => this.#cluster.deliver(flight)),
+    duplicate: (given) => this.#select(given).forEach((flight) => this.#cluster.deliver(flight, true)),
     drop: (given) => {
       for (const flight of this.#select(given)) {
         this.#say(`dropped ${describeFlight(flight)}`, "detail");
-        this.#cell.drop(flight);
+        this.#cluster.drop(flight);
       }
     },
     isolate: ({ member }) => {
-      for (const other of this.#cell.seats) {
-        this.#cell.cut(member, other.member);
-        this.#cell.cut(other.member, member);
+      for (const other of this.#cluster.seats) {
+        this.#cluster.cut(member, other.member);
+        this.#cluster.cut(other.member, member);
       }
     },
-    heal: () => this.#cell.heal(),
+    heal: () => this.#cluster.heal(),
     /** `crash 1 durable=1`: one of the pending persists reached the disk, and nothing else happened. */
-    crash: (given) => this.#cell.crash(given.member, given.number("durable", 0)),
+    crash: (given) => this.#cluster.crash(given.member, given.number("durable", 0)),
     restart: ({ member }) => {
-      this.#cell.restart(member);
-      this.#say(describeView(this.#cell.core(member).inspect()));
+      this.#cluster.restart(member);
+      this.#say(describeView(this.#cluster.core(member).inspect()));
     },
     trim: (given) => this.#step(given.member, { type: "trim", upTo: logIndex(given.number("upTo", 0)) }),
     /** `install 3 from=1 index=5`: a state snapshot at index 5, fetched from 1, is durable on 3. */
     install: (given) => {
-      const start = this.#cell.core(memberId(given.number("from", 0))).startAt(logIndex(given.number("index", 0)));
+      const start = this.#cluster.core(memberId(given.number("from", 0))).startAt(logIndex(given.number("index", 0)));
       invariant(start !== undefined, "the source knows no such start");
       this.#step(given.member, { type: "installed", start });
     },
     /** Completes all persists and messages, or those among some members, until nothing is left to do. */
-    stabilize: (given) => this.#cell.stabilize(this.#named(given)),
+    stabilize: (given) => this.#cluster.stabilize(this.#named(given)),
     status: (given) =>
-      this.#named(given).forEach((member) => this.#say(describeView(this.#cell.core(member).inspect()))),
+      this.#named(given).forEach((member) => this.#say(describeView(this.#cluster.core(member).inspect()))),
     /** Shows the content of the slots in memory. */
     slots: (given) => this.#named(given).forEach((member) => this.#slots(member)),
     /** Shows the content of the disk. */
     stored: (given) => {
       for (const member of this.#named(given)) {
-        const { hardState, start, entries } = this.#cell.seat(member).disk;
+        const { hardState, start, entries } = this.#cluster.seat(member).disk;
         const accepted = hardState.accepted?.ballot;
         const has = entries.map(describeEntry).join(", ");
         const inBallot = accepted === undefined ? "" : ` accepts in b${describeBallot(accepted)}`;
@@ -162,22 +162,22 @@ export class PaxosScenario {
   };
 
   #step(member: MemberId, input: PaxosInput): void {
-    this.#cell.step(member, input);
+    this.#cluster.step(member, input);
   }
 
   #dropElections(): void {
-    for (const flight of this.#cell.network.filter(isElection)) this.#cell.drop(flight);
+    for (const flight of this.#cluster.network.filter(isElection)) this.#cluster.drop(flight);
   }
 
   /** The given members, or all running ones. */
   #named(given: Arguments): readonly MemberId[] {
     if (given.words.length > 0) return given.members();
-    return this.#cell.seats.filter(({ core }) => core !== undefined).map(({ member }) => member);
+    return this.#cluster.seats.filter(({ core }) => core !== undefined).map(({ member }) => member);
   }
 
   #select(given: Arguments): readonly Flight[] {
     const [from, to, type] = [given.option("from"), given.option("to"), given.option("type")];
-    const matching = this.#cell.network.filter(
+    const matching = this.#cluster.network.filter(
       (flight) =>
         !isElection(flight) &&
         (from === undefined || flight.from === Number(from)) &&
@@ -190,7 +190,7 @@ export class PaxosScenario {
   }
 
   #slots(member: MemberId): void {
-    const core = this.#cell.core(member);
+    const core = this.#cluster.core(member);
     const { start, last } = core.inspect();
     const entries: string[] = [];
     for (let index = start.index + 1; index <= last; index++) {
@@ -204,7 +204,7 @@ export class PaxosScenario {
     if (kind === "event" || !this.#quiet) this.#lines.push(line);
   }
 
-  #trace(event: CellEvent): void {
+  #trace(event: ClusterEvent): void {
     switch (event.type) {
       case "input":
         if (event.input.type === "receive") {

@@ -5,7 +5,7 @@
 import { memberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import { deliveredTexts, elect, type Flight, leaderOf, newCell, type PaxosCell, propose } from "./cell.ts";
+import { deliveredTexts, elect, type Flight, leaderOf, newCluster, type PaxosCluster, propose } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
 
 const settings = { electionTicks: 5, heartbeatTicks: 1, messageEntriesMax: 1 };
@@ -13,15 +13,15 @@ const inDoubt = Array.from({ length: 12 }, (_, place) => `r${place}`);
 
 /** Advances the time. Each message takes from `least` to `most` ticks, and may overtake others. */
 class SlowTime {
-  readonly #cell: PaxosCell;
+  readonly #cluster: PaxosCluster;
   readonly #random: Random;
   readonly #least: number;
   readonly #most: number;
   readonly #due = new Map<Flight, number>();
   #now = 0;
 
-  constructor(cell: PaxosCell, seed: number, least: number, most: number) {
-    this.#cell = cell;
+  constructor(cluster: PaxosCluster, seed: number, least: number, most: number) {
+    this.#cluster = cluster;
     this.#random = new SeededRandom(seed);
     this.#least = least;
     this.#most = most;
@@ -29,36 +29,36 @@ class SlowTime {
 
   tick(): void {
     this.#now += 1;
-    for (const { member, core } of this.#cell.seats) {
+    for (const { member, core } of this.#cluster.seats) {
       if (core === undefined) continue;
-      this.#cell.step(member, { type: "tick" });
-      this.#cell.persist(member);
+      this.#cluster.step(member, { type: "tick" });
+      this.#cluster.persist(member);
     }
-    for (const flight of this.#cell.network) {
+    for (const flight of this.#cluster.network) {
       if (this.#due.has(flight)) continue;
       this.#due.set(flight, this.#now + this.#least + this.#random.below(this.#most - this.#least + 1));
     }
     for (const [flight, due] of this.#due) {
       if (due > this.#now) continue;
       this.#due.delete(flight);
-      this.#cell.deliver(flight);
-      this.#cell.persist(flight.to);
+      this.#cluster.deliver(flight);
+      this.#cluster.persist(flight.to);
     }
   }
 }
 
 /** Five members with slots of unknown outcome, whose leader is gone. */
-function headlessCell(seed: number): PaxosCell {
+function headlessCluster(seed: number): PaxosCluster {
   const invariants = new PaxosInvariants();
-  const cell = newCell({ size: 5, seed, settings, watch: (event) => invariants.watch(event) });
-  elect(cell, 1);
-  for (const text of inDoubt) propose(cell, memberId(1), text);
+  const cluster = newCluster({ size: 5, seed, settings, watch: (event) => invariants.watch(event) });
+  elect(cluster, 1);
+  for (const text of inDoubt) propose(cluster, memberId(1), text);
   // All others have accepted them, but do not know that they are chosen.
-  for (const { member } of cell.seats) cell.cut(member, memberId(1));
-  cell.stabilize();
-  cell.crash(memberId(1));
-  cell.heal();
-  return cell;
+  for (const { member } of cluster.seats) cluster.cut(member, memberId(1));
+  cluster.stabilize();
+  cluster.crash(memberId(1));
+  cluster.heal();
+  return cluster;
 }
 
 describe("a stable leader is elected, and the slots of unknown outcome are chosen", () => {
@@ -68,15 +68,15 @@ describe("a stable leader is elected, and the slots of unknown outcome are chose
     ["more than an election timeout", 2, 3],
   ])("with a round trip of %s", (_, least, most) => {
     for (let seed = 1; seed <= 10; seed++) {
-      const cell = headlessCell(seed);
-      const time = new SlowTime(cell, seed, least, most);
+      const cluster = headlessCluster(seed);
+      const time = new SlowTime(cluster, seed, least, most);
       for (let tick = 0; tick < 300; tick++) time.tick();
-      const leader = leaderOf(cell);
-      const ballot = cell.core(memberId(2)).inspect().term;
+      const leader = leaderOf(cluster);
+      const ballot = cluster.core(memberId(2)).inspect().term;
       for (let tick = 0; tick < 100; tick++) time.tick();
       expect(leader, `seed ${seed}`).toBeDefined();
-      expect(cell.core(memberId(2)).inspect().term, `seed ${seed}: the leader was replaced`).toBe(ballot);
-      for (const seat of cell.seats) {
+      expect(cluster.core(memberId(2)).inspect().term, `seed ${seed}: the leader was replaced`).toBe(ballot);
+      for (const seat of cluster.seats) {
         if (seat.core !== undefined) expect(deliveredTexts(seat), `seed ${seed}`).toEqual(inDoubt);
       }
     }

@@ -1,6 +1,6 @@
 /** Effects, messages, entries in a line each, for traces that people read. */
 import type { Configuration, CoreView, Entry, LogStart, RaftMessage } from "@quipu/consensus";
-import type { Flight, Persist, RaftEffect } from "./cell.ts";
+import type { Flight, Persist, RaftEffect } from "./cluster.ts";
 
 const decoder = new TextDecoder();
 

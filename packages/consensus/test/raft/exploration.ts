@@ -1,14 +1,14 @@
 /**
- * Random exploration of a small cell: one to five members with explicit disks and network, under loss, duplication,
+ * Random exploration of a small cluster: one to five members with explicit disks and network, under loss, duplication,
  * reordering, partitions, crashes between any two effects, changes of members, trimmed logs, snapshots, leadership
- * transfers, seals. The invariants are checked after every step. Then all faults end, and the cell must make progress and
+ * transfers, seals. The invariants are checked after every step. Then all faults end, and the cluster must make progress and
  * answer every request. Each seed draws its own mix of faults (swarm testing), so that some seeds go deep where others
  * never look.
  */
 import { type Entry, logIndex, type LogStart, type MemberId, memberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { RaftMutation } from "../../src/raft/mutation.ts";
-import { Cell, type CellEvent, type Flight, foundingState, newcomerState, type Seat } from "./cell.ts";
+import { Cluster, type ClusterEvent, type Flight, foundingState, newcomerState, type Seat } from "./cluster.ts";
 import { newRaft, type Settings, settingsOf } from "./cores.ts";
 import { describeView } from "./describe.ts";
 import { Invariants } from "./invariants.ts";
@@ -16,7 +16,7 @@ import { Invariants } from "./invariants.ts";
 const poolSize = 5;
 /** If more messages than this are in transit, the oldest are lost, so that a seed does not only grow a queue. */
 const networkMax = 60;
-/** Ticks after which a healed cell must have a leader and equal logs: some ten election timeouts. */
+/** Ticks after which a healed cluster must have a leader and equal logs: some ten election timeouts. */
 const healingTicksMax = 300;
 
 /** Chance of each action: the first number, times one of the others, drawn per seed. Zero: not in this seed. */
@@ -101,10 +101,10 @@ export function explore(seed: number, steps: number, mutation?: RaftMutation): E
 class Exploration {
   readonly seen = new Map<string, number>();
   traceHash = 0;
-  /** So often all faults end for a while: a request that waits for ever shows only when the cell is well. */
+  /** So often all faults end for a while: a request that waits for ever shows only when the cluster is well. */
   readonly phaseSteps: number;
   readonly #random: Random;
-  readonly #cell: Cell;
+  readonly #cluster: Cluster;
   readonly #invariants = new Invariants();
   readonly #chances: readonly (readonly [Action, number])[];
   readonly #chanceSum: number;
@@ -112,7 +112,7 @@ class Exploration {
   readonly #needs = new Map<MemberId, number>();
   /** The state snapshot that each member has on disk, beside its log. */
   readonly #snapshots = new Map<MemberId, LogStart>();
-  /** How many of five members a change makes voters, on average: in some seeds the cell often shrinks to one or two. */
+  /** How many of five members a change makes voters, on average: in some seeds the cluster often shrinks to one or two. */
   readonly #votersInFive: number;
   #requests = 0;
   #records = 0;
@@ -131,7 +131,7 @@ class Exploration {
     this.phaseSteps = isGentle ? 300 : this.#pick([300, 1000, 3000]);
     this.#votersInFive = this.#pick([1, 3, 3]);
     const settings = drawSettings(random);
-    this.#cell = new Cell({
+    this.#cluster = new Cluster({
       create: (member, restored) => {
         const own = new SeededRandom(random.uint32());
         return newRaft({ member, random: own, settings, restored, ...(mutation === undefined ? {} : { mutation }) });
@@ -139,9 +139,9 @@ class Exploration {
       watch: (event) => this.#watch(event),
     });
     const founders = Array.from({ length: 1 + random.below(poolSize) }, (_, place) => memberId(place + 1));
-    for (const founder of founders) this.#cell.add(founder, foundingState(founders));
+    for (const founder of founders) this.#cluster.add(founder, foundingState(founders));
     for (let member = founders.length + 1; member <= poolSize; member++) {
-      this.#cell.add(memberId(member), newcomerState());
+      this.#cluster.add(memberId(member), newcomerState());
     }
   }
 
@@ -155,7 +155,7 @@ class Exploration {
       draw -= chance;
       if (draw >= 0) continue;
       this.#take[action]();
-      if (this.#cell.network.length > networkMax) this.#cell.network = this.#cell.network.slice(-networkMax);
+      if (this.#cluster.network.length > networkMax) this.#cluster.network = this.#cluster.network.slice(-networkMax);
       return;
     }
   }
@@ -165,22 +165,22 @@ class Exploration {
    * answered.
    */
   demandProgress(): void {
-    this.#cell.heal();
-    for (const seat of this.#cell.seats) if (seat.core === undefined) this.#restart(seat.member);
+    this.#cluster.heal();
+    for (const seat of this.#cluster.seats) if (seat.core === undefined) this.#restart(seat.member);
     for (let tick = 0; tick < healingTicksMax; tick++) {
-      for (const { member } of this.#cell.seats) this.#cell.step(member, { type: "tick" });
-      this.#cell.stabilize();
+      for (const { member } of this.#cluster.seats) this.#cluster.step(member, { type: "tick" });
+      this.#cluster.stabilize();
       for (const member of this.#needs.keys()) this.#install(member);
-      this.#cell.stabilize();
+      this.#cluster.stabilize();
       if (tick % 20 === 19 && this.#isSettled()) return;
       if (tick % 20 !== 10) continue;
       // A full log accepts no proposals until it is trimmed.
       for (const { member, delivered } of this.#leaders()) {
-        this.#cell.step(member, { type: "trim", upTo: logIndex(delivered) });
+        this.#cluster.step(member, { type: "trim", upTo: logIndex(delivered) });
         this.#propose(member);
       }
     }
-    const views = this.#cell.seats.map(({ core }) => (core === undefined ? "down" : describeView(core.inspect())));
+    const views = this.#cluster.seats.map(({ core }) => (core === undefined ? "down" : describeView(core.inspect())));
     const open = `unanswered: ${this.#invariants.unanswered.join()}`;
     throw new Error(`Progress: not settled after ${healingTicksMax} ticks:\n${views.join("\n")}\n${open}`);
   }
@@ -189,7 +189,7 @@ class Exploration {
     const leader = this.#leaders().at(-1)?.core?.inspect();
     if (leader === undefined || leader.committed < leader.last || leader.delivered < leader.last) return false;
     if (leader.configuration.outgoing.length > 0 || this.#invariants.unanswered.length > 0) return false;
-    const followers = leader.progress.map(({ member }) => this.#cell.core(member).inspect());
+    const followers = leader.progress.map(({ member }) => this.#cluster.core(member).inspect());
     return followers.every(
       ({ delivered, term, leader: followed }) =>
         delivered === leader.last && term === leader.term && followed === leader.member,
@@ -197,7 +197,7 @@ class Exploration {
   }
 
   #leaders(): readonly Seat[] {
-    const leaders = this.#cell.seats.filter(({ core }) => core?.inspect().role === "leader");
+    const leaders = this.#cluster.seats.filter(({ core }) => core?.inspect().role === "leader");
     const termOf = (seat: Seat): number => seat.core?.inspect().term ?? 0;
     return leaders.sort((a, b) => termOf(a) - termOf(b));
   }
@@ -210,93 +210,93 @@ class Exploration {
     depose: () => this.#depose(),
     /** Mostly in order; the oldest few may overtake one another. */
     deliver: () => {
-      if (this.#cell.network.length === 0) this.#take.tick();
-      else this.#cell.deliver(this.#pick(this.#cell.network.slice(0, 4)));
+      if (this.#cluster.network.length === 0) this.#take.tick();
+      else this.#cluster.deliver(this.#pick(this.#cluster.network.slice(0, 4)));
     },
-    deliverLate: () => this.#withFlight((flight) => this.#cell.deliver(flight)),
-    duplicate: () => this.#withFlight((flight) => this.#cell.deliver(flight, true)),
-    drop: () => this.#withFlight((flight) => this.#cell.drop(flight)),
+    deliverLate: () => this.#withFlight((flight) => this.#cluster.deliver(flight)),
+    duplicate: () => this.#withFlight((flight) => this.#cluster.deliver(flight, true)),
+    drop: () => this.#withFlight((flight) => this.#cluster.drop(flight)),
     persist: () => {
-      const busy = this.#cell.seats.filter(({ pending }) => pending.length > 0);
-      if (busy.length > 0) this.#cell.persist(this.#pick(busy).member, 1 + this.#random.below(3));
+      const busy = this.#cluster.seats.filter(({ pending }) => pending.length > 0);
+      if (busy.length > 0) this.#cluster.persist(this.#pick(busy).member, 1 + this.#random.below(3));
     },
     hurry: () => this.#hurry(),
     crash: () => {
       const crash = ({ member, pending }: Seat): void =>
-        this.#cell.crash(member, this.#random.below(pending.length + 1));
+        this.#cluster.crash(member, this.#random.below(pending.length + 1));
       // Leaders more often, because they have more in progress.
       if (this.#random.chance(1, 2)) this.#withLeader(crash);
       else this.#withUp(crash);
     },
     restart: () => {
-      const down = this.#cell.seats.filter(({ core }) => core === undefined);
+      const down = this.#cluster.seats.filter(({ core }) => core === undefined);
       if (down.length > 0) this.#restart(this.#pick(down).member);
     },
     propose: () => this.#withLeader(({ member }) => this.#propose(member)),
     read: () =>
-      this.#withLeader(({ member }) => this.#cell.step(member, { type: "readBarrier", request: ++this.#requests })),
+      this.#withLeader(({ member }) => this.#cluster.step(member, { type: "readBarrier", request: ++this.#requests })),
     changeMembers: () => this.#withLeader(({ member }) => this.#changeMembers(member)),
     transfer: () =>
       this.#withLeader(({ member }) => {
-        this.#cell.step(member, { type: "transferLeadership", to: this.#pick(this.#cell.seats).member });
+        this.#cluster.step(member, { type: "transferLeadership", to: this.#pick(this.#cluster.seats).member });
       }),
     trim: () =>
       this.#withUp(({ member, core, delivered }) => {
         const start = core?.inspect().start.index ?? 0;
         const upTo = logIndex(start + this.#random.below(delivered - start + 1));
-        this.#cell.step(member, { type: "trim", upTo });
+        this.#cluster.step(member, { type: "trim", upTo });
       }),
     install: () => this.#withUp(({ member }) => this.#install(member)),
     installUnasked: () => this.#withUp(({ member }) => this.#install(member, 0)),
     partition: () => this.#partition(),
-    heal: () => this.#cell.heal(),
+    heal: () => this.#cluster.heal(),
     unreachable: () =>
       this.#withLeader(({ member }) => {
-        this.#cell.step(member, { type: "peerUnreachable", member: this.#pick(this.#cell.seats).member });
+        this.#cluster.step(member, { type: "peerUnreachable", member: this.#pick(this.#cluster.seats).member });
       }),
     strayAppend: () => this.#strayAppend(),
     seal: () => {
       if (!this.#random.chance(1, 10)) return;
-      this.#withLeader(({ member }) => this.#cell.step(member, { type: "seal", request: ++this.#requests }));
+      this.#withLeader(({ member }) => this.#cluster.step(member, { type: "seal", request: ++this.#requests }));
     },
   };
 
   #tick(member: MemberId, times = 1): void {
-    for (let tick = 0; tick < times; tick++) this.#cell.step(member, { type: "tick" });
+    for (let tick = 0; tick < times; tick++) this.#cluster.step(member, { type: "tick" });
   }
 
   /** A state snapshot may be ahead of the log on the same disk: the node tells its core again at every start. */
   #restart(member: MemberId): void {
-    this.#cell.restart(member);
+    this.#cluster.restart(member);
     const snapshot = this.#snapshots.get(member);
-    if (snapshot === undefined || snapshot.index <= this.#cell.seat(member).disk.start.index) return;
-    this.#cell.step(member, { type: "installed", start: snapshot });
+    if (snapshot === undefined || snapshot.index <= this.#cluster.seat(member).disk.start.index) return;
+    this.#cluster.step(member, { type: "installed", start: snapshot });
   }
 
   /** The leader is cut off; before it notices, the others elect a new leader and continue. */
   #depose(): void {
     const deposed = this.#leaders().at(-1);
     if (deposed === undefined) return;
-    const others = this.#cell.seats.filter((seat) => seat !== deposed && seat.core !== undefined);
-    this.#cell.heal();
-    for (const { member } of this.#cell.seats) {
-      this.#cell.cut(member, deposed.member);
-      this.#cell.cut(deposed.member, member);
+    const others = this.#cluster.seats.filter((seat) => seat !== deposed && seat.core !== undefined);
+    this.#cluster.heal();
+    for (const { member } of this.#cluster.seats) {
+      this.#cluster.cut(member, deposed.member);
+      this.#cluster.cut(deposed.member, member);
     }
     for (let tick = 0; tick < 15; tick++) {
       for (const { member } of others) this.#tick(member);
-      this.#cell.stabilize(others.map(({ member }) => member));
+      this.#cluster.stabilize(others.map(({ member }) => member));
     }
     const successor = this.#leaders().at(-1);
     if (successor === undefined || successor === deposed) return;
     this.#propose(successor.member);
-    if (this.#random.chance(2, 3)) this.#cell.stabilize(others.map(({ member }) => member));
+    if (this.#random.chance(2, 3)) this.#cluster.stabilize(others.map(({ member }) => member));
   }
 
   /** The leader, or another member, stops for a while: time passes for all others, in any order. */
   #pause(): void {
-    const paused = this.#pick(this.#leaders().length > 0 ? this.#leaders() : this.#cell.seats);
-    const others = this.#cell.seats.filter((seat) => seat !== paused && seat.core !== undefined);
+    const paused = this.#pick(this.#leaders().length > 0 ? this.#leaders() : this.#cluster.seats);
+    const others = this.#cluster.seats.filter((seat) => seat !== paused && seat.core !== undefined);
     if (others.length === 0) return;
     for (let tick = 0; tick < 8 * others.length; tick++) this.#tick(this.#pick(others).member);
   }
@@ -306,15 +306,15 @@ class Exploration {
    * no leader meanwhile, and campaign: logs diverge.
    */
   #hurry(): void {
-    const fast = this.#cell.seats.filter(({ core }) => core !== undefined && this.#random.chance(2, 3));
+    const fast = this.#cluster.seats.filter(({ core }) => core !== undefined && this.#random.chance(2, 3));
     const isRevolt = this.#random.chance(1, 2);
     for (let round = 0; round < 10; round++) {
       if (isRevolt) for (const { member } of fast) this.#tick(member);
-      for (const { member } of fast) if (this.#random.chance(1, 2)) this.#cell.persist(member, 1);
-      const among = this.#cell.network.filter(({ from, to }) =>
+      for (const { member } of fast) if (this.#random.chance(1, 2)) this.#cluster.persist(member, 1);
+      const among = this.#cluster.network.filter(({ from, to }) =>
         [from, to].every((end) => fast.some(({ member }) => member === end)),
       );
-      for (const flight of among.slice(0, this.#random.below(12))) this.#cell.deliver(flight);
+      for (const flight of among.slice(0, this.#random.below(12))) this.#cluster.deliver(flight);
     }
     if (isRevolt) for (const { member } of fast) if (this.#random.chance(1, 3)) this.#propose(member);
   }
@@ -322,7 +322,7 @@ class Exploration {
   #propose(member: MemberId): void {
     const count = 1 + this.#random.below(3);
     const records = Array.from({ length: count }, () => new TextEncoder().encode(`x${++this.#records}`));
-    this.#cell.step(member, { type: "propose", request: ++this.#requests, records });
+    this.#cluster.step(member, { type: "propose", request: ++this.#requests, records });
   }
 
   /**
@@ -344,24 +344,24 @@ class Exploration {
       if (entry !== undefined) entries.push(entry);
     }
     const append = { previousIndex, previousTerm, entries, commit: committed, barrier: 0 };
-    this.#cell.send(member, this.#pick(this.#cell.seats).member, { type: "appendEntries", term, ...append });
+    this.#cluster.send(member, this.#pick(this.#cluster.seats).member, { type: "appendEntries", term, ...append });
   }
 
   #changeMembers(member: MemberId): void {
     const voters: MemberId[] = [];
     const learners: MemberId[] = [];
-    for (const { member: other } of this.#cell.seats) {
+    for (const { member: other } of this.#cluster.seats) {
       const draw = this.#random.below(5);
       if (draw < this.#votersInFive) voters.push(other);
       else if (draw === this.#votersInFive) learners.push(other);
     }
-    this.#cell.step(member, { type: "changeMembers", request: ++this.#requests, voters, learners });
+    this.#cluster.step(member, { type: "changeMembers", request: ++this.#requests, voters, learners });
   }
 
   /** The member fetches a state snapshot from any other that has one late enough; by default only if it was told to. */
   #install(member: MemberId, atLeast = this.#needs.get(member)): void {
-    if (atLeast === undefined || this.#cell.seat(member).core === undefined) return;
-    const sources = this.#cell.seats.filter((seat) => seat.member !== member && seat.core !== undefined);
+    if (atLeast === undefined || this.#cluster.seat(member).core === undefined) return;
+    const sources = this.#cluster.seats.filter((seat) => seat.member !== member && seat.core !== undefined);
     for (const source of sources) {
       const start = source.core?.startAt(logIndex(Math.max(0, source.delivered - this.#random.below(2))));
       const newest = source.core?.startAt(source.core.inspect().start.index);
@@ -371,28 +371,28 @@ class Exploration {
       this.#needs.delete(member);
       this.#snapshots.set(member, offered);
       this.#count("installed");
-      this.#cell.step(member, { type: "installed", start: offered });
+      this.#cluster.step(member, { type: "installed", start: offered });
       return;
     }
   }
 
   /** Cuts links at random: one-way and partial partitions are the rule, whole ones a special case. */
   #partition(): void {
-    this.#cell.heal();
+    this.#cluster.heal();
     // A leader that is cut off with entries of its own is what the next leader has to put right.
     const leaders = this.#leaders();
-    const isolated = this.#pick(leaders.length > 0 && this.#random.chance(1, 2) ? leaders : this.#cell.seats).member;
-    for (const { member: from } of this.#cell.seats) {
-      for (const { member: to } of this.#cell.seats) {
+    const isolated = this.#pick(leaders.length > 0 && this.#random.chance(1, 2) ? leaders : this.#cluster.seats).member;
+    for (const { member: from } of this.#cluster.seats) {
+      for (const { member: to } of this.#cluster.seats) {
         if (this.#random.chance(1, 6) || ((from === isolated) !== (to === isolated) && this.#random.chance(2, 3))) {
-          this.#cell.cut(from, to);
+          this.#cluster.cut(from, to);
         }
       }
     }
   }
 
   #withUp(take: (seat: Seat) => void): void {
-    const up = this.#cell.seats.filter(({ core }) => core !== undefined);
+    const up = this.#cluster.seats.filter(({ core }) => core !== undefined);
     if (up.length > 0) take(this.#pick(up));
   }
 
@@ -404,14 +404,14 @@ class Exploration {
   }
 
   #withFlight(take: (flight: Flight) => void): void {
-    if (this.#cell.network.length > 0) take(this.#pick(this.#cell.network));
+    if (this.#cluster.network.length > 0) take(this.#pick(this.#cluster.network));
   }
 
   #pick<Item>(items: readonly Item[]): Item {
     return items[this.#random.below(items.length)] as Item;
   }
 
-  #watch(event: CellEvent): void {
+  #watch(event: ClusterEvent): void {
     this.#invariants.watch(event);
     if (event.type === "sent") {
       const { from, to, message } = event.flight;

@@ -1,5 +1,5 @@
 /**
- * What must hold in a cell after every step, by name: Raft figure 3, the promises of the contract, and the order of
+ * What must hold in a cluster after every step, by name: Raft figure 3, the promises of the contract, and the order of
  * disk and network. It knows what each disk holds, which no core does.
  */
 import {
@@ -11,7 +11,7 @@ import {
   type MemberId,
   sameConfiguration,
 } from "@quipu/consensus";
-import type { CellEvent, Disk, Flight, Persist, RaftEffect, RaftInput, Seat } from "./cell.ts";
+import type { ClusterEvent, Disk, Flight, Persist, RaftEffect, RaftInput, Seat } from "./cluster.ts";
 import { describeConfiguration, describeEntry, describeFlight, describeView } from "./describe.ts";
 
 export class BrokenInvariant extends Error {
@@ -69,7 +69,7 @@ export class Invariants {
     return [...this.#open];
   }
 
-  watch(event: CellEvent): void {
+  watch(event: ClusterEvent): void {
     switch (event.type) {
       case "started":
         this.#started(event.seat);
@@ -104,7 +104,7 @@ export class Invariants {
     this.#seats.set(seat.member, seat);
     const { start } = seat.disk;
     if (this.#configurations.length === 0) this.#configurations.push(start);
-    // A cell may be founded in the middle of a log: what its members bring along is taken as it is.
+    // A cluster may be founded in the middle of a log: what its members bring along is taken as it is.
     this.#committedMax = Math.max(this.#committedMax, start.index);
     this.#stepped(seat);
   }

@@ -15,7 +15,7 @@ import {
   term,
 } from "@quipu/consensus";
 import { invariant } from "@quipu/core";
-import { Cell, type Disk, newcomerState, type RaftEffect, type RaftInput, restoredState } from "./cell.ts";
+import { Cluster, type Disk, newcomerState, type RaftEffect, type RaftInput, restoredState } from "./cluster.ts";
 import { newRaft, type Settings, settingsOf, type StubRandom, stubRandom } from "./cores.ts";
 
 export type Sent = Envelope<RaftMessage>;
@@ -30,7 +30,7 @@ export interface LoneOptions {
   readonly log?: readonly number[];
   readonly entries?: readonly Entry[];
   readonly start?: { readonly index: number; readonly term: number };
-  /** Knows no cell. */
+  /** Knows no cluster. */
   readonly newcomer?: boolean;
   readonly settings?: Partial<Settings>;
 }
@@ -38,28 +38,28 @@ export interface LoneOptions {
 export class Lone {
   readonly member: MemberId;
   readonly random: StubRandom = stubRandom(0);
-  readonly #cell: Cell;
+  readonly #cluster: Cluster;
   #effects: RaftEffect[] = [];
   #requests = 0;
 
   constructor(options: LoneOptions = {}) {
     this.member = memberId(options.member ?? 1);
     const settings = { ...settingsOf({}), ...options.settings };
-    this.#cell = new Cell({
+    this.#cluster = new Cluster({
       create: (member, restored) => newRaft({ member, random: this.random, settings, restored }),
       watch: (event) => {
         if (event.type === "effect") this.#effects.push(event.effect);
       },
     });
-    this.#cell.add(this.member, diskOf(options));
+    this.#cluster.add(this.member, diskOf(options));
   }
 
   get view(): CoreView {
-    return this.#cell.core(this.member).inspect();
+    return this.#cluster.core(this.member).inspect();
   }
 
   get disk(): Disk {
-    return this.#cell.seat(this.member).disk;
+    return this.#cluster.seat(this.member).disk;
   }
 
   /** Terms of the log in memory, from the start on. */
@@ -70,11 +70,11 @@ export class Lone {
   get entries(): Entry[] {
     const { start, last } = this.view;
     const indexes = Array.from({ length: last - start.index }, (_, place) => logIndex(start.index + 1 + place));
-    return indexes.map((index) => this.#cell.core(this.member).entry(index) as Entry);
+    return indexes.map((index) => this.#cluster.core(this.member).entry(index) as Entry);
   }
 
-  get core(): ReturnType<Cell["core"]> {
-    return this.#cell.core(this.member);
+  get core(): ReturnType<Cluster["core"]> {
+    return this.#cluster.core(this.member);
   }
 
   /** Effects since the last call. */
@@ -91,7 +91,7 @@ export class Lone {
 
   /** One input; what leaves at once, the disk not yet done. */
   input(input: RaftInput): readonly Sent[] {
-    this.#cell.step(this.member, input);
+    this.#cluster.step(this.member, input);
     return this.#drain();
   }
 
@@ -113,12 +113,12 @@ export class Lone {
   }
 
   persist(count = Infinity): readonly Sent[] {
-    this.#cell.persist(this.member, count);
+    this.#cluster.persist(this.member, count);
     return this.#drain();
   }
 
   get persistsPending(): number {
-    return this.#cell.seat(this.member).pending.length;
+    return this.#cluster.seat(this.member).pending.length;
   }
 
   tick(times = 1): readonly Sent[] {
@@ -126,8 +126,8 @@ export class Lone {
   }
 
   restart(durable = 0): void {
-    this.#cell.crash(this.member, durable);
-    this.#cell.restart(this.member);
+    this.#cluster.crash(this.member, durable);
+    this.#cluster.restart(this.member);
     this.effects();
   }
 
@@ -189,8 +189,8 @@ export class Lone {
   }
 
   #drain(): readonly Sent[] {
-    const sent = this.#cell.network.map(({ to, message }) => ({ to, message }));
-    this.#cell.network = [];
+    const sent = this.#cluster.network.map(({ to, message }) => ({ to, message }));
+    this.#cluster.network = [];
     return sent;
   }
 }

@@ -197,7 +197,7 @@ describe("§6 joint consensus", () => {
     expect(one.ask(2, requestVote({ term: 2, last: [1, 1] }))).toEqual(voteReply(2, true));
   });
 
-  test("a member without a cell waits to be contacted, and accepts the log of the leader that contacts it", () => {
+  test("a member without a cluster waits to be contacted, and accepts the log of the leader that contacts it", () => {
     const one = new Lone({ member: 9, newcomer: true });
     expect(one.tick(100)).toEqual([]);
     const entries = [record(1, 1), configurationEntry(2, 1, foundingConfiguration(ids(1, 2), ids(9)))];

@@ -214,7 +214,7 @@ describe("§7 log compaction", () => {
     expect(one.effectsOf("persist")).toEqual([]);
   });
 
-  test("§7 a newcomer does not say how the log began before it knew the cell", () => {
+  test("§7 a newcomer does not say how the log began before it knew the cluster", () => {
     const one = new Lone({ member: 4, newcomer: true });
     const joins = configurationEntry(3, 1, foundingConfiguration(ids(1, 2, 3), ids(4)));
     one.receive(1, append({ term: 1, entries: [record(1, 1), record(2, 1), joins], commit: 3 }));

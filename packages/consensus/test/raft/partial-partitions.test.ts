@@ -1,12 +1,12 @@
 /**
- * P10: cells whose links fail one by one, as in the six hours of Cloudflare's outage of 2020 and the cases of OmniPaxos
+ * P10: clusters whose links fail one by one, as in the six hours of Cloudflare's outage of 2020 and the cases of OmniPaxos
  * (EuroSys 2023). Tells what this Raft does in each: where it finds a leader and how soon, and where it does not, which
  * is a limit of Raft that pre-votes and the check of the quorum do not lift. Safety holds in all.
  */
 import { describe, expect, test } from "vitest";
 import { type MemberId, memberId } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import { Cell, foundingState } from "./cell.ts";
+import { Cluster, foundingState } from "./cluster.ts";
 import { newRaft, settingsOf } from "./cores.ts";
 import { Invariants } from "./invariants.ts";
 
@@ -14,7 +14,7 @@ const electionTicks = 10;
 const seeds = [1, 2, 3, 4, 5, 6, 7, 8];
 
 class Net {
-  readonly cell: Cell;
+  readonly cluster: Cluster;
   readonly invariants = new Invariants();
   readonly members: readonly MemberId[];
   leaderships = 0;
@@ -23,7 +23,7 @@ class Net {
   constructor(size: number, seed: number) {
     const chance = new SeededRandom(seed);
     const settings = settingsOf({ electionTicks: String(electionTicks) });
-    this.cell = new Cell({
+    this.cluster = new Cluster({
       create: (member, restored) => newRaft({ member, random: new SeededRandom(chance.uint32()), settings, restored }),
       watch: (event) => {
         this.invariants.watch(event);
@@ -32,24 +32,24 @@ class Net {
       },
     });
     this.members = Array.from({ length: size }, (_, place) => memberId(place + 1));
-    for (const member of this.members) this.cell.add(member, foundingState(this.members));
+    for (const member of this.members) this.cluster.add(member, foundingState(this.members));
   }
 
   /** Time for all, everything that is not cut delivered at once. */
   run(timeouts: number): void {
     for (let tick = 0; tick < timeouts * electionTicks; tick++) {
-      for (const member of this.members) this.cell.step(member, { type: "tick" });
-      this.cell.stabilize();
+      for (const member of this.members) this.cluster.step(member, { type: "tick" });
+      this.cluster.stabilize();
     }
   }
 
   /** Makes this member the leader, with all members connected. */
   elect(member: number): void {
-    this.cell.heal();
+    this.cluster.heal();
     this.run(4);
     const leader = this.leader();
     if (leader !== undefined && leader !== member) {
-      this.cell.step(leader, { type: "transferLeadership", to: memberId(member) });
+      this.cluster.step(leader, { type: "transferLeadership", to: memberId(member) });
     }
     this.run(1);
     expect(this.leader()).toBe(member);
@@ -57,11 +57,11 @@ class Net {
 
   /** Only these links are up, both ways. */
   link(...pairs: readonly (readonly [number, number])[]): void {
-    this.cell.heal();
+    this.cluster.heal();
     for (const from of this.members) {
       for (const to of this.members) {
         const isUp = pairs.some(([a, b]) => (a === from && b === to) || (a === to && b === from));
-        if (!isUp) this.cell.cut(from, to);
+        if (!isUp) this.cluster.cut(from, to);
       }
     }
   }
@@ -69,7 +69,7 @@ class Net {
   /** Of the latest term. */
   leader(): MemberId | undefined {
     const leaders = this.members
-      .map((member) => this.cell.core(member).inspect())
+      .map((member) => this.cluster.core(member).inspect())
       .filter(({ role }) => role === "leader");
     return leaders.sort((a, b) => b.term - a.term)[0]?.member;
   }
@@ -77,8 +77,8 @@ class Net {
   propose(): void {
     const leader = this.leader();
     if (leader === undefined) return;
-    this.cell.step(leader, { type: "propose", request: ++this.#requests, records: [new Uint8Array(1)] });
-    this.cell.stabilize();
+    this.cluster.step(leader, { type: "propose", request: ++this.#requests, records: [new Uint8Array(1)] });
+    this.cluster.stabilize();
   }
 
   /** Whether something new can be committed now. */
@@ -142,7 +142,7 @@ describe("P10 partial partitions", () => {
       // 2 cannot win, its log is too old; 3, 4, 5 have the log but reach only 2. Raft has no way to get the log to 2
       // without being elected: the documented limit.
       expect(net.leader()).toBeUndefined();
-      net.cell.heal();
+      net.cluster.heal();
       net.run(6);
       expect(net.isAvailable()).toBe(true);
     },
@@ -151,7 +151,7 @@ describe("P10 partial partitions", () => {
   test.each(seeds)("one-way: the leader hears no member but is heard by all. It steps down (seed %i)", (seed) => {
     const net = new Net(5, seed);
     net.elect(1);
-    for (const other of [2, 3, 4, 5]) net.cell.cut(memberId(other), memberId(1));
+    for (const other of [2, 3, 4, 5]) net.cluster.cut(memberId(other), memberId(1));
     net.run(8);
     expect(net.leader()).not.toBe(1);
     expect(net.isAvailable()).toBe(true);
@@ -162,7 +162,7 @@ describe("P10 partial partitions", () => {
     (seed) => {
       const net = new Net(3, seed);
       net.elect(1);
-      for (const other of [1, 2]) net.cell.cut(memberId(other), memberId(3));
+      for (const other of [1, 2]) net.cluster.cut(memberId(other), memberId(3));
       const before = net.leaderships;
       net.run(30);
       expect([net.leader(), net.leaderships]).toEqual([1, before]);

@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { enterChange, foundingConfiguration, type LogStart, logIndex, memberId, term } from "@quipu/consensus";
-import type { RaftInput } from "./cell.ts";
+import type { RaftInput } from "./cluster.ts";
 import {
   append,
   configurationEntry,

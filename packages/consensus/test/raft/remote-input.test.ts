@@ -1,6 +1,6 @@
 /**
  * Remote input never throws: whatever arrives, from whomever, in whatever order, is taken or dropped. One exception is
- * the rule itself: a leader who contradicts what is committed proves that the cell is broken, and ends the member.
+ * the rule itself: a leader who contradicts what is committed proves that the cluster is broken, and ends the member.
  */
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";

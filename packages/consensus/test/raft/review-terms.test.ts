@@ -32,7 +32,7 @@ describe("terms near 2^53", () => {
     },
   );
 
-  test("a later term that an honest cell could reach is followed, however far", () => {
+  test("a later term that an honest cluster could reach is followed, however far", () => {
     const one = new Lone({ log: [1] });
     one.receive(2, heartbeat(1_000_000_000));
     expect(one.view).toMatchObject({ term: 1_000_000_000, leader: 2 });

@@ -17,14 +17,14 @@ import { logIndex, type MemberId, memberId, term } from "@quipu/consensus";
 import { invariant } from "@quipu/core";
 import { Arguments } from "../arguments.ts";
 import {
-  Cell,
-  type CellEvent,
+  Cluster,
+  type ClusterEvent,
   type Flight,
   foundingState,
   newcomerState,
   type RaftInput,
   restoredState,
-} from "./cell.ts";
+} from "./cluster.ts";
 import { newRaft, type SettingName, settingsOf, type StubRandom, stubRandom } from "./cores.ts";
 import {
   describeEffect,
@@ -50,13 +50,13 @@ export class Scenario {
   readonly #invariants = new Invariants();
   readonly #randoms = new Map<MemberId, StubRandom>();
   #settings = settingsOf({});
-  readonly #cell: Cell;
+  readonly #cluster: Cluster;
   #lines: string[] = [];
   #quiet = false;
   #requests = 0;
 
   constructor() {
-    this.#cell = new Cell({
+    this.#cluster = new Cluster({
       create: (member, restored) => {
         const random = this.#randoms.get(member) ?? stubRandom(drawOf(member));
         this.#randoms.set(member, random);
@@ -82,12 +82,12 @@ export class Scenario {
   }
 
   readonly commands: Readonly<Record<string, (given: Arguments) => void>> = {
-    /** `members 1 2 3 learners 4 newcomers 5 electionTicks=20`: founds the cell; newcomers do not know the cell yet. */
+    /** `members 1 2 3 learners 4 newcomers 5 electionTicks=20`: founds the cluster; newcomers do not know the cluster yet. */
     members: (given) => {
       this.commands["settings"]?.(given);
       const [voters, learners] = [given.members(), given.members("learners")];
-      for (const member of [...voters, ...learners]) this.#cell.add(member, foundingState(voters, learners));
-      for (const member of given.members("newcomers")) this.#cell.add(member, newcomerState());
+      for (const member of [...voters, ...learners]) this.#cluster.add(member, foundingState(voters, learners));
+      for (const member of given.members("newcomers")) this.#cluster.add(member, newcomerState());
     },
     /** `settings messageEntriesMax=1`: of members that start from now on. */
     settings: (given) => {
@@ -98,7 +98,7 @@ export class Scenario {
       const terms = given.option("log")?.split(",").map(Number) ?? [];
       const { start } = foundingState(given.members("voters"), given.members("learners"));
       const hardState = { term: term(given.number("term", terms.at(-1) ?? 0)), vote: undefined };
-      this.#cell.add(given.member, restoredState({ hardState, start, entries: logOf(terms) }));
+      this.#cluster.add(given.member, restoredState({ hardState, start, entries: logOf(terms) }));
     },
     /** `draw 1 3`: from now on chance gives member 1 threes: its election timeout is that much longer. */
     draw: (given) => {
@@ -113,7 +113,7 @@ export class Scenario {
     },
     /** Ticks until the member stands for election. */
     campaign: ({ member }) => {
-      for (let tick = 0; this.#cell.core(member).inspect().role === "follower"; tick++) {
+      for (let tick = 0; this.#cluster.core(member).inspect().role === "follower"; tick++) {
         invariant(tick < ticksMax, `${member} does not campaign`);
         this.#step(member, { type: "tick" });
       }
@@ -136,87 +136,87 @@ export class Scenario {
     unreachable: (given) =>
       this.#step(given.member, { type: "peerUnreachable", member: given.members("to")[0] as MemberId }),
     /** `disk 1 count=1`: the first pending persist, or all of them, becomes durable; the core hears of it. */
-    disk: (given) => this.#cell.persist(given.member, given.number("count", Infinity)),
+    disk: (given) => this.#cluster.persist(given.member, given.number("count", Infinity)),
     /** `deliver from=1 to=2 type=append first=1`: in order; `reverse=yes`: last first. */
     deliver: (given) => this.#select(given).forEach((flight) => this.#deliver(flight)),
     duplicate: (given) => this.#select(given).forEach((flight) => this.#deliver(flight, true)),
     drop: (given) => {
       for (const flight of this.#select(given)) {
         this.#say(`dropped ${describeFlight(flight)}`, "detail");
-        this.#cell.drop(flight);
+        this.#cluster.drop(flight);
       }
     },
     /** `cut 1 2 to 3`: both ways; `one-way=yes`: from 1 and 2 to 3 only. */
     cut: (given) => {
       for (const from of given.members()) {
         for (const to of given.members("to")) {
-          this.#cell.cut(from, to);
-          if (given.option("one-way") === undefined) this.#cell.cut(to, from);
+          this.#cluster.cut(from, to);
+          if (given.option("one-way") === undefined) this.#cluster.cut(to, from);
         }
       }
     },
     isolate: ({ member }) => {
-      for (const other of this.#cell.seats) {
-        this.#cell.cut(member, other.member);
-        this.#cell.cut(other.member, member);
+      for (const other of this.#cluster.seats) {
+        this.#cluster.cut(member, other.member);
+        this.#cluster.cut(other.member, member);
       }
     },
-    heal: () => this.#cell.heal(),
+    heal: () => this.#cluster.heal(),
     /** `crash 1 durable=1`: one of the pending persists reached the disk, nothing else happened. */
-    crash: (given) => this.#cell.crash(given.member, given.number("durable", 0)),
+    crash: (given) => this.#cluster.crash(given.member, given.number("durable", 0)),
     restart: ({ member }) => {
-      this.#cell.restart(member);
-      this.#say(describeView(this.#cell.core(member).inspect()));
+      this.#cluster.restart(member);
+      this.#say(describeView(this.#cluster.core(member).inspect()));
     },
     /** `trim 1 upTo=5`. */
     trim: (given) => this.#step(given.member, { type: "trim", upTo: logIndex(given.number("upTo", 0)) }),
     /** `install 3 from=1 index=5`: a state snapshot of index 5, fetched from 1, is durable on 3. */
     install: (given) => {
-      const start = this.#cell.core(memberId(given.number("from", 0))).startAt(logIndex(given.number("index", 0)));
+      const start = this.#cluster.core(memberId(given.number("from", 0))).startAt(logIndex(given.number("index", 0)));
       invariant(start !== undefined, "the source knows no such start");
       this.#step(given.member, { type: "installed", start });
     },
     /** All disks and messages, or those among some members, until nothing is left to do. */
-    stabilize: (given) => this.#cell.stabilize(this.#named(given)),
+    stabilize: (given) => this.#cluster.stabilize(this.#named(given)),
     /** `round 1 2 times=3`: tick, then stabilize, among some or all. */
     round: (given) => {
       for (let round = 0; round < given.number("times", 1); round++) {
         for (const member of this.#named(given)) this.#step(member, { type: "tick" });
-        this.#cell.stabilize(this.#named(given));
+        this.#cluster.stabilize(this.#named(given));
       }
     },
     status: (given) =>
-      this.#named(given).forEach((member) => this.#say(describeView(this.#cell.core(member).inspect()))),
-    progress: ({ member }) => describeProgress(this.#cell.core(member).inspect()).forEach((line) => this.#say(line)),
+      this.#named(given).forEach((member) => this.#say(describeView(this.#cluster.core(member).inspect()))),
+    progress: ({ member }) => describeProgress(this.#cluster.core(member).inspect()).forEach((line) => this.#say(line)),
     /** The log in memory. */
     log: (given) => this.#named(given).forEach((member) => this.#log(member)),
     /** The log as it is on disk. */
     stored: (given) => {
-      const all = this.#cell.seats.map(({ member }) => member);
+      const all = this.#cluster.seats.map(({ member }) => member);
       for (const member of given.words.length === 0 ? all : given.members()) {
-        const { hardState, start, entries } = this.#cell.seat(member).disk;
+        const { hardState, start, entries } = this.#cluster.seat(member).disk;
         const has = entries.map(describeEntry).join(", ");
         this.#say(`${member} t${hardState.term} vote ${hardState.vote ?? "none"} after ${start.index}: ${has}`);
       }
     },
-    network: () => this.#cell.network.forEach((flight) => this.#say(describeFlight(flight))),
+    network: () => this.#cluster.network.forEach((flight) => this.#say(describeFlight(flight))),
   };
 
   #step(member: MemberId, input: RaftInput): void {
-    this.#cell.step(member, input);
+    this.#cluster.step(member, input);
   }
 
   /** Those named, else all that are up. */
   #named(given: Arguments): readonly MemberId[] {
     const all = given.words.length === 0 || given.words[0] === "all";
     return all
-      ? this.#cell.seats.filter(({ core }) => core !== undefined).map(({ member }) => member)
+      ? this.#cluster.seats.filter(({ core }) => core !== undefined).map(({ member }) => member)
       : given.members();
   }
 
   #select(given: Arguments): readonly Flight[] {
     const [from, to, type] = [given.option("from"), given.option("to"), given.option("type")];
-    const matching = this.#cell.network.filter(
+    const matching = this.#cluster.network.filter(
       (flight) =>
         (from === undefined || flight.from === Number(from)) &&
         (to === undefined || flight.to === Number(to)) &&
@@ -228,11 +228,11 @@ export class Scenario {
   }
 
   #deliver(flight: Flight, keep = false): void {
-    this.#cell.deliver(flight, keep);
+    this.#cluster.deliver(flight, keep);
   }
 
   #log(member: MemberId): void {
-    const core = this.#cell.core(member);
+    const core = this.#cluster.core(member);
     const { start, last } = core.inspect();
     const entries: string[] = [];
     for (let index = start.index + 1; index <= last; index++) {
@@ -246,7 +246,7 @@ export class Scenario {
     if (kind === "event" || !this.#quiet) this.#lines.push(line);
   }
 
-  #trace(event: CellEvent): void {
+  #trace(event: ClusterEvent): void {
     switch (event.type) {
       case "input":
         if (event.input.type === "receive") {

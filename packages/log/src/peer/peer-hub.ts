@@ -1,6 +1,6 @@
 /**
  * Sends and receives the messages of one member: encodes frames, dispatches incoming ones by type, drops those that are
- * damaged or from another cell, and relays frames between members that cannot reach each other. One per node, shared by
+ * damaged or from another cluster, and relays frames between members that cannot reach each other. One per node, shared by
  * all its groups.
  */
 import type { MemberId } from "@quipu/consensus";
@@ -28,7 +28,7 @@ export interface PeerHubStatistics {
   readonly passedOn: number;
   /** Bytes that are not a frame: damaged in transit, or of another version. */
   readonly damaged: number;
-  readonly otherCell: number;
+  readonly otherCluster: number;
   /** Addressed to another member that this one cannot reach either, for example one that used this address before. */
   readonly otherAddressee: number;
   /**
@@ -64,8 +64,8 @@ export interface PeerHub {
 
 export interface PeerHubOptions {
   readonly network: Network;
-  /** Below 2^48; frames of other cells are dropped. */
-  readonly cell: number;
+  /** Below 2^48; frames of other clusters are dropped. */
+  readonly cluster: number;
   readonly member: MemberId;
 }
 
@@ -78,20 +78,20 @@ export function openPeerHub(options: PeerHubOptions): PeerHub {
 class FramingPeerHub implements PeerHub {
   readonly member: MemberId;
   readonly #network: Network;
-  readonly #cell: number;
+  readonly #cluster: number;
   readonly #handlers: Map<PeerMessageType, (from: MemberId, message: PeerMessage) => void> = new Map();
   readonly #routes: PeerRoutes;
-  readonly #counts = { passedOn: 0, damaged: 0, otherCell: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 };
+  readonly #counts = { passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 };
 
   constructor(options: PeerHubOptions) {
     this.member = options.member;
     this.#network = options.network;
-    this.#cell = options.cell;
+    this.#cluster = options.cluster;
     this.#routes = new PeerRoutes({
       member: options.member,
       network: options.network,
       say: (to, links) => {
-        options.network.send(to, encodePeerFrame({ cell: this.#cell, from: this.member, to, message: links }));
+        options.network.send(to, encodePeerFrame({ cluster: this.#cluster, from: this.member, to, message: links }));
       },
     });
   }
@@ -125,7 +125,7 @@ class FramingPeerHub implements PeerHub {
     }
     if (message.type === "pulse") this.#routes.pulses(to);
     const detour = this.#routes.detourTo(to);
-    const frame = encodePeerFrame({ cell: this.#cell, from: this.member, to, message });
+    const frame = encodePeerFrame({ cluster: this.#cluster, from: this.member, to, message });
     // Send on both routes: a link that was silent recently may only be slow. Receivers handle duplicates.
     if (detour !== undefined) this.#network.send(detour, frame.slice());
     this.#network.send(to, frame);
@@ -151,7 +151,7 @@ class FramingPeerHub implements PeerHub {
       this.#counts[isUnknown ? "unhandled" : "damaged"]++;
       return isUnknown;
     }
-    if (frame.cell !== this.#cell) this.#counts.otherCell++;
+    if (frame.cluster !== this.#cluster) this.#counts.otherCluster++;
     else if (frame.to !== this.member) this.#passOn(from as MemberId, frame, bytes);
     else if (frame.from !== from && !this.#routes.mayPassOn(from as MemberId, frame.from)) this.#counts.otherSender++;
     else if (frame.message.type === "links") this.#heardLinks(from, frame.from, frame.message);

@@ -7,7 +7,7 @@
  *
  * While nothing changes, the periodic pulse confirms the last report, and full reports are rare.
  *
- * In a large cell, a node exchanges reports only with the members that are near to it. It sends to the others directly.
+ * In a large cluster, a node exchanges reports only with the members that are near to it. It sends to the others directly.
  */
 import { type MemberId, membersMax } from "@quipu/consensus";
 import type { Network } from "@quipu/core";
@@ -81,7 +81,7 @@ export class PeerRoutes {
     if (this.#detours.has(member)) return false;
     const links = member === self ? this.#own() : this.#heard.get(member)?.links;
     if (links === undefined) return true;
-    // Nobody knows all pairs of a large cell.
+    // Nobody knows all pairs of a large cluster.
     if (this.near !== undefined) return links.hears.every((other) => links.reaches.includes(other));
     const all = new Set([
       self,

@@ -1,9 +1,9 @@
-/** What a virtual log asks about the members of a cell that keep it. */
+/** What a virtual log asks about the members of a cluster that keep it. */
 import type { Configuration } from "@quipu/consensus";
 import type { Lsn } from "@quipu/core";
 import type { LogletName } from "../loglet.ts";
 
-/** What the members of a cell have agreed on outside the log. */
+/** What the members of a cluster have agreed on outside the log. */
 export interface ChainMembers {
   /** The members that keep the log. */
   configuration(): Configuration;

@@ -1,4 +1,4 @@
-/** The replication of a virtual log for the members of a cell, independent of the engines of its segments. */
+/** The replication of a virtual log for the members of a cluster, independent of the engines of its segments. */
 import { type Configuration, emptyConfiguration } from "@quipu/consensus";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { LogReplication } from "../loglet.ts";
@@ -60,7 +60,7 @@ export class ChainReplication implements LogReplication {
   }
 
   configuration(): Configuration {
-    // All members of the cell, including those that have no replica of the current segment yet.
+    // All members of the cluster, including those that have no replica of the current segment yet.
     const { members, segments } = this.#options;
     return members?.configuration() ?? segments().at(-1)?.replication?.configuration() ?? emptyConfiguration;
   }

@@ -15,7 +15,7 @@ export interface VirtualLogOptions {
    * other nodes found the log, and this one waits until they have.
    */
   readonly founding?: LogletName | "waits";
-  /** Set if the members of a cell keep the log, whatever its engines. */
+  /** Set if the members of a cluster keep the log, whatever its engines. */
   readonly members?: ChainMembers;
   /** Called when this node has adopted a new chain. */
   readonly onChain?: (chain: Chain) => void;

@@ -9,7 +9,7 @@
  *
  * After a callback, Node.js runs ticks before microtasks; after a microtask, it runs the next microtasks in order. So a flush
  * is scheduled as both, and the first one writes. Waiting for the end of the turn does not delay frames either, because the
- * log of a cell also waits for it before it syncs (`gather` in node-wal.ts).
+ * log of a cluster also waits for it before it syncs (`gather` in node-wal.ts).
  */
 import type { Clock } from "@quipu/core";
 

@@ -1,6 +1,6 @@
 /**
  * How two nodes authenticate a connection: each sends its identity with a fresh nonce, and then a proof, computed over both
- * messages, that it knows the cell's secret. This code is pure except for the hash.
+ * messages, that it knows the cluster's secret. This code is pure except for the hash.
  *
  *   dialler                                acceptor
  *   hello          ──────────────────────▶
@@ -52,18 +52,18 @@ export function agreeVersion(own: LinkHello, other: LinkHello): number | string 
 export function mismatchOf(own: LinkHello, other: LinkHello): string | undefined {
   if (own.process === other.process) return `${own.name} has connected to itself`;
   if (own.name === other.name) return `another process runs as ${own.name}`;
-  if (own.cell !== 0 && other.cell !== 0 && own.cell !== other.cell) {
-    return `${other.name} is of cell ${cellText(other.cell)}, ${own.name} of cell ${cellText(own.cell)}`;
+  if (own.cluster !== 0 && other.cluster !== 0 && own.cluster !== other.cluster) {
+    return `${other.name} is of cluster ${clusterText(other.cluster)}, ${own.name} of cluster ${clusterText(own.cluster)}`;
   }
-  if (own.node !== 0 && own.node === other.node && own.cell === other.cell) {
+  if (own.node !== 0 && own.node === other.node && own.cluster === other.cluster) {
     return `${other.name} has node number ${other.node}, which is the number of ${own.name}`;
   }
   return undefined;
 }
 
-/** A cell's id in the form that is shown to people. */
-export function cellText(cell: number): string {
-  return cell.toString(16).padStart(12, "0");
+/** A cluster's id in the form that is shown to people. */
+export function clusterText(cluster: number): string {
+  return cluster.toString(16).padStart(12, "0");
 }
 
 /** Makes text from another node safe for one line of a log. */

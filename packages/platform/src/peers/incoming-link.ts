@@ -83,7 +83,7 @@ export class IncomingLink {
     const transcript = this.#transcript;
     if (hello === undefined || transcript === undefined) return this.refuse("sent a proof before a hello");
     if (!isProof(payload, "dialler", this.#owner.secret, transcript)) {
-      return this.refuse(`wrong cell secret: ${hello.name} and ${this.#own.name} have different ones`);
+      return this.refuse(`wrong cluster secret: ${hello.name} and ${this.#own.name} have different ones`);
     }
     this.connection.post(linkKind.proof, proofOf("acceptor", this.#owner.secret, transcript));
     const refusal = this.#owner.refusalOf(this.#own, hello) ?? this.#owner.admitIncoming(this);

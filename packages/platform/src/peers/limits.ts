@@ -9,7 +9,7 @@ export interface PeerSettings {
   readonly beatMs: number;
   /** A link without any input for this long (six heartbeats) is closed. This also ends half-open connections. */
   readonly silenceMs: number;
-  /** On a link that carried nothing since the last heartbeat, only one in this many is sent: a large cell has many such links. */
+  /** On a link that carried nothing since the last heartbeat, only one in this many is sent: a large cluster has many such links. */
   readonly idleBeats: number;
   /** Timeout of a handshake. Between machines, it takes a few round trips; a slower connection only occupies a slot. */
   readonly handshakeMs: number;
@@ -25,7 +25,7 @@ export interface PeerSettings {
   readonly steadyMs: number;
   /** Bytes that may wait for one node: four frames of the largest size. Consensus keeps less in flight to a member. */
   readonly queuedBytesMax: number;
-  /** Maximum number of unauthenticated connections. A cell has far fewer nodes; the oldest connection is closed first. */
+  /** Maximum number of unauthenticated connections. A cluster has far fewer nodes; the oldest connection is closed first. */
   readonly unauthenticatedMax: number;
 }
 

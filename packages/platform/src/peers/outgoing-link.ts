@@ -95,7 +95,7 @@ export class OutgoingLink {
     const own = this.#owner.newHello();
     const ownBytes = encodeHello(own);
     const { tls } = this.#owner;
-    // While the cell is switched to TLS, every second attempt is without: the other node may not know TLS yet.
+    // While the cluster is switched to TLS, every second attempt is without: the other node may not know TLS yet.
     const isPlain = tls?.isOptional === true && this.#failures % 2 === 1;
     const socket = dialPeer(this.address, isPlain ? undefined : tls, () => connection.post(linkKind.hello, ownBytes));
     const connection: PeerConnection = new PeerConnection(socket, this.#owner, {
@@ -147,7 +147,7 @@ export class OutgoingLink {
   #onProof(attempt: Attempt, payload: Uint8Array): void {
     const { transcript, connection } = attempt;
     if (transcript === undefined) return connection.refuse("sent a proof before a hello");
-    if (!isProof(payload, "acceptor", this.#owner.secret, transcript)) return connection.refuse("wrong cell secret");
+    if (!isProof(payload, "acceptor", this.#owner.secret, transcript)) return connection.refuse("wrong cluster secret");
     attempt.isProven = true;
   }
 

@@ -27,7 +27,7 @@ export interface PeerStatus extends Readonly<Traffic> {
   /** The identity that the node sent last; undefined if it never connected. */
   readonly node: number | undefined;
   readonly member: number | undefined;
-  readonly cell: number | undefined;
+  readonly cluster: number | undefined;
   readonly process: number | undefined;
   readonly queuedBytes: number;
   readonly roundTripMs: number | undefined;

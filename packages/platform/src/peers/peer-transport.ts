@@ -1,5 +1,5 @@
 /**
- * The transport between the nodes of a cell. It implements the port `Network`, which addresses members, and sends control
+ * The transport between the nodes of a cluster. It implements the port `Network`, which addresses members, and sends control
  * messages to nodes by name. docs/decisions/0010-peer-transport.md explains the design.
  */
 import type { AddressInfo, Server, Socket } from "node:net";
@@ -44,15 +44,15 @@ export type { PeerTlsSettings } from "./tls.ts";
 export interface PeerSelf {
   /** `[A-Za-z0-9][A-Za-z0-9._-]{0,62}` */
   readonly name: string;
-  /** 0: not in a cell yet. */
-  readonly cell: number;
+  /** 0: not in a cluster yet. */
+  readonly cluster: number;
   /** 0: has no node number yet. */
   readonly node: number;
 }
 
 export interface PeerTransportOptions {
   readonly self: PeerSelf;
-  /** Content of the cell's secret file, trimmed; at least 16 bytes. */
+  /** Content of the cluster's secret file, trimmed; at least 16 bytes. */
   readonly secret: Uint8Array;
   /** Port 0 chooses a free port. */
   readonly listen: PeerAddress;
@@ -74,7 +74,7 @@ export interface PeerTransportOptions {
    * accepted.
    */
   readonly admit?: (hello: PeerSelf) => string | undefined;
-  /** The names in `peers` are only addresses: any node may answer there. For a node that joins a cell. */
+  /** The names in `peers` are only addresses: any node may answer there. For a node that joins a cluster. */
   readonly acceptsAnyName?: boolean;
 }
 
@@ -105,7 +105,7 @@ export class PeerTransport {
     this.#options = options;
     this.#self = self;
     if (secret.length < secretBytesMin) {
-      const text = `the cell secret has ${secret.length} bytes, but needs at least ${secretBytesMin}`;
+      const text = `the cluster secret has ${secret.length} bytes, but needs at least ${secretBytesMin}`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     if (!isNodeName(self.name)) throw new QuipuError("INVALID_CONFIGURATION", `invalid node name: ${self.name}`);
@@ -156,8 +156,8 @@ export class PeerTransport {
 
   /** Changes this node's identity. All links reconnect, so that the other nodes learn it. */
   setSelf(self: PeerSelf): void {
-    const { name, cell, node } = this.#self;
-    if (self.name === name && self.cell === cell && self.node === node) return;
+    const { name, cluster, node } = this.#self;
+    if (self.name === name && self.cluster === cluster && self.node === node) return;
     this.#self = self;
     this.#renewSoon();
   }
@@ -177,7 +177,7 @@ export class PeerTransport {
     this.#disconnectRemovedNodes();
   }
 
-  /** Disconnects nodes that were removed from the cell. */
+  /** Disconnects nodes that were removed from the cluster. */
   #disconnectRemovedNodes(): void {
     const own = this.#newHello();
     for (const link of [...this.#incoming.links()]) {
@@ -317,19 +317,19 @@ export class PeerTransport {
 
   #refusalOf(own: LinkHello, other: LinkHello): string | undefined {
     const { admit } = this.#options;
-    const { name, cell, node } = other;
+    const { name, cluster, node } = other;
     const mismatch = mismatchOf(own, other) ?? this.#numberTaken(other);
     if (mismatch !== undefined) return mismatch;
-    if (admit !== undefined) return admit({ name, cell, node });
+    if (admit !== undefined) return admit({ name, cluster, node });
     return this.#outgoing.has(name) ? undefined : `${own.name} does not know a node ${name}`;
   }
 
   /** Checks that no connected node with another name has the same number. */
-  #numberTaken({ name, node, cell }: LinkHello): string | undefined {
+  #numberTaken({ name, node, cluster }: LinkHello): string | undefined {
     if (node === 0) return undefined;
     const live = [...this.#outgoing.values()].flatMap((link) => (link.connection === undefined ? [] : [link.hello]));
     for (const link of this.#incoming.links()) live.push(link.hello);
-    const other = live.find((hello) => hello?.node === node && hello.cell === cell && hello.name !== name);
+    const other = live.find((hello) => hello?.node === node && hello.cluster === cluster && hello.name !== name);
     return other === undefined ? undefined : `${name} has node number ${node}, which is the number of ${other.name}`;
   }
 
@@ -366,7 +366,7 @@ export class PeerTransport {
       reachable: connection !== undefined,
       node: hello?.node,
       member: hello?.member,
-      cell: hello?.cell,
+      cluster: hello?.cluster,
       process: hello?.process,
       queuedBytes: connection?.queuedBytes ?? 0,
       roundTripMs: connection?.roundTripMs,

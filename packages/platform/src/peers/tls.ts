@@ -1,5 +1,5 @@
 /**
- * Creates connections between nodes, with or without TLS. With TLS, both sides present a certificate that the cell's CA
+ * Creates connections between nodes, with or without TLS. With TLS, both sides present a certificate that the cluster's CA
  * signed.
  */
 import net, { type Server, type Socket } from "node:net";
@@ -15,7 +15,7 @@ export interface PeerTlsSettings {
   readonly ca: string | undefined;
   /** Calls `listener` when the texts have changed. */
   onRenewal?(listener: () => void): void;
-  /** Other nodes may also connect without TLS: while a running cell is switched to TLS. */
+  /** Other nodes may also connect without TLS: while a running cluster is switched to TLS. */
   readonly isOptional?: boolean;
 }
 

@@ -1,4 +1,4 @@
-/** An authority of one's own, and certificates of it, for cells that have no other. In the form that `--tls` reads. */
+/** An authority of one's own, and certificates of it, for clusters that have no other. In the form that `--tls` reads. */
 import "reflect-metadata"; // The next one needs it.
 import { isIP } from "node:net";
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -22,7 +22,7 @@ import {
 import { QuipuError } from "@quipu/core";
 import { authorityName, certificateName, keyName } from "./certificate-files.ts";
 
-/** The key of the authority: whoever has it can make certificates that the cell accepts. */
+/** The key of the authority: whoever has it can make certificates that the cluster accepts. */
 export const authorityKeyName = "ca.key";
 
 const algorithm = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
@@ -118,7 +118,7 @@ async function makeCertificate(
     extensions: [
       new BasicConstraintsExtension(false, undefined, true),
       new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
-      // Nodes of a cell are both: they accept connections, and connect to each other.
+      // Nodes of a cluster are both: they accept connections, and connect to each other.
       new ExtendedKeyUsageExtension([ExtendedKeyUsage.serverAuth, ExtendedKeyUsage.clientAuth]),
       new SubjectAlternativeNameExtension(alternativeNames(hosts)),
       await AuthorityKeyIdentifierExtension.create(authority),

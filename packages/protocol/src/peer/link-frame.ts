@@ -30,7 +30,7 @@ export const linkKind = {
   welcome: 3,
   /** Text that says why the sender closes the connection. */
   refusal: 4,
-  /** The sender has changed its identity (it became another member, or joined a cell): connect again to learn it. */
+  /** The sender has changed its identity (it became another member, or joined a cluster): connect again to learn it. */
   renewal: 5,
   datagram: 16,
   control: 17,
@@ -52,7 +52,7 @@ export const helloBytesMax = 512;
 export const proofBytes = 32;
 /** One readable sentence. */
 export const refusalBytesMax = 512;
-/** JSON of a control message: names and numbers of one cell, no user data. */
+/** JSON of a control message: names and numbers of one cluster, no user data. */
 export const controlBytesMax: number = 16 * 1024;
 /** A float64: the sender's time, which the answer repeats. */
 export const beatBytes = 8;

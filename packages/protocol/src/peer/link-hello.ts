@@ -10,8 +10,8 @@ export interface LinkHello {
   readonly versionMin: number;
   readonly versionMax: number;
   readonly name: string;
-  /** Below 2^48; 0: the node has not joined a cell. */
-  readonly cell: number;
+  /** Below 2^48; 0: the node has not joined a cluster. */
+  readonly cluster: number;
   /** 0: the node has no number yet. */
   readonly node: number;
   /** 0: the node accepts no datagrams yet. */
@@ -46,7 +46,7 @@ export function encodeHello(hello: LinkHello): Uint8Array {
   writer.u32(magic);
   writer.u16(hello.versionMin);
   writer.u16(hello.versionMax);
-  writeRandomId(writer, hello.cell);
+  writeRandomId(writer, hello.cluster);
   writer.u16(hello.node);
   writer.u32(hello.member);
   writeRandomId(writer, hello.process);
@@ -75,7 +75,7 @@ function readHello(reader: ByteReader): LinkHello {
   const hello = {
     versionMin: reader.u16(),
     versionMax: reader.u16(),
-    cell: readRandomId(reader),
+    cluster: readRandomId(reader),
     node: reader.u16(),
     member: reader.u32(),
     process: readRandomId(reader),

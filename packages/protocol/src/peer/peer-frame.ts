@@ -15,8 +15,8 @@ import type { PeerMessage } from "./peer-message.ts";
 import { readRaftBody, writeRaftBody } from "./raft-body.ts";
 
 export interface PeerFrame {
-  /** The cell that the sender believes both nodes to be in; below 2^48. */
-  readonly cell: number;
+  /** The cluster that the sender believes both nodes to be in; below 2^48. */
+  readonly cluster: number;
   readonly from: MemberId;
   readonly to: MemberId;
   readonly message: PeerMessage;
@@ -28,7 +28,7 @@ const magicAndVersion = 0x01_465051;
 const checksumAt = 4;
 /** The checksum covers everything from here on. */
 const lengthAt = 8;
-/** Magic and version, checksum, length, cell, from, to, type. */
+/** Magic and version, checksum, length, cluster, from, to, type. */
 const headerBytes = 4 + 4 + 4 + 6 + 4 + 4 + 1;
 
 /** Frame types are on the wire: never reuse a number. */
@@ -141,7 +141,7 @@ export function encodePeerFrame(frame: PeerFrame): Uint8Array {
   writer.u32(magicAndVersion);
   writer.u32(0);
   writer.u32(0);
-  writeRandomId(writer, frame.cell);
+  writeRandomId(writer, frame.cluster);
   writeMember(writer, frame.from);
   writeMember(writer, frame.to);
   if (message.type === "raft") {
@@ -189,9 +189,9 @@ export function isOfUnknownType(bytes: Uint8Array): boolean {
 }
 
 function readFrame(reader: ByteReader): PeerFrame {
-  const { cell, from, to } = readAddresses(reader);
+  const { cluster, from, to } = readAddresses(reader);
   // Not spread, which took a third of the time for a small frame.
-  return { cell, from, to, message: readMessage(reader) };
+  return { cluster, from, to, message: readMessage(reader) };
 }
 
 function readAddresses(reader: ByteReader): Omit<PeerFrame, "message"> {
@@ -200,10 +200,10 @@ function readAddresses(reader: ByteReader): Omit<PeerFrame, "message"> {
   const bytes = reader.source;
   if (crc32(bytes.subarray(lengthAt)) !== checksum) refuse("checksum");
   if (reader.u32() !== bytes.length) refuse("length");
-  const cell = readRandomId(reader);
+  const cluster = readRandomId(reader);
   const from = readMember(reader);
   const to = readMember(reader);
-  return { cell, from, to };
+  return { cluster, from, to };
 }
 
 function readMessage(reader: ByteReader): PeerMessage {

@@ -35,5 +35,5 @@ export const logStartBytesMax: number = 4096;
 /** Hashes in one StateHashes: the newest are enough, and it is sent once per second. */
 export const stateHashesMax = 64;
 
-/** Random ids (cells, streams, transfers) are below this: exact as numbers, six bytes. */
+/** Random ids (clusters, streams, transfers) are below this: exact as numbers, six bytes. */
 export const randomIdEnd: number = 2 ** 48;

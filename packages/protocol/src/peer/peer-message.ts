@@ -1,5 +1,5 @@
 /**
- * The messages between the nodes of a cell (port 7381): consensus, appends and reads through the leader, trimming,
+ * The messages between the nodes of a cluster (port 7381): consensus, appends and reads through the leader, trimming,
  * membership, state snapshots. Any message may be lost, repeated, late or out of order, and receivers must handle that.
  */
 import type { LogIndex, MemberId, PaxosMessage, RaftMessage, ReplyReason, Term } from "@quipu/consensus";
@@ -285,13 +285,13 @@ export interface DiskAgeSeen {
   readonly tag: number;
   readonly frames: number;
   /**
-   * As far as the sender knows, the receiver is the only voter of the cell, or the only node with a replica of some
+   * As far as the sender knows, the receiver is the only voter of the cluster, or the only node with a replica of some
    * log.
    */
   readonly alone: boolean;
 }
 
-/** An append to a log on an external service. The leader of the cell writes it together with those of all nodes. */
+/** An append to a log on an external service. The leader of the cluster writes it together with those of all nodes. */
 export interface ServiceAppend {
   readonly type: "serviceAppend";
   /** Identifies one of the node's logs: a checksum of the segment's parameters. */

@@ -1,4 +1,4 @@
-/** Encoding of appends to a log on an external service, which the leader of the cell writes for all nodes. */
+/** Encoding of appends to a log on an external service, which the leader of the cluster writes for all nodes. */
 import type { ByteReader, ByteWriter } from "@quipu/core";
 import {
   outOfBounds,

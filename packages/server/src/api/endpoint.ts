@@ -4,7 +4,7 @@
 import { type ErrorCode, errorCatalogue, QuipuError } from "@quipu/core";
 import { connect, type Client } from "quipudb-client";
 import type { NodeStatus } from "../status/node-status.ts";
-import type { CellAnswer, CellRequest } from "./cell-requests.ts";
+import type { ClusterAnswer, ClusterRequest } from "./cluster-requests.ts";
 import type { ResolveAnswer, TransactionList } from "./transaction-requests.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
@@ -26,12 +26,12 @@ export async function fetchStatus(endpoint: string, environment: ClientEnvironme
 }
 
 /** POST /v1/cluster/requests. Any node accepts it. */
-export async function askCell(
+export async function askCluster(
   endpoint: string,
-  request: CellRequest,
+  request: ClusterRequest,
   environment: ClientEnvironment,
-): Promise<CellAnswer> {
-  return (await fetchDocument(endpoint, "/v1/cluster/requests", environment, request)) as CellAnswer;
+): Promise<ClusterAnswer> {
+  return (await fetchDocument(endpoint, "/v1/cluster/requests", environment, request)) as ClusterAnswer;
 }
 
 /** GET /v1/transactions. */

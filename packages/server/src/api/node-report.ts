@@ -1,7 +1,7 @@
 /** What a node tells the others about itself, some times a second; the rows of `quipu status` are made of these. */
 import { shardsMax } from "@quipu/routing";
 import { z } from "zod";
-import { cellNodesMax, labelsMax } from "../config/cell-settings.ts";
+import { clusterNodesMax, labelsMax } from "../config/cluster-settings.ts";
 import type { ListenAddress, StoppedReplica } from "../status/node-status.ts";
 import { type WorkReport, workReportSchema } from "./work-report.ts";
 
@@ -28,11 +28,11 @@ export interface NodeReport {
   readonly stopped?: readonly StoppedReplica[] | undefined;
   /** Shards whose replicas are only on some nodes, and that it leads: the other nodes cannot know. Absent: none. */
   readonly leads?: readonly (readonly [shard: number, term: number])[] | undefined;
-  /** See `CellNode.chainVersionsReached`. Absent in older versions. */
+  /** See `ClusterNode.chainVersionsReached`. Absent in older versions. */
   readonly chainVersionsReached?: number | undefined;
   /** Names of the nodes to which it has a link of its own. Absent in older versions. */
   readonly links?: readonly string[] | undefined;
-  /** Names of the settings in which it differs from the cell. Absent: none. */
+  /** Names of the settings in which it differs from the cluster. Absent: none. */
   readonly differing?: readonly string[] | undefined;
   /** Absent before it serves. */
   readonly work?: WorkReport | undefined;
@@ -66,7 +66,7 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
   role: z.string(),
   term: count,
   leader: count.nullable(),
-  members: z.array(count).max(2 * cellNodesMax),
+  members: z.array(count).max(2 * clusterNodesMax),
   appliedPosition: count,
   committedPosition: count,
   loads: z
@@ -80,7 +80,7 @@ export const nodeReportSchema: z.ZodType<NodeReport> = z.object({
     .max(shardsMax)
     .optional(),
   chainVersionsReached: count.optional(),
-  links: z.array(z.string()).max(cellNodesMax).optional(),
+  links: z.array(z.string()).max(clusterNodesMax).optional(),
   differing: z.array(z.string().max(64)).max(64).optional(),
   work: workReportSchema.optional(),
   resp: address,

@@ -1,11 +1,11 @@
-/** What operators have told the planner and the autoscaler, and what the autoscaler remembers: a document of the cell. */
+/** What operators have told the planner and the autoscaler, and what the autoscaler remembers: a document of the cluster. */
 import { slotsPerDay, type Wish } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
 import type { CounterDoor } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../common/system-entry.ts";
-import { cellNodesMax, namePattern } from "../config/cell-settings.ts";
+import { clusterNodesMax, namePattern } from "../config/cluster-settings.ts";
 import type { LeftMachine } from "./planning-requests.ts";
 
 export interface AutoscaleOrder {
@@ -29,13 +29,13 @@ export interface OpenOrder {
   readonly id: string;
   /** The number that the next node was to get. Since it was given out, the order is done. */
   readonly nextNode: number;
-  /** Unix time, by the clock of the node that led the cell. */
+  /** Unix time, by the clock of the node that led the cluster. */
   readonly untilMs: number;
 }
 
 export const noPlanning: Planning = { isPaused: false, autoscale: null };
 
-const nodes = z.number().int().min(1).max(cellNodesMax);
+const nodes = z.number().int().min(1).max(clusterNodesMax);
 const wishSchema: z.ZodType<Wish> = z.object({
   wanted: nodes,
   reason: z.string(),
@@ -57,7 +57,7 @@ export const leftMachineSchema: z.ZodType<LeftMachine, LeftMachine> = z.object({
 const planningSchema: z.ZodType<Planning> = z.object({
   isPaused: z.boolean(),
   autoscale: z.object({ min: nodes, max: nodes, calmMs: z.number(), wish: wishSchema.nullable() }).nullable(),
-  machines: z.array(leftMachineSchema).max(cellNodesMax).optional(),
+  machines: z.array(leftMachineSchema).max(clusterNodesMax).optional(),
   order: z.object({ id: z.string(), nextNode: z.number(), untilMs: z.number() }).optional(),
 });
 

@@ -1,4 +1,4 @@
-/** What operators ask of the planner and the autoscaler: `quipu cell planner`, `quipu cell autoscale`. */
+/** What operators ask of the planner and the autoscaler: `quipu cluster planner`, `quipu cluster autoscale`. */
 export type PlanningRequest =
   /** The planner moves nothing by itself until it is continued. */
   | { readonly type: "planner"; readonly isPaused: boolean }
@@ -26,7 +26,7 @@ export interface MachineOrder {
   readonly isOver: boolean;
 }
 
-/** The machine of a node that has left the cell, or is about to. */
+/** The machine of a node that has left the cluster, or is about to. */
 export interface LeftMachine {
   readonly name: string;
   /** The number of the node. A later node of the same name has another one. */

@@ -1,5 +1,5 @@
 /**
- * The roster: which nodes belong to the cell, with their numbers and peer addresses. One entry of the replicated state, in
+ * The roster: which nodes belong to the cluster, with their numbers and peer addresses. One entry of the replicated state, in
  * the system database, changed by compare-and-set on its version: linearizable, in snapshots and checkpoints like any other.
  *
  * Who votes is not said here but by the log's configuration. The roster says who may come at all, under which

@@ -12,9 +12,9 @@ export interface WorkReport {
   readonly led: readonly (readonly [shard: number, kibibytes: number])[];
   /** Slots that get many of the changes of their shard, in percent. */
   readonly busiest: readonly (readonly [shard: number, slot: number, percent: number])[];
-  /** What the planner cannot do, and why; only from the node that leads the cell. */
+  /** What the planner cannot do, and why; only from the node that leads the cluster. */
   readonly remarks: readonly string[];
-  /** How many nodes the autoscaler wants now, and why; only from the node that leads the cell. */
+  /** How many nodes the autoscaler wants now, and why; only from the node that leads the cluster. */
   readonly wish?: { readonly wanted: number; readonly reason: string } | undefined;
 }
 

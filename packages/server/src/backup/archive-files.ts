@@ -1,8 +1,8 @@
 /**
- * The archived logs of a cell, beside its backups:
+ * The archived logs of a cluster, beside its backups:
  *
- *     log/CELL/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
- *     log/CELL/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
+ *     log/CLUSTER/shard-N/AFTER-END   the records above position AFTER, up to END. Pieces may overlap
+ *     log/CLUSTER/reach/MEMBER        up to when the archive is complete, as a node says that has archived a shard
  */
 import type { ArchiveReach, Chunks, RecordTag, SharedArchive, StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -15,7 +15,7 @@ import { type BackupKey, chunksOfPart, damaged, isEncrypted, jsonOf, type OnRead
 const positionDigits = 16;
 const piecePattern = /\/shard-(\d+)\/(\d{16})-(\d{16})$/;
 
-/** Clocks within a cell differ by less. What another shard has written by then may rely on records that are not archived here. */
+/** Clocks within a cluster differ by less. What another shard has written by then may rely on records that are not archived here. */
 const clockDifferenceMsMax = 1_000;
 
 /** Nodes archive every five seconds. A shard that is further behind the others is not archived any more. */
@@ -46,8 +46,8 @@ const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
 export interface ArchiveFilesOptions {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
-  /** Id of the cell. */
-  readonly cell: string;
+  /** Id of the cluster. */
+  readonly cluster: string;
   /** Hears how far each file is read. */
   readonly onRead?: OnRead;
 }
@@ -73,7 +73,7 @@ export class ArchiveFiles {
 
   constructor(options: ArchiveFilesOptions) {
     this.#options = options;
-    this.#prefix = `log/${options.cell}/`;
+    this.#prefix = `log/${options.cluster}/`;
   }
 
   /** Files that turned out to be damaged or missing so far. If it has grown, {@link since} has another answer. */
@@ -281,7 +281,7 @@ export class ArchiveFiles {
     return (await this.#pieces(shard))[0]?.after === 0;
   }
 
-  /** Removes the whole archive of the cell. */
+  /** Removes the whole archive of the cluster. */
   async remove(): Promise<void> {
     for (const name of await this.#options.blobs.list(this.#prefix)) await this.#options.blobs.remove(name);
   }
@@ -313,13 +313,13 @@ function behindOthers(endsMs: ReadonlyMap<number, number>, cutMs: number): reado
   return [`the changes of ${which} after ${until} are missing; others are archived until ${others}`];
 }
 
-/** The shards in the archive, by the ids of their cells. */
+/** The shards in the archive, by the ids of their clusters. */
 export async function archivedShards(blobs: BlobStore): Promise<ReadonlyMap<string, ReadonlySet<number>>> {
-  const cells = new Map<string, Set<number>>();
+  const clusters = new Map<string, Set<number>>();
   for (const name of await blobs.list("log/")) {
-    const [, cell = "", shard = ""] = /^log\/([^/]+)\/shard-(\d+)\//.exec(name) ?? [];
-    if (cell === "") continue;
-    cells.set(cell, (cells.get(cell) ?? new Set()).add(Number(shard)));
+    const [, cluster = "", shard = ""] = /^log\/([^/]+)\/shard-(\d+)\//.exec(name) ?? [];
+    if (cluster === "") continue;
+    clusters.set(cluster, (clusters.get(cluster) ?? new Set()).add(Number(shard)));
   }
-  return cells;
+  return clusters;
 }

@@ -43,13 +43,13 @@ export interface BackupManifest {
 const dateMsMax = 8.64e15;
 const count = z.number().int().min(0);
 /** It is a part of the names of files. */
-const cellId = z.string().regex(/^[0-9a-z-]{1,64}$/);
+const clusterId = z.string().regex(/^[0-9a-z-]{1,64}$/);
 const manifestSchema: z.ZodType<BackupManifest> = z.object({
   version: z.string(),
   createdAt: z.iso.datetime(),
   description: z.object({
-    cell: cellId,
-    ancestors: z.array(cellId).optional(),
+    cluster: clusterId,
+    ancestors: z.array(clusterId).optional(),
     cutMs: count.max(dateMsMax),
     map: z.custom<BackupDescription["map"]>(isStoredMap),
     shards: z.array(z.object({ shard: count, position: count, stateHash: z.string(), keys: count.optional() })),
@@ -63,13 +63,13 @@ export interface ListedBackup extends BackupManifest {
 
 /** All complete backups in a place. */
 export interface Catalog {
-  /** By cell, in the order of their log positions: the newest last. */
-  readonly cells: ReadonlyMap<string, readonly ListedBackup[]>;
+  /** By cluster, in the order of their log positions: the newest last. */
+  readonly clusters: ReadonlyMap<string, readonly ListedBackup[]>;
   /** By id, why a manifest cannot be read. Nobody knows whose these backups are. */
   readonly unreadable: ReadonlyMap<string, QuipuError>;
 }
 
-/** Grows with every record of the cell, and with every split. */
+/** Grows with every record of the cluster, and with every split. */
 function positionOf({ description }: BackupManifest): bigint {
   return description.shards.reduce((sum, { position }) => sum + BigInt(position), 0n);
 }
@@ -117,7 +117,7 @@ export class BackupFiles {
 
   /** Reads all manifests. */
   async catalog(): Promise<Catalog> {
-    const cells = new Map<string, ListedBackup[]>();
+    const clusters = new Map<string, ListedBackup[]>();
     const unreadable = new Map<string, QuipuError>();
     const ids = await this.ids();
     for (let from = 0; from < ids.length; from += manifestsAtOnce) {
@@ -125,8 +125,8 @@ export class BackupFiles {
       for (const [at, read] of (await Promise.allSettled(some.map((id) => this.manifest(id)))).entries()) {
         const id = some[at] as string;
         if (read.status === "fulfilled") {
-          const { cell } = read.value.description;
-          cells.set(cell, [...(cells.get(cell) ?? []), { id, ...read.value }]);
+          const { cluster } = read.value.description;
+          clusters.set(cluster, [...(clusters.get(cluster) ?? []), { id, ...read.value }]);
         } else if (!isUnreadable(read.reason)) throw read.reason;
         // Otherwise it was removed meanwhile.
         else if (read.reason.code !== "NOT_FOUND") unreadable.set(id, read.reason);
@@ -134,8 +134,8 @@ export class BackupFiles {
     }
     const inOrder = (left: ListedBackup, right: ListedBackup): number =>
       Number(positionOf(left) - positionOf(right)) || left.description.cutMs - right.description.cutMs;
-    for (const backups of cells.values()) backups.sort(inOrder);
-    return { cells, unreadable };
+    for (const backups of clusters.values()) backups.sort(inOrder);
+    return { clusters, unreadable };
   }
 
   /** Rejects with INVALID_CONFIGURATION if there is no key, although other backups here have one: the flag was forgotten. */

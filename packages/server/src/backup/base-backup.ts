@@ -1,6 +1,6 @@
 /**
- * An archive is of no use without a backup of the same cell to begin with. So a server with --archive makes one if there is none: for a new
- * cell, a restored one, a replica that has taken over, and after a gap.
+ * An archive is of no use without a backup of the same cluster to begin with. So a server with --archive makes one if there is none: for a new
+ * cluster, a restored one, a replica that has taken over, and after a gap.
  */
 import { type BackupSink, type BackupSource, type Chunks, createBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -25,8 +25,8 @@ type Found = "sound" | "gap" | "none" | "hidden";
 
 export interface BaseBackupOptions {
   readonly place: BackupFilesOptions;
-  /** Id of the cell. */
-  readonly cell: string;
+  /** Id of the cluster. */
+  readonly cluster: string;
   readonly source: BackupSource;
   /** Whether this node makes the first backup. One of them is enough. */
   readonly isMaker: () => boolean;
@@ -36,7 +36,7 @@ export interface BaseBackupOptions {
 export class BaseBackup {
   readonly #options: BaseBackupOptions;
   readonly #files: BackupFiles;
-  /** Since then, changes cannot be restored. Undefined: there is a backup of this cell, and the archive goes on from it. */
+  /** Since then, changes cannot be restored. Undefined: there is a backup of this cluster, and the archive goes on from it. */
   #neededSinceMs: number | undefined = performance.now();
   /** Gaps that this node has found, and no backup has closed: only a backup that begins later helps. */
   #gaps = 0;
@@ -128,7 +128,8 @@ export class BaseBackup {
     } catch (error) {
       this.#notBeforeMs = performance.now() + retryMs;
       if (this.#isClosed) return;
-      const text = "a restore needs a backup of this cell, and it could not be made; this is tried again in a minute";
+      const text =
+        "a restore needs a backup of this cluster, and it could not be made; this is tried again in a minute";
       this.#options.log.warn({ error: textOf(error) }, text);
     }
   }
@@ -140,13 +141,13 @@ export class BaseBackup {
     return found === "gap" && performance.now() - (this.#neededSinceMs ?? Infinity) > makerMsMax;
   }
 
-  /** The newest backup of this cell, and what was archived after it. */
+  /** The newest backup of this cluster, and what was archived after it. */
   async #find(): Promise<Found> {
-    const { place, cell } = this.#options;
-    const { cells, unreadable } = await this.#files.catalog();
-    const newest = cells.get(cell)?.at(-1);
+    const { place, cluster } = this.#options;
+    const { clusters, unreadable } = await this.#files.catalog();
+    const newest = clusters.get(cluster)?.at(-1);
     if (newest !== undefined) {
-      const { problems } = await new ArchiveFiles({ ...place, cell }).since(
+      const { problems } = await new ArchiveFiles({ ...place, cluster }).since(
         await this.#files.open(newest.id),
         Infinity,
       );

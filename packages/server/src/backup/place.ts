@@ -1,7 +1,7 @@
 /** Where backups are, as operators name it: a directory, or `s3://bucket/prefix`; and the key of encrypted ones. */
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
-import { readSecretFile } from "../config/cell-settings.ts";
+import { readSecretFile } from "../config/cluster-settings.ts";
 import { DirectoryStore } from "./directory-store.ts";
 import type { BackupKey } from "./part-format.ts";
 

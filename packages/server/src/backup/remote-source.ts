@@ -1,5 +1,5 @@
-/** A cell as a source of backups, over HTTP. Each shard is read from a node that has a replica, if possible not from its leader. */
-import type { Chunks, FollowedCell, OpenedState } from "@quipu/backup";
+/** A cluster as a source of backups, over HTTP. Each shard is read from a node that has a replica, if possible not from its leader. */
+import type { Chunks, FollowedCluster, OpenedState } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../api/endpoint.ts";
 import type { NodeStatus } from "../status/node-status.ts";
@@ -8,41 +8,41 @@ import { readFrames } from "./frames.ts";
 /** A node that sends nothing for so long does not send the rest either. */
 const silenceMsMax = 20_000;
 
-export class RemoteSource implements FollowedCell {
+export class RemoteSource implements FollowedCluster {
   readonly #endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
   /** Undefined: any. */
-  readonly #cell: string | undefined;
+  readonly #cluster: string | undefined;
   /** By shard: the positions of its log are the same everywhere, but not how much is left of it. */
   readonly #nodes = new Map<number, string>();
-  /** By shard: the node whose answer failed last. It may be cut off from its cell, so others come first. */
+  /** By shard: the node whose answer failed last. It may be cut off from its cluster, so others come first. */
   readonly #failed = new Map<number, string>();
 
-  /** `endpoints`: of nodes of the cell. One that answers is enough. */
-  constructor(endpoints: readonly string[], environment: ClientEnvironment, cell?: string) {
+  /** `endpoints`: of nodes of the cluster. One that answers is enough. */
+  constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
     this.#endpoints = endpoints;
     this.#environment = environment;
-    this.#cell = cell;
+    this.#cluster = cluster;
   }
 
-  /** The same, but refuses to read from another cell than this one. */
-  ofCell(cell: string): RemoteSource {
-    return new RemoteSource(this.#endpoints, this.#environment, cell);
+  /** The same, but refuses to read from another cluster than this one. */
+  ofCluster(cluster: string): RemoteSource {
+    return new RemoteSource(this.#endpoints, this.#environment, cluster);
   }
 
-  async cell(): ReturnType<FollowedCell["cell"]> {
+  async cluster(): ReturnType<FollowedCluster["cluster"]> {
     const ask = (endpoint: string): Promise<unknown> =>
       requestDocument(endpoint, "GET", "/v1/backup", this.#environment);
-    return (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCell["cell"]>>;
+    return (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCluster["cluster"]>>;
   }
 
-  /** The names and HTTP addresses of all nodes of the cell; undefined if a node has not told its address. */
+  /** The names and HTTP addresses of all nodes of the cluster; undefined if a node has not told its address. */
   nodes(): Promise<ReadonlyMap<string, string | undefined>> {
     return this.#atAny(async (endpoint) => {
-      const { cell } = await fetchStatus(endpoint, this.#environment);
-      if (cell === null || cell.nodes.length <= 1) return new Map([[cell?.name ?? endpoint, endpoint]]);
-      const joined = cell.nodes.filter(({ member }) => member !== null);
-      return new Map(joined.map((node) => [node.name, addressOf(node, cell, endpoint)]));
+      const { cluster } = await fetchStatus(endpoint, this.#environment);
+      if (cluster === null || cluster.nodes.length <= 1) return new Map([[cluster?.name ?? endpoint, endpoint]]);
+      const joined = cluster.nodes.filter(({ member }) => member !== null);
+      return new Map(joined.map((node) => [node.name, addressOf(node, cluster, endpoint)]));
     });
   }
 
@@ -63,9 +63,9 @@ export class RemoteSource implements FollowedCell {
 
   async *#frames(shard: number, what: string): AsyncGenerator<Uint8Array, void> {
     const node = await this.#nodeOf(shard);
-    const cell = this.#cell === undefined ? "" : `${what.includes("?") ? "&" : "?"}cell=${this.#cell}`;
+    const cluster = this.#cluster === undefined ? "" : `${what.includes("?") ? "&" : "?"}cluster=${this.#cluster}`;
     try {
-      const path = `/v1/backup/shards/${shard}/${what}${cell}`;
+      const path = `/v1/backup/shards/${shard}/${what}${cluster}`;
       yield* readFrames(await openStream(node, path, this.#environment, silenceMsMax));
     } catch (error) {
       // Another node may have the shard by now.
@@ -102,32 +102,32 @@ export class RemoteSource implements FollowedCell {
   }
 }
 
-type Cell = NonNullable<NodeStatus["cell"]>;
+type Cluster = NonNullable<NodeStatus["cluster"]>;
 
 /** The HTTP address of a node with a replica of the shard. `endpoint`: the node whose status this is. */
 function nodeFor(
-  { cell }: NodeStatus,
+  { cluster }: NodeStatus,
   shard: number,
   { endpoint, failed }: { readonly endpoint: string; readonly failed: string | undefined },
 ): string {
-  const replicas = cell?.shards.find((each) => each.shard === shard);
-  if (cell === null || replicas === undefined || cell.nodes.length <= 1) return endpoint;
+  const replicas = cluster?.shards.find((each) => each.shard === shard);
+  if (cluster === null || replicas === undefined || cluster.nodes.length <= 1) return endpoint;
   // A node that is cut off takes all others for unreachable.
-  const mayAnswer = cell.nodes.filter(
+  const mayAnswer = cluster.nodes.filter(
     ({ name, isReady }) => replicas.replicas.includes(name) && (isReady || failed === endpoint),
   );
-  const rank = (node: Cell["nodes"][number]): number =>
-    addressOf(node, cell, endpoint) === failed ? 3 : node.isReady ? Number(node.name === replicas.leader) : 2;
+  const rank = (node: Cluster["nodes"][number]): number =>
+    addressOf(node, cluster, endpoint) === failed ? 3 : node.isReady ? Number(node.name === replicas.leader) : 2;
   const address = mayAnswer
     .toSorted((left, right) => rank(left) - rank(right))
-    .map((node) => addressOf(node, cell, endpoint))
+    .map((node) => addressOf(node, cluster, endpoint))
     .find((each) => each !== undefined);
   if (address !== undefined) return address;
   throw new QuipuError("OVERLOADED", `no node that can be reached has shard ${shard} at present; see quipu status`);
 }
 
-function addressOf({ name, http }: Cell["nodes"][number], cell: Cell, endpoint: string): string | undefined {
-  if (name === cell.name) return endpoint;
+function addressOf({ name, http }: Cluster["nodes"][number], cluster: Cluster, endpoint: string): string | undefined {
+  if (name === cluster.name) return endpoint;
   if (http === null) return undefined;
   return `${new URL(endpoint).protocol}//${http.host.includes(":") ? `[${http.host}]` : http.host}:${http.port}`;
 }

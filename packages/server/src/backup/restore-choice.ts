@@ -14,24 +14,24 @@ import {
   momentOf,
   timeOf,
 } from "./backup-files.ts";
-import { backupsOfCell, type CellWish } from "./cell-choice.ts";
+import { backupsOfCluster, type ClusterWish } from "./cluster-choice.ts";
 
-export interface RestoreWish extends CellWish {
+export interface RestoreWish extends ClusterWish {
   /** Id. Without `at`, this backup alone. */
   readonly backup?: string;
   /** Wall clock, ms since the epoch. */
   readonly at?: number;
-  /** Ids of cells whose numbers and fencing tokens are not read. */
-  readonly ignoreCell?: readonly string[];
+  /** Ids of clusters whose numbers and fencing tokens are not read. */
+  readonly ignoreCluster?: readonly string[];
 }
 
 export interface Chosen {
   readonly id: string;
   readonly moment: string;
   readonly backup: StoredBackup;
-  /** The last state of the same cell, if the backup does not have it, and of all other cells: they may have given out more numbers. */
+  /** The last state of the same cluster, if the backup does not have it, and of all other clusters: they may have given out more numbers. */
   readonly later: readonly LaterBackup[];
-  /** The states that came after the moment, of the same cell and of those that were restored from it. */
+  /** The states that came after the moment, of the same cluster and of those that were restored from it. */
   readonly successors: readonly LaterBackup[];
   /** What the operator should know of it. */
   readonly notes: readonly string[];
@@ -83,24 +83,24 @@ export class RestoreChoice {
 
   /** The backups with which the restore may begin, the oldest first. */
   async #candidates(catalog: Catalog): Promise<readonly ListedBackup[]> {
-    const { backup: id, cell, at, ignoreCell = [], from } = this.#wish;
-    const unknown = ignoreCell.find((each) => !catalog.cells.has(each));
+    const { backup: id, cluster, at, ignoreCluster = [], from } = this.#wish;
+    const unknown = ignoreCluster.find((each) => !catalog.clusters.has(each));
     if (unknown !== undefined) {
       throw new QuipuError(
         "INVALID_CONFIGURATION",
-        `--ignore-cell: ${from} has no cell ${unknown}; see quipu backup list`,
+        `--ignore-cluster: ${from} has no cluster ${unknown}; see quipu backup list`,
       );
     }
     if (id !== undefined) {
       const manifest = await this.#files.manifest(id);
-      if (cell === undefined || cell === manifest.description.cell) return [{ id, ...manifest }];
-      const text = `backup ${id} is of cell ${manifest.description.cell}, not of ${cell}; leave out --cell or --backup`;
+      if (cluster === undefined || cluster === manifest.description.cluster) return [{ id, ...manifest }];
+      const text = `backup ${id} is of cluster ${manifest.description.cluster}, not of ${cluster}; leave out --cluster or --backup`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
-    // The key was forgotten. What can be read without it may be of another cell.
+    // The key was forgotten. What can be read without it may be of another cluster.
     const encrypted = [...catalog.unreadable.values()].find(({ code }) => code === "INVALID_CONFIGURATION");
-    if (this.#place.key === undefined && encrypted !== undefined && (cell ?? at) === undefined) throw encrypted;
-    return await backupsOfCell(this.#place, catalog, this.#wish);
+    if (this.#place.key === undefined && encrypted !== undefined && (cluster ?? at) === undefined) throw encrypted;
+    return await backupsOfCluster(this.#place, catalog, this.#wish);
   }
 
   /** Of files without which a restore can do. */
@@ -108,20 +108,20 @@ export class RestoreChoice {
     return [...this.#archives.values()].reduce((sum, { damageCount }) => sum + damageCount, this.#unread.size);
   }
 
-  /** Of every cell in the place, whatever its dates say. */
+  /** Of every cluster in the place, whatever its dates say. */
   async #lastStates(
     { id, backup, hasArchive }: Choice,
-    { cells }: Catalog,
+    { clusters }: Catalog,
   ): Promise<Pick<Chosen, "later" | "successors">> {
-    const { cell } = backup.description;
+    const { cluster } = backup.description;
     // The restore reads the archive to its end, also beyond the moment. But later backups may be from a time when nothing was archived any more.
     const archived = hasArchive ? (await this.#archiveOf(backup).since(backup, Infinity)).later : undefined;
     const archivedMs = hasArchive ? (archived ?? backup).description.cutMs : 0;
     const later: LaterBackup[] = [];
     const successors: LaterBackup[] = [];
-    for (const [each, backups] of cells) {
-      if (each !== cell && this.#wish.ignoreCell?.includes(each) === true) continue;
-      const since = each === cell ? backups.slice(backups.findIndex((other) => other.id === id)) : backups;
+    for (const [each, backups] of clusters) {
+      if (each !== cluster && this.#wish.ignoreCluster?.includes(each) === true) continue;
+      const since = each === cluster ? backups.slice(backups.findIndex((other) => other.id === id)) : backups;
       const newest = since.findLast((other) => !this.#unread.has(other.id) && !this.#damaged.has(other.id));
       if (newest === undefined) continue;
       const found = await this.#files.open(newest.id);
@@ -130,10 +130,10 @@ export class RestoreChoice {
         ...this.#noting(newest.id, withArchive ?? found),
         isUnrelated: originOf(found) !== originOf(backup),
       };
-      const isKnown = each === cell && (found.description.cutMs <= archivedMs || (newest.id === id && !withArchive));
+      const isKnown = each === cluster && (found.description.cutMs <= archivedMs || (newest.id === id && !withArchive));
       if (!isKnown) later.push(state);
-      const isAfter = each === cell && (!isKnown || state.description.cutMs > backup.description.cutMs);
-      if (isAfter || found.description.ancestors?.includes(cell) === true) successors.push(state);
+      const isAfter = each === cluster && (!isKnown || state.description.cutMs > backup.description.cutMs);
+      if (isAfter || found.description.ancestors?.includes(cluster) === true) successors.push(state);
     }
     return { later, successors };
   }
@@ -173,9 +173,9 @@ export class RestoreChoice {
     throw new QuipuError("NOT_FOUND", text);
   }
 
-  async #withArchive(id: string, backup: OpenedBackup, { cells, unreadable }: Catalog): Promise<Choice> {
+  async #withArchive(id: string, backup: OpenedBackup, { clusters, unreadable }: Catalog): Promise<Choice> {
     const { from, at } = this.#wish;
-    const cuts = new Map(cells.get(backup.description.cell)?.map((each) => [each.id, each.description.cutMs]));
+    const cuts = new Map(clusters.get(backup.description.cluster)?.map((each) => [each.id, each.description.cutMs]));
     const { later, problems } = await this.#archiveOf(backup).since(backup, at ?? Infinity);
     const latestMs = later?.description.cutMs;
     // The position of an unreadable backup is not known. Its date can be a reason to ask, but only an archive is one to go on.
@@ -219,9 +219,9 @@ export class RestoreChoice {
     );
   }
 
-  #archiveOf({ description: { cell } }: StoredBackup): ArchiveFiles {
-    const archive = this.#archives.get(cell) ?? new ArchiveFiles({ ...this.#place, cell });
-    this.#archives.set(cell, archive);
+  #archiveOf({ description: { cluster } }: StoredBackup): ArchiveFiles {
+    const archive = this.#archives.get(cluster) ?? new ArchiveFiles({ ...this.#place, cluster });
+    this.#archives.set(cluster, archive);
     return archive;
   }
 }
@@ -230,9 +230,9 @@ function alone(id: string, backup: OpenedBackup, notes: readonly string[]): Choi
   return { id, moment: momentOf(backup), backup, notes, hasArchive: false };
 }
 
-/** The cell with which its line of restores began. */
-function originOf({ description: { cell, ancestors = [] } }: StoredBackup): string {
-  return ancestors[0] ?? cell;
+/** The cluster with which its line of restores began. */
+function originOf({ description: { cluster, ancestors = [] } }: StoredBackup): string {
+  return ancestors[0] ?? cluster;
 }
 
 function isDamage(error: unknown): error is QuipuError {

@@ -1,5 +1,5 @@
 /**
- * Reads from the place of the archive up to which moment a cell can be restored, again and again. A node knows only what it has archived
+ * Reads from the place of the archive up to which moment a cluster can be restored, again and again. A node knows only what it has archived
  * itself; the place also shows what other nodes have left out.
  */
 import type { StoredBackup } from "@quipu/backup";
@@ -8,9 +8,9 @@ import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions } from "./backup-files.ts";
 
 export interface RestorePoint {
-  /** Log time up to which `quipu restore` would get. Undefined: there is no backup of this cell. */
+  /** Log time up to which `quipu restore` would get. Undefined: there is no backup of this cluster. */
   readonly restorableMs: number | undefined;
-  /** When the newest backup of this cell began, in ms since the epoch. */
+  /** When the newest backup of this cluster began, in ms since the epoch. */
   readonly lastBackupMs: number | undefined;
   /** What keeps later changes from being restored, or why the place could not be read. */
   readonly problem: string | undefined;
@@ -26,7 +26,7 @@ const troubledPauseMsMax = 60_000;
 
 type OwnBackup = StoredBackup & { readonly createdAt: string };
 
-export interface WatchedCell {
+export interface WatchedCluster {
   readonly id: string;
   /** The numbers of its shards at present. */
   shards(): readonly number[];
@@ -40,16 +40,16 @@ export class RestorePointWatch {
   /** Resolves to the error of the first read; undefined if it had none. */
   readonly first: Promise<unknown>;
   readonly #place: BackupFilesOptions;
-  readonly #cell: WatchedCell;
+  readonly #cluster: WatchedCluster;
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
   #advancedAtMs: number;
   #readAtMs: number | undefined;
   #cancel: (() => void) | undefined;
   #isClosed = false;
 
-  constructor(place: BackupFilesOptions, cell: WatchedCell, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+  constructor(place: BackupFilesOptions, cluster: WatchedCluster, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
     this.#place = place;
-    this.#cell = cell;
+    this.#cluster = cluster;
     this.#clock = clock;
     this.#advancedAtMs = clock.monotonicMs();
     this.first = this.#look();
@@ -93,14 +93,14 @@ export class RestorePointWatch {
     const backup = await this.#newestBackup();
     if (backup === undefined) {
       const problem =
-        "this node finds no backup of the cell there; all nodes have to see the same files, with the same key";
+        "this node finds no backup of the cluster there; all nodes have to see the same files, with the same key";
       return { restorableMs: undefined, lastBackupMs: undefined, problem };
     }
-    const archive = new ArchiveFiles({ ...this.#place, cell: this.#cell.id });
+    const archive = new ArchiveFiles({ ...this.#place, cluster: this.#cluster.id });
     const { later, problems, shards } = await archive.since(backup, Infinity);
     const lastBackupMs = Date.parse(backup.createdAt);
     // A restore finds such a shard when it replays the split, and ends before that.
-    const unarchived = this.#cell.shards().find((shard) => !shards.has(shard));
+    const unarchived = this.#cluster.shards().find((shard) => !shards.has(shard));
     if (unarchived === undefined) {
       return { restorableMs: (later ?? backup).description.cutMs, lastBackupMs, problem: problems[0] };
     }
@@ -110,7 +110,7 @@ export class RestorePointWatch {
 
   async #newestBackup(): Promise<OwnBackup | undefined> {
     const files = new BackupFiles(this.#place);
-    const newest = (await files.catalog()).cells.get(this.#cell.id)?.at(-1);
+    const newest = (await files.catalog()).clusters.get(this.#cluster.id)?.at(-1);
     return newest && (await files.open(newest.id));
   }
 }

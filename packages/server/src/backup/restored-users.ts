@@ -5,7 +5,7 @@ import type { UserAccess } from "../users/users.ts";
 /** More would hide the rest of the answer; quipu user list has all. */
 const namesShownMax = 20;
 
-/** `later`: the users at the end of the restored cell, and of each cell that was restored from it. */
+/** `later`: the users at the end of the restored cluster, and of each cluster that was restored from it. */
 export function userNotes(
   restored: readonly UserAccess[],
   later: readonly (readonly UserAccess[])[],

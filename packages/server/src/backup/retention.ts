@@ -1,6 +1,6 @@
 /**
- * Decides when a cell needs a backup, and which ones may go. Any clock may be wrong, so a doubt leads to one more backup, never to one less
- * (decision 0072). The backups of other cells are never touched.
+ * Decides when a cluster needs a backup, and which ones may go. Any clock may be wrong, so a doubt leads to one more backup, never to one less
+ * (decision 0072). The backups of other clusters are never touched.
  */
 import { ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type BackupFilesOptions, type ListedBackup } from "./backup-files.ts";
@@ -15,12 +15,12 @@ export interface Retention {
 /** Clocks that are right differ by less. */
 export const clockDifferenceMsMax = 60_000;
 
-/** The backups of one cell, the oldest first. That is the order of their positions too, unless the cell was set back to an older copy of its data. */
+/** The backups of one cluster, the oldest first. That is the order of their positions too, unless the cluster was set back to an older copy of its data. */
 export function inLogTime(backups: readonly ListedBackup[]): readonly ListedBackup[] {
   return backups.toSorted((left, right) => left.description.cutMs - right.description.cutMs);
 }
 
-/** In how many ms the next backup is due; 0: now. `backups`: of one cell, the oldest first. */
+/** In how many ms the next backup is due; 0: now. `backups`: of one cluster, the oldest first. */
 export function dueInMs(backups: readonly ListedBackup[], everyMs: number, nowMs: number): number {
   const ageMs = nowMs - Date.parse(backups.at(-1)?.createdAt ?? "");
   // A date in the future says nothing about the age.
@@ -29,7 +29,7 @@ export function dueInMs(backups: readonly ListedBackup[], everyMs: number, nowMs
 
 /**
  * The backups that no moment within `keepMs` needs. The newest old one stays, because the archive goes on from it. A backup is old only if three
- * measures agree: its date, the log time of the cell, and the number of later backups.
+ * measures agree: its date, the log time of the cluster, and the number of later backups.
  */
 export function expiredOf(
   backups: readonly ListedBackup[],
@@ -52,7 +52,7 @@ function isDatedBefore({ createdAt }: ListedBackup, ms: number): boolean {
   return Date.parse(createdAt) < ms;
 }
 
-/** Removes the first `count` backups of a cell, and the archived changes that only they need. */
+/** Removes the first `count` backups of a cluster, and the archived changes that only they need. */
 export async function removeOldest(
   place: BackupFilesOptions,
   backups: readonly ListedBackup[],
@@ -61,6 +61,6 @@ export async function removeOldest(
   const kept = backups[count];
   if (count === 0 || kept === undefined) return;
   for (const { id } of backups.slice(0, count)) await new BackupFiles(place).remove(id);
-  const { cell, shards } = kept.description;
-  await new ArchiveFiles({ ...place, cell }).trim(new Map(shards.map(({ shard, position }) => [shard, position])));
+  const { cluster, shards } = kept.description;
+  await new ArchiveFiles({ ...place, cluster }).trim(new Map(shards.map(({ shard, position }) => [shard, position])));
 }

@@ -15,9 +15,9 @@ export interface SharedClients {
 }
 
 /** As many as are wanted, or as the process can open files for. */
-export function possibleClients(wanted: number, { cell }: Configuration, log: Log): number {
+export function possibleClients(wanted: number, { cluster }: Configuration, log: Log): number {
   const descriptors = descriptorLimit();
-  const clientsMax = clientsMaxWithin(wanted, descriptors, cell !== undefined);
+  const clientsMax = clientsMaxWithin(wanted, descriptors, cluster !== undefined);
   if (clientsMax < wanted) {
     log.warn(
       { clientsMax, wanted, descriptors },

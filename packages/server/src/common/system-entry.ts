@@ -1,5 +1,5 @@
 /**
- * A document of the cell itself (which nodes it has, which users), as one entry of the replicated state, in the system database.
+ * A document of the cluster itself (which nodes it has, which users), as one entry of the replicated state, in the system database.
  * Changes use compare-and-set on its version. Like all other state, it is in snapshots and checkpoints, and on every node.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
@@ -53,10 +53,11 @@ export class SystemEntry<T> {
       const { outcome } = await readNow(door, { type: "describe", ...at });
       const isPresent = outcome.type === "array";
       if (!isPresent && initial === undefined) {
-        throw new QuipuError("OVERLOADED", `the cell has no ${this.#name} yet; retry in a moment`);
+        throw new QuipuError("OVERLOADED", `the cluster has no ${this.#name} yet; retry in a moment`);
       }
       const present = isPresent ? this.#decode(outcome.items[0]) : initial;
-      if (present === undefined) throw new QuipuError("STORE_CORRUPT", `the ${this.#name} of the cell does not decode`);
+      if (present === undefined)
+        throw new QuipuError("STORE_CORRUPT", `the ${this.#name} of the cluster does not decode`);
       const next = change(present);
       const { outcome: answer } = await submit(door, {
         type: "transaction",
@@ -73,7 +74,7 @@ export class SystemEntry<T> {
   }
 
   #throwIfNoRoom(code: ErrorCode): void {
-    const start = `the cell cannot store its ${this.#name}, so nothing was changed`;
+    const start = `the cluster cannot store its ${this.#name}, so nothing was changed`;
     if (code === "VALUE_TOO_LARGE") throw new QuipuError(code, `${start}: together they may have 1 MiB; remove some`);
     if (code === "OVERLOADED")
       throw new QuipuError(code, `${start}: the first shard is full; delete keys, or split it`);

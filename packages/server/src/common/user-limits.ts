@@ -2,7 +2,7 @@
 import { type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 
-/** These count on each node by itself, the others in the whole cell. */
+/** These count on each node by itself, the others in the whole cluster. */
 export const nodeResources = ["connections", "readers"] as const;
 
 export type Resource = StateResource | (typeof nodeResources)[number];

@@ -16,8 +16,8 @@ export function isServiceEngine(engine: string): engine is ServiceEngineName {
 /** For `quipu engine list`. */
 export const engineDescriptions: Readonly<Record<EngineName, string>> = {
   local: "one node; a change is acknowledged when it is on that node's disk",
-  raft: "a majority of the cell's nodes; members are added and removed one by one",
-  "multi-paxos": "a majority of the cell's nodes; keeps working in some partial partitions that stop raft",
+  raft: "a majority of the cluster's nodes; members are added and removed one by one",
+  "multi-paxos": "a majority of the cluster's nodes; keeps working in some partial partitions that stop raft",
   etcd: "an etcd cluster that you run (3.4 and later)",
   zookeeper: "a ZooKeeper ensemble that you run (3.6 and later)",
   postgresql: "a table in a PostgreSQL database that you run (13 and later)",

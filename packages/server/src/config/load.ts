@@ -7,10 +7,10 @@ import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import type { z } from "zod";
 import { parseWebhookSecrets } from "../webhook/webhook-secrets.ts";
-import { readSecretFile } from "./cell-settings.ts";
+import { readSecretFile } from "./cluster-settings.ts";
 import type { ConfigurationFile } from "./configuration-file.ts";
 import { isServiceEngine } from "./engine-names.ts";
-import { readCell } from "./load-cell.ts";
+import { readCluster } from "./load-cluster.ts";
 import { isLoopback } from "./loopback.ts";
 import { clusterPortStep, httpPortStep, portBeside } from "./ports-beside.ts";
 import { endpointExamples, endpointsOf, readServiceSettings } from "./service-settings.ts";
@@ -85,7 +85,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     trustClock: read("trust-clock", settings["trust-clock"].schema),
     logLevel: read("log-level", settings["log-level"].schema),
     adminSecrets: readAdminSecrets(given),
-    cell: readCell({
+    cluster: readCluster({
       read: (name) => {
         const found = given.get(name);
         return found === undefined ? undefined : readSetting(name, settings.name.schema, found);
@@ -134,15 +134,15 @@ function readChangeSettings(given: ReadonlyMap<SettingName, Given>): Pick<Config
   const known = (text: string): SharedName => {
     const name = sharedNames.find((each) => each === text.trim());
     if (name !== undefined) return name;
-    throw refuse(`${found.where}: ${JSON.stringify(text)} is not a setting of the cell: ${sharedNames.join(", ")}`);
+    throw refuse(`${found.where}: ${JSON.stringify(text)} is not a setting of the cluster: ${sharedNames.join(", ")}`);
   };
   return { changeSettings: names.map(known) };
 }
 
 /** A secret without its setting is of use only to a node that takes the setting over from others. */
 function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<SettingName, Given>): void {
-  const { cell, engine, archiveKeyFile, webhookSecrets, changeSettings = [] } = configuration;
-  const hasOthers = cell !== undefined || (engine !== undefined && isServiceEngine(engine));
+  const { cluster, engine, archiveKeyFile, webhookSecrets, changeSettings = [] } = configuration;
+  const hasOthers = cluster !== undefined || (engine !== undefined && isServiceEngine(engine));
   if (archiveKeyFile !== undefined && (!hasOthers || changeSettings.includes("archive"))) {
     throw refuse(`${given.get("archive-key-file")?.where}: there is no --archive that it could encrypt`);
   }
@@ -153,7 +153,7 @@ function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<Sett
 }
 
 /** What would change or share the log of a server that only follows another one. */
-const notOfReplicas: readonly SettingName[] = ["join", "cell-peers", "engine", "shards"];
+const notOfReplicas: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 
 function readReplicaOf(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "replicaOf"> {
   const found = given.get("replica-of");
@@ -310,9 +310,9 @@ function readTls(given: ReadonlyMap<SettingName, Given>): ClientTls | undefined 
 }
 
 /** Refuses combinations of settings that make no sense, before anything is opened. */
-function checkEngine({ engine, cell, service, shards }: Configuration): void {
+function checkEngine({ engine, cluster, service, shards }: Configuration): void {
   if (engine === undefined) return;
-  if (isServiceEngine(engine) && cell === undefined && shards !== undefined) {
+  if (isServiceEngine(engine) && cluster === undefined && shards !== undefined) {
     throw refuse(
       `--shards does not work with --engine ${engine}: nodes that store their log in a service have one shard`,
     );
@@ -322,21 +322,23 @@ function checkEngine({ engine, cell, service, shards }: Configuration): void {
       `--engine ${engine} needs --endpoints with the addresses of the service, for example ${endpointExamples[engine]}`,
     );
   }
-  if ((engine === "raft" || engine === "multi-paxos") && cell === undefined) {
-    throw refuse(`--engine ${engine} needs a cell; also set --cell-secret-file`);
+  if ((engine === "raft" || engine === "multi-paxos") && cluster === undefined) {
+    throw refuse(`--engine ${engine} needs a cluster; also set --cluster-secret-file`);
   }
-  if (engine === "local" && cell !== undefined && cell.peers.size > 1) {
-    throw refuse("--engine local stores the log on one node only; a cell of several nodes needs raft or multi-paxos");
+  if (engine === "local" && cluster !== undefined && cluster.peers.size > 1) {
+    throw refuse(
+      "--engine local stores the log on one node only; a cluster of several nodes needs raft or multi-paxos",
+    );
   }
 }
 
 function checkPorts(configuration: Configuration): void {
-  const { respPort, httpPort, clusterPort, cell } = configuration;
+  const { respPort, httpPort, clusterPort, cluster } = configuration;
   const ports = [
     ["--resp-port", respPort],
     ["--http-port", httpPort],
     ["--cluster-port", clusterPort],
-    ...(cell === undefined ? [] : [["the peer port", cell.listen.port] as const]),
+    ...(cluster === undefined ? [] : [["the peer port", cluster.listen.port] as const]),
   ] as const;
   for (const [at, [name, port]] of ports.entries()) {
     const other = ports.slice(0, at).find(([, taken]) => taken === port && port !== 0);

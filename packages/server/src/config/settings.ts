@@ -9,7 +9,7 @@ import { shardsMax } from "@quipu/routing";
 import type { CommitProtocol } from "@quipu/state";
 import { z } from "zod";
 import type { WebhookSettings } from "../webhook/webhook.ts";
-import type { CellSettings } from "./cell-settings.ts";
+import type { ClusterSettings } from "./cluster-settings.ts";
 import { type EngineName, engineNames } from "./engine-names.ts";
 import type { ServiceSettings } from "./service-settings.ts";
 import { type SharedName, sharedNames } from "./shared-names.ts";
@@ -62,9 +62,9 @@ interface Settings {
   readonly join: Setting<string>;
   readonly advertise: Setting<string>;
   readonly label: Setting<string>;
-  readonly "cell-peers": Setting<string>;
-  readonly "cell-secret-file": Setting<string>;
-  readonly "cell-secret": Setting<string>;
+  readonly "cluster-peers": Setting<string>;
+  readonly "cluster-secret-file": Setting<string>;
+  readonly "cluster-secret": Setting<string>;
   readonly "peer-port": Setting<number>;
   readonly "peer-bind": Setting<string>;
   readonly "peer-tls": Setting<string>;
@@ -113,13 +113,13 @@ export const settings: Settings = {
     schema: text,
     argument: "DIR",
     description:
-      "directory with tls.crt and tls.key (PEM): clients have to use TLS on every port. With ca.crt, the nodes of a cell use it too",
+      "directory with tls.crt and tls.key (PEM): clients have to use TLS on every port. With ca.crt, the nodes of a cluster use it too",
   },
   "tls-optional": {
     schema: flag,
     default: false,
     description:
-      "with --tls: clients and other nodes may also connect without TLS, while you switch a running cell or its clients to TLS",
+      "with --tls: clients and other nodes may also connect without TLS, while you switch a running cluster or its clients to TLS",
   },
   "require-client-certificates": {
     schema: flag,
@@ -164,7 +164,7 @@ export const settings: Settings = {
     argument: "URL",
     isRepeatable: true,
     description:
-      "HTTP address of a node of another cell, which this server follows: it answers reads, and can take over (quipu cell promote-replica)",
+      "HTTP address of a node of another cluster, which this server follows: it answers reads, and can take over (quipu cluster promote-replica)",
   },
   webhook: {
     schema: text,
@@ -204,61 +204,62 @@ export const settings: Settings = {
     schema: text,
     argument: "LIST",
     isRepeatable: true,
-    description: `the whole cell gets this node's values of these settings, which all its nodes share: ${sharedNames.join(", ")}`,
+    description: `the whole cluster gets this node's values of these settings, which all its nodes share: ${sharedNames.join(", ")}`,
   },
-  "cell-secret-file": {
+  "cluster-secret-file": {
     schema: text,
     argument: "FILE",
-    description: "cell: file with the secret that all nodes share; with it, other nodes can join this server",
+    description: "cluster: file with the secret that all nodes share; with it, other nodes can join this server",
   },
-  "cell-secret": { schema: text, environmentOnly: true, description: "cell: the secret itself" },
+  "cluster-secret": { schema: text, environmentOnly: true, description: "cluster: the secret itself" },
   join: {
     schema: text,
     argument: "ADDRESS",
     isRepeatable: true,
-    description: "cell: host:port of any running node; a server with an empty data directory joins its cell",
+    description: "cluster: host:port of any running node; a server with an empty data directory joins its cluster",
   },
   name: {
     schema: text,
     argument: "NAME",
-    description: "cell: name of this node; default n1, n2, ..., and later the one in the data directory",
+    description: "cluster: name of this node; default n1, n2, ..., and later the one in the data directory",
   },
   advertise: {
     schema: text,
     argument: "ADDRESS",
-    description: "cell: host or host:port at which the other nodes reach this one, if it cannot find out by itself",
+    description: "cluster: host or host:port at which the other nodes reach this one, if it cannot find out by itself",
   },
   label: {
     schema: text,
     argument: "KEY=VALUE",
     isRepeatable: true,
-    description: "cell: a property of this node, for example zone=a; kept until other labels are given",
+    description: "cluster: a property of this node, for example zone=a; kept until other labels are given",
   },
-  "cell-peers": {
+  "cluster-peers": {
     schema: text,
     argument: "LIST",
-    description: "cell: nodes that create a new cell together, n1=host:port,n2=host:port,...",
+    description: "cluster: nodes that create a new cluster together, n1=host:port,n2=host:port,...",
   },
   "peer-port": {
     schema: port,
     argument: "PORT",
-    description: "cell: port for the other nodes; default --resp-port + 2 (7381), or the port in --cell-peers",
+    description: "cluster: port for the other nodes; default --resp-port + 2 (7381), or the port in --cluster-peers",
   },
   "peer-bind": {
     schema: text,
     argument: "ADDRESS",
-    description: "cell: address for the other nodes; default every address, or 127.0.0.1 if this node is known by that",
+    description:
+      "cluster: address for the other nodes; default every address, or 127.0.0.1 if this node is known by that",
   },
   "peer-tls": {
     schema: text,
     argument: "DIR",
-    description: "cell: the same for connections between nodes, with ca.crt; default --tls, if it has ca.crt",
+    description: "cluster: the same for connections between nodes, with ca.crt; default --tls, if it has ca.crt",
   },
   shards: {
     schema: z.coerce.number().int().min(1).max(shardsMax),
     argument: "N",
     description:
-      "number of shards of a new server or cell, each with its own log and leader; 1 by default. A growing cell splits them by itself",
+      "number of shards of a new server or cluster, each with its own log and leader; 1 by default. A growing cluster splits them by itself",
   },
   replicas: {
     schema: z.coerce
@@ -269,7 +270,7 @@ export const settings: Settings = {
       ),
     argument: "N",
     description:
-      "number of nodes of a new cell that have each shard, once there are more nodes: 1, 3, 5 or 7; 3 by default",
+      "number of nodes of a new cluster that have each shard, once there are more nodes: 1, 3, 5 or 7; 3 by default",
   },
   "commit-protocol": {
     schema: z.enum(["2pc", "3pc"]),
@@ -280,7 +281,7 @@ export const settings: Settings = {
   engine: {
     schema: z.enum(engineNames),
     argument: "ENGINE",
-    description: `what stores a new log: ${engineNames.join(", ")}; default local, in a cell raft. To move an existing log: quipu engine switch`,
+    description: `what stores a new log: ${engineNames.join(", ")}; default local, in a cluster raft. To move an existing log: quipu engine switch`,
   },
   endpoints: {
     schema: text,
@@ -361,7 +362,7 @@ export interface ArchiveSettings {
   readonly keyFile: string | undefined;
 }
 
-/** A complete and validated configuration. Where a setting belongs to the cell, `SettingsKeeper` has the value that is in effect. */
+/** A complete and validated configuration. Where a setting belongs to the cluster, `SettingsKeeper` has the value that is in effect. */
 export interface Configuration {
   readonly dataDirectory: string;
   readonly bind: string;
@@ -379,27 +380,27 @@ export interface Configuration {
   readonly checkpointSeconds: number;
   /** Where the logs are archived. Absent: nowhere. */
   readonly archive?: ArchiveSettings;
-  /** Given without `--archive`: for the archive of the cell. */
+  /** Given without `--archive`: for the archive of the cluster. */
   readonly archiveKeyFile?: string;
-  /** HTTP addresses of nodes of the cell that this server follows. Absent: it follows none. */
+  /** HTTP addresses of nodes of the cluster that this server follows. Absent: it follows none. */
   readonly replicaOf?: readonly string[];
   /** Where warnings are sent. Absent: nowhere. */
   readonly webhook?: WebhookSettings;
-  /** Given without `--webhook`: for the webhook of the cell. */
+  /** Given without `--webhook`: for the webhook of the cluster. */
   readonly webhookSecrets?: readonly Uint8Array[];
-  /** The cell is to get this node's values of these settings. Absent: the node takes over those of its cell. */
+  /** The cluster is to get this node's values of these settings. Absent: the node takes over those of its cluster. */
   readonly changeSettings?: readonly SharedName[];
   readonly trustClock: boolean;
   readonly logLevel: LogLevel;
   /** The tokens of the user admin. None: everyone who reaches the server may do everything. */
   readonly adminSecrets: readonly string[];
-  /** Undefined: the node is not part of a cell with other nodes. */
-  readonly cell: CellSettings | undefined;
-  /** Undefined: the existing number; 1 for a new server or cell. */
+  /** Undefined: the node is not part of a cluster with other nodes. */
+  readonly cluster: ClusterSettings | undefined;
+  /** Undefined: the existing number; 1 for a new server or cluster. */
   readonly shards: number | undefined;
   readonly replicas: number | undefined;
   readonly commitProtocol: CommitProtocol;
-  /** The engine for a new log. Undefined: `local`, or `raft` in a cell of several nodes. */
+  /** The engine for a new log. Undefined: `local`, or `raft` in a cluster of several nodes. */
   readonly engine: EngineName | undefined;
   /** How this node reaches etcd, ZooKeeper or PostgreSQL. */
   readonly service: ServiceSettings;

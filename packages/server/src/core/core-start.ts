@@ -13,14 +13,14 @@ import type { EngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 
-/** What a core needs of the settings that all nodes of its cell share. */
+/** What a core needs of the settings that all nodes of its cluster share. */
 export interface CoreSettings {
-  /** Names of those in which this node differs from its cell. */
+  /** Names of those in which this node differs from its cluster. */
   readonly differing: readonly string[];
-  /** The cell has an archive, or this node does not know yet: it learns that only when its state is loaded. */
+  /** The cluster has an archive, or this node does not know yet: it learns that only when its state is loaded. */
   readonly mayArchive: boolean;
   readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
-  /** What this node tells a cell that it wants to join. */
+  /** What this node tells a cluster that it wants to join. */
   readonly forJoining: string;
   /** Of a node that wants to join. Throws INVALID_ARGUMENT if it lacks a secret, and OVERLOADED if this node cannot know yet. */
   requireFitting(joining: string): void;
@@ -34,7 +34,7 @@ export interface CoreOptions {
   readonly closers: Closers;
   /** To be started with the data directory. */
   readonly watch: DirectoryWatch;
-  /** Closed while another cell has taken over from this one. */
+  /** Closed while another cluster has taken over from this one. */
   readonly gate?: WriteGate;
   /** Absent inside an application. */
   readonly settings?: CoreSettings;
@@ -43,7 +43,7 @@ export interface CoreOptions {
 }
 
 /**
- * How long to wait for more commands if clients send one after another (`ReplicaLimits`). On ZooKeeper a cell counts 1.7 times as fast with it
+ * How long to wait for more commands if clients send one after another (`ReplicaLimits`). On ZooKeeper a cluster counts 1.7 times as fast with it
  * (docs/benchmarks.md); a log on our own nodes is too quick to be worth the wait.
  */
 export const gatherMsMax = 5;

@@ -2,9 +2,9 @@
 import type { NodeBackupSource } from "@quipu/backup";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import type { CounterDoor, WatchedShards } from "@quipu/shard";
-import type { CellAnswer, CellRequest } from "../api/cell-requests.ts";
+import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
-import type { ClusterView } from "../resp/base/cluster-view.ts";
+import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { DoorAddress } from "../resp/base/connection-face.ts";
 import type { NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 
@@ -17,7 +17,7 @@ export type CoreStatus = Pick<
   | "engine"
   | "chain"
   | "shards"
-  | "cell"
+  | "cluster"
   | "waitingFor"
   | "notice"
   | "follows"
@@ -33,18 +33,18 @@ export interface NodeCore {
   readonly isServing: boolean;
   /** `isHashed`: with hashes of the state, which take time; see {@link shardStatus}. */
   status(isHashed?: boolean): CoreStatus;
-  /** Where the doors are, as soon as that is known: the other nodes of a cell are told. */
+  /** Where the doors are, as soon as that is known: the other nodes of a cluster are told. */
   announce(endpoints: NodeEndpoints, isReady: boolean): void;
-  /** RESP doors of the cell that serve, as the SDK is told; absent or undefined: there is only this process. */
+  /** RESP doors of the cluster that serve, as the SDK is told; absent or undefined: there is only this process. */
   doors?(): readonly DoorAddress[] | undefined;
-  /** The cell, for clients that know clusters; absent or undefined: this process is all there is. */
-  cluster?(): ClusterView | undefined;
+  /** The cluster, for clients that know clusters; absent or undefined: this process is all there is. */
+  redisCluster?(): RedisClusterView | undefined;
   /** What the door for such clients asks, from when the core serves; undefined: the same as the others. */
-  clusterDoor?(): CounterDoor;
-  /** Links to the other nodes of the cell. */
+  redisClusterDoor?(): CounterDoor;
+  /** Links to the other nodes of the cluster. */
   readonly peers: readonly PeerStatus[];
   /** Rejects with INVALID_ARGUMENT where it needs other nodes, and there can be none. */
-  operate(request: CellRequest): Promise<CellAnswer>;
+  operate(request: ClusterRequest): Promise<ClusterAnswer>;
   /** Those over several shards that are in progress. Absent: there is one shard, or none yet. */
   readonly transactions?: OpenTransactions | undefined;
   /** What backups read of this node. Undefined while it does not serve. */

@@ -4,7 +4,7 @@ import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { type Client, type ClientOptions, connect, type ConnectSocket } from "quipudb-client";
-import { openCellCore } from "../cell/cell-core.ts";
+import { openClusterCore } from "../cluster/cluster-core.ts";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import { shareClients } from "../clients/shared-clients.ts";
 import { loadConfiguration } from "../config/load.ts";
@@ -49,7 +49,7 @@ export async function open({ data, log = silentLog, onFailure, ...options }: Ope
       fail(error);
     };
     const watch = new DirectoryWatch(clock, log);
-    const core = await openCellCore({ configuration, log, ports, onFatal, closers, watch });
+    const core = await openClusterCore({ configuration, log, ports, onFatal, closers, watch });
     await core.serving;
     const door = embeddedRespDoor({
       replica: core.door,

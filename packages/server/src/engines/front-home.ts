@@ -2,20 +2,20 @@
  * The home of a node in front of an etcd, a ZooKeeper or a PostgreSQL: what such a node needs of the data directory and of the service, and what
  * operators can ask of it.
  */
-import { type CellNode, requireFront, requireHome, type ServiceMember } from "@quipu/cluster";
+import { type ClusterNode, requireFront, requireHome, type ServiceMember } from "@quipu/cluster";
 import { type Clock, type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
-import type { CellAnswer, CellRequest } from "../api/cell-requests.ts";
+import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import { isServiceEngine, type ServiceEngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import { metadataDirectory } from "../data-directory/data-directory.ts";
 import { homePrefix, type ServiceEngines } from "./service-engines.ts";
 import { switchEngine } from "./switch-engine.ts";
 
-/** Undefined: the node has a log of its own, alone or in a cell. */
+/** Undefined: the node has a log of its own, alone or in a cluster. */
 export function frontHomeOf(configuration: Configuration): FrontHome | undefined {
-  const { engine, cell } = configuration;
-  if (cell !== undefined || engine === undefined || !isServiceEngine(engine)) return undefined;
+  const { engine, cluster } = configuration;
+  if (cluster !== undefined || engine === undefined || !isServiceEngine(engine)) return undefined;
   return new FrontHome(engine, configuration.service);
 }
 
@@ -52,15 +52,16 @@ export class FrontHome {
     return { home: { ...home, metadata, service: await services.service(this.#engine) } };
   }
 
-  /** There is no cell, but the log can move to another service. */
-  async operate(node: CellNode, clock: Clock, request: CellRequest): Promise<CellAnswer> {
+  /** There is no cluster, but the log can move to another service. */
+  async operate(node: ClusterNode, clock: Clock, request: ClusterRequest): Promise<ClusterAnswer> {
     if (request.type !== "switchEngine") {
-      const what = "these nodes do not form a cell: you can start and stop them at any time";
+      const what = "these nodes do not form a cluster: you can start and stop them at any time";
       throw new QuipuError("INVALID_ARGUMENT", what);
     }
     if (!isServiceEngine(request.engine)) {
       const what = `these nodes share one log in ${this.#engine}`;
-      const how = "it can move to etcd, zookeeper or postgresql; for other engines, start a cell (--cell-secret-file)";
+      const how =
+        "it can move to etcd, zookeeper or postgresql; for other engines, start a cluster (--cluster-secret-file)";
       throw new QuipuError("INVALID_ARGUMENT", `${what}: ${how}`);
     }
     return await switchEngine({ log: node.log, door: node.door, clock }, request);

@@ -31,7 +31,7 @@ export interface ServiceEnginesOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Log;
-  /** What the cell has stored, which replaces `settings.etcd`. */
+  /** What the cluster has stored, which replaces `settings.etcd`. */
   readonly etcd?: () => ServiceSettings["etcd"];
   /** The owner of the logs: see `ExternalEngineOptions`. */
   readonly owner?: string;

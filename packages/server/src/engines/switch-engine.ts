@@ -6,7 +6,7 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { CounterDoor } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
-import type { CellAnswer } from "../api/cell-requests.ts";
+import type { ClusterAnswer } from "../api/cluster-requests.ts";
 import { submit } from "../common/promise-caller.ts";
 import { isServiceEngine } from "../config/engine-names.ts";
 import type { EngineRequest } from "./service-engines.ts";
@@ -42,7 +42,7 @@ interface Switched {
   readonly longestGapMs: number;
 }
 
-export async function switchEngine(parts: SwitchParts, request: SwitchRequest): Promise<CellAnswer> {
+export async function switchEngine(parts: SwitchParts, request: SwitchRequest): Promise<ClusterAnswer> {
   const { from, to, base, longestGapMs } = await switchLog(parts, request);
   const gap = `longest time without a successful write: ${Math.round(longestGapMs)} ms`;
   if (to !== request.engine) return { text: `another client switched to ${to} at the same time; ${gap}` };
@@ -57,7 +57,7 @@ export async function switchShards(
   shards: readonly Omit<SwitchParts, "clock">[],
   clock: Clock,
   request: SwitchRequest,
-): Promise<CellAnswer> {
+): Promise<ClusterAnswer> {
   const { engine } = request;
   const isThere = ({ log }: Pick<SwitchParts, "log">): boolean => log.chain().segments.at(-1)?.engine === engine;
   const elsewhere = shards.filter((shard) => !isThere(shard));

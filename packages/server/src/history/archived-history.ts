@@ -4,7 +4,7 @@ import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup } from "../backup/backup-files.ts";
-import { backupsOfCell } from "../backup/cell-choice.ts";
+import { backupsOfCluster } from "../backup/cluster-choice.ts";
 import type { BackupKey } from "../backup/part-format.ts";
 
 export interface HistoryPlace {
@@ -13,7 +13,7 @@ export interface HistoryPlace {
   readonly blobs: BlobStore;
   readonly key: BackupKey | undefined;
   /** Id. Undefined: the one that was restored from all others. */
-  readonly cell?: string | undefined;
+  readonly cluster?: string | undefined;
 }
 
 /** Rejects with NOT_FOUND if the place has nothing to begin with. */
@@ -21,13 +21,13 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
   const backups = new BackupFiles(place);
   const catalog = await backups.catalog();
   const archived = await archivedShards(place.blobs);
-  const cells = await lineOf(place, catalog, [...archived.keys()]);
-  const listed = cells.flatMap((cell) => catalog.cells.get(cell) ?? []);
+  const clusters = await lineOf(place, catalog, [...archived.keys()]);
+  const listed = clusters.flatMap((cluster) => catalog.clusters.get(cluster) ?? []);
   if (listed.length === 0) for (const error of catalog.unreadable.values()) throw error;
   const source: HistorySource = {
     backups: listed.map(({ id, description }) => ({ atMs: description.cutMs, open: () => backups.open(id) })),
-    beginning: await beginningOf(place, cells, archived),
-    logAfter: (cell, shard, position) => new ArchiveFiles({ ...place, cell }).logAfter(shard, position),
+    beginning: await beginningOf(place, clusters, archived),
+    logAfter: (cluster, shard, position) => new ArchiveFiles({ ...place, cluster }).logAfter(shard, position),
   };
   const found = await findHistory(source, query);
   if (found !== undefined) return found;
@@ -37,27 +37,27 @@ export async function readHistory(place: HistoryPlace, query: HistoryQuery): Pro
   );
 }
 
-/** The ancestors of the cell that is meant, the oldest first, and that cell. Rejects with INVALID_CONFIGURATION if it is not clear which one that is. */
+/** The ancestors of the cluster that is meant, the oldest first, and that cluster. Rejects with INVALID_CONFIGURATION if it is not clear which one that is. */
 async function lineOf(place: HistoryPlace, catalog: Catalog, archived: readonly string[]): Promise<readonly string[]> {
-  const line = (cell: string): readonly string[] => [
-    ...(catalog.cells.get(cell)?.[0]?.description.ancestors ?? []),
-    cell,
+  const line = (cluster: string): readonly string[] => [
+    ...(catalog.clusters.get(cluster)?.[0]?.description.ancestors ?? []),
+    cluster,
   ];
-  if (place.cell !== undefined) return line(place.cell);
-  const all = [...new Set([...catalog.cells.keys(), ...archived])];
-  const whole = all.map(line).find((cells) => all.every((cell) => cells.includes(cell)));
+  if (place.cluster !== undefined) return line(place.cluster);
+  const all = [...new Set([...catalog.clusters.keys(), ...archived])];
+  const whole = all.map(line).find((clusters) => all.every((cluster) => clusters.includes(cluster)));
   if (whole !== undefined || all.length === 0) return whole ?? [];
-  const [only] = await backupsOfCell(place, catalog, { from: place.name });
-  return line((only as ListedBackup).description.cell);
+  const [only] = await backupsOfCluster(place, catalog, { from: place.name });
+  return line((only as ListedBackup).description.cluster);
 }
 
-/** Of a cell that has no ancestors and only one shard, and was archived from its first record on. */
+/** Of a cluster that has no ancestors and only one shard, and was archived from its first record on. */
 async function beginningOf(
   { blobs, key }: HistoryPlace,
-  [cell = "", ...later]: readonly string[],
+  [cluster = "", ...later]: readonly string[],
   archived: ReadonlyMap<string, ReadonlySet<number>>,
 ): Promise<HistorySource["beginning"]> {
-  const shards = archived.get(cell);
+  const shards = archived.get(cluster);
   if (later.length > 0 || shards?.size !== 1 || !shards.has(0)) return undefined;
-  return (await new ArchiveFiles({ blobs, key, cell }).hasBeginning(0)) ? { cell, shard: 0 } : undefined;
+  return (await new ArchiveFiles({ blobs, key, cluster }).hasBeginning(0)) ? { cluster, shard: 0 } : undefined;
 }

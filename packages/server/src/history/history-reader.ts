@@ -38,8 +38,8 @@ export class HistoryReader {
   archive: ArchiveSettings | undefined;
   /** The answer is to have the changes that the client has just made. */
   archiveNow: () => Promise<void> = () => Promise.resolve();
-  /** Id of the node's cell. Other cells may use the same place, and clients must not see their counters. */
-  cell: () => string | undefined = () => undefined;
+  /** Id of the node's cluster. Other clusters may use the same place, and clients must not see their counters. */
+  cluster: () => string | undefined = () => undefined;
   readonly #timeoutMs: number;
   #running: ChildProcess | undefined;
   #last: Promise<unknown> = Promise.resolve();
@@ -108,12 +108,12 @@ export class HistoryReader {
     { place, keyFile }: ArchiveSettings,
     { database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion,
   ): readonly string[] {
-    const cell = this.cell();
+    const cluster = this.cluster();
     const time = (ms: number): string => new Date(ms).toISOString();
     return [
       ...["history", "--output", "json", "--from", place, "--memory", String(memoryMebibytes), "--base64"],
       ...(keyFile === undefined ? [] : ["--key-file", keyFile]),
-      ...(cell === undefined ? [] : ["--cell", cell]),
+      ...(cluster === undefined ? [] : ["--cluster", cluster]),
       ...["--database", String(database), "--limit", String(limit), "--since", time(sinceMs)],
       ...(untilMs === undefined ? [] : ["--until", time(untilMs)]),
       ...(stepMs === undefined ? [] : ["--step", String(stepMs)]),

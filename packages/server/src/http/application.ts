@@ -154,7 +154,7 @@ function readStrictly(application: HttpApplication): void {
 
 function refusalWhileClosed({ url }: FastifyRequest, { isClosed }: ApplicationOptions): QuipuError | undefined {
   if (isClosed?.() !== true || openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
-  return new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cell");
+  return new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
 }
 
 /** They say what a node waits for. */

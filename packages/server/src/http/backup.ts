@@ -10,8 +10,8 @@ import type { HttpApplication } from "./application.ts";
 
 const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardsMax) });
 const count = z.coerce.number().int().min(0);
-/** The cell that is meant. A replica cell says it each time: if the nodes were restored, their positions are those of another log. */
-const cell = z.string().optional();
+/** The cluster that is meant. A replica cluster says it each time: if the nodes were restored, their positions are those of another log. */
+const cluster = z.string().optional();
 
 /** `present`: undefined while the node does not serve. */
 export function registerBackup(application: HttpApplication, present: () => NodeBackupSource | undefined): void {
@@ -19,30 +19,30 @@ export function registerBackup(application: HttpApplication, present: () => Node
     const found = present();
     if (found === undefined) {
       const text =
-        "the node has no log of its own at present: it is starting, or follows another cell; see quipu status";
+        "the node has no log of its own at present: it is starting, or follows another cluster; see quipu status";
       throw new QuipuError("OVERLOADED", text);
     }
-    if (meant !== undefined && meant !== found.cellId) {
-      const text = `this node belongs to cell ${found.cellId} and not to ${meant}: it was restored, or is another one`;
+    if (meant !== undefined && meant !== found.clusterId) {
+      const text = `this node belongs to cluster ${found.clusterId} and not to ${meant}: it was restored, or is another one`;
       throw new QuipuError("CONFLICT", text);
     }
     return found;
   };
-  application.get("/v1/backup", { schema: { hide: true } }, () => source().cell());
+  application.get("/v1/backup", { schema: { hide: true } }, () => source().cluster());
   application.get(
     "/v1/backup/shards/:shard/state",
-    { schema: { hide: true, params: shard, querystring: z.object({ cell }) } },
+    { schema: { hide: true, params: shard, querystring: z.object({ cluster }) } },
     async (request, reply) => {
-      const { chunks, ...head } = await source(request.query.cell).openState(request.params.shard);
+      const { chunks, ...head } = await source(request.query.cluster).openState(request.params.shard);
       const first = Buffer.from(JSON.stringify(head));
       return await send(reply, first, chunks);
     },
   );
   application.get(
     "/v1/backup/shards/:shard/log",
-    { schema: { hide: true, params: shard, querystring: z.object({ after: count, past: count.optional(), cell }) } },
+    { schema: { hide: true, params: shard, querystring: z.object({ after: count, past: count.optional(), cluster }) } },
     async (request, reply) => {
-      const { after, past, cell: meant } = request.query;
+      const { after, past, cluster: meant } = request.query;
       const { shard: number } = request.params;
       const log = source(meant);
       const records = past === undefined ? log.readApplied(number, after) : log.readLog(number, after, past);

@@ -37,7 +37,7 @@ export function registerDay(application: HttpApplication, replica: CounterDoor, 
       response: {
         200: z.object({
           points: points(
-            "commands per second of the cell, and means of a write on this node in ms: queue, commit, apply, reply (null: nothing was written)",
+            "commands per second of the cluster, and means of a write on this node in ms: queue, commit, apply, reply (null: nothing was written)",
           ),
         }),
         ...problems,

@@ -109,7 +109,7 @@ ${exampleOf(method, path, operation, body, origin)}</section>`;
 /** Values of path parameters, if they are no key. */
 const samplesOfPaths: Readonly<Record<string, string>> = { id: "basket-17", name: "shop" };
 
-/** An example for `curl`. Requests to the cell have none, because trying them would change the cell. */
+/** An example for `curl`. Requests to the cluster have none, because trying them would change the cluster. */
 function exampleOf(
   method: string,
   path: string,

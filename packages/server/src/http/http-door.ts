@@ -6,7 +6,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
 import type { CounterDoor, KeyEvents, WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
-import type { CellAnswer, CellRequest } from "../api/cell-requests.ts";
+import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
 import { codeOf } from "../clients/http-problem.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
@@ -16,7 +16,7 @@ import type { RespDoor } from "../resp/door.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 import { type ApplicationOptions, createApplication, type HttpApplication } from "./application.ts";
 import { registerBackup } from "./backup.ts";
-import { registerCell } from "./cell.ts";
+import { registerCluster } from "./cluster.ts";
 import { registerCounterChanges } from "./counter-changes.ts";
 import { registerCounterHistory } from "./counter-history.ts";
 import { registerCounterLists } from "./counter-lists.ts";
@@ -42,8 +42,8 @@ export interface HttpDoorOptions extends ApplicationOptions {
   /** `isHashed`: with hashes of the state, which take time. */
   readonly status: (isHashed?: boolean) => NodeStatus;
   readonly metrics: Metrics;
-  /** Executes a request of an operator. Rejects if there is no cell. */
-  readonly operate: (request: CellRequest) => Promise<CellAnswer>;
+  /** Executes a request of an operator. Rejects if there is no cluster. */
+  readonly operate: (request: ClusterRequest) => Promise<ClusterAnswer>;
   /** Undefined: there is only one shard. Throws OVERLOADED if the node does not know yet. */
   readonly transactions: () => OpenTransactions | undefined;
   /** Undefined while the node does not serve. */
@@ -91,7 +91,7 @@ export async function createHttpApplication(options: HttpDoorOptions): Promise<H
   registerLocks(application, options.replica, options.users, new NodeClock());
   registerTransactions(application, options.replica);
   registerStatus(application, options.status, options.metrics);
-  registerCell(application, options.operate);
+  registerCluster(application, options.operate);
   registerRules(application, options.replica, new NodeClock());
   const clientsMax = (): number => options.clients?.slots.max ?? clientsMaxDefault;
   registerUsers(application, { ...options, clientsMax, clock: new NodeClock() });

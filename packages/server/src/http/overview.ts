@@ -19,7 +19,7 @@ const heartbeatMs = 5_000;
 const sectionNames = [
   "user",
   "health",
-  "cell",
+  "cluster",
   "backup",
   "counters",
   "holds",
@@ -35,7 +35,7 @@ const query = z.strictObject({
 
 const stream = {
   description:
-    "Server-sent events: user, health, cell, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
+    "Server-sent events: user, health, cluster, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
   // Text for readers of the description; the handler sends it piece by piece.
   content: { "text/event-stream": { schema: z.string() as unknown as z.ZodType<Readable> } },
 };

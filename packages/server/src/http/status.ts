@@ -53,19 +53,19 @@ const planningSchema = z.object({
   draining: z.array(z.string()).describe("Nodes that are emptied, because they are to be switched off"),
   machines: z
     .array(z.object({ name: z.string(), node: z.number() }))
-    .describe("Machines of nodes that have left the cell, which the provider has yet to take back"),
+    .describe("Machines of nodes that have left the cluster, which the provider has yet to take back"),
   autoscale: z
     .object({ min: count, max: count, wanted: count.nullable(), reason: z.string().nullable() })
     .nullable()
-    .describe("How many nodes the cell wants; null: no operator has asked for it"),
+    .describe("How many nodes the cluster wants; null: no operator has asked for it"),
 });
 
-const cellSchema = z
+const clusterSchema = z
   .object({
-    id: z.string().nullable().describe("Hexadecimal; null while the cell is being formed"),
+    id: z.string().nullable().describe("Hexadecimal; null while the cluster is being formed"),
     name: z.string(),
     waitingFor: z.string().nullable(),
-    removal: z.string().exactOptional().describe("Why the node belongs to the cell no more; absent: it does"),
+    removal: z.string().exactOptional().describe("Why the node belongs to the cluster no more; absent: it does"),
     role: z.string(),
     term: count,
     leader: z.string().nullable(),
@@ -96,7 +96,7 @@ const cellSchema = z
           .array(z.string())
           .readonly()
           .exactOptional()
-          .describe("Settings in which it differs from the cell"),
+          .describe("Settings in which it differs from the cluster"),
         roundTripMs: z.number().nullable(),
         resp: address.nullable(),
         http: address.nullable(),
@@ -136,7 +136,7 @@ const cellSchema = z
     ),
     planning: planningSchema,
   })
-  .meta({ id: "CellStatus" });
+  .meta({ id: "ClusterStatus" });
 
 export const nodeStatusSchema: z.ZodType<NodeStatus> = z
   .object({
@@ -155,9 +155,9 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     engine: z.string(),
     chain: chainSchema,
     shards: z.array(shardSchema),
-    cell: cellSchema.nullable().describe("null: a node in front of a service"),
+    cluster: clusterSchema.nullable().describe("null: a node in front of a service"),
     waitingFor: z.string().nullable().exactOptional().describe("The service that it waits for before it can serve"),
-    replacedAt: z.string().exactOptional().describe("When another cell took over from this one"),
+    replacedAt: z.string().exactOptional().describe("When another cluster took over from this one"),
     stoppedReplicas: z
       .array(
         z.object({
@@ -183,7 +183,7 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
       .object({
         lagMs: count.describe("The changes of so much time cannot be restored"),
         restorableUntilMs: count.nullable().describe("The last moment that can be restored, as read from the archive"),
-        lastBackupMs: count.nullable().describe("When the newest backup of the cell in the same place began"),
+        lastBackupMs: count.nullable().describe("When the newest backup of the cluster in the same place began"),
         readAgoMs: count.nullable().describe("How long ago both were read; null: they were not yet"),
         problem: z.string().nullable().describe("What is missing in the archive, or why it could not be read"),
       })
@@ -192,13 +192,13 @@ export const nodeStatusSchema: z.ZodType<NodeStatus> = z
     limits: z.record(z.string(), z.number()),
     follows: z
       .object({
-        endpoint: z.string().describe("HTTP address of the other cell"),
+        endpoint: z.string().describe("HTTP address of the other cluster"),
         lagMs: count.nullable().describe("How old the state may be; null: there is none yet"),
-        problem: z.string().nullable().describe("Why the other cell cannot be followed at present"),
+        problem: z.string().nullable().describe("Why the other cluster cannot be followed at present"),
         isTakingOver: z.boolean().describe("It accepts changes soon"),
       })
       .exactOptional()
-      .describe("The server follows another cell, and accepts no changes"),
+      .describe("The server follows another cluster, and accepts no changes"),
   })
   .meta({ id: "NodeStatus" });
 

@@ -27,7 +27,7 @@ export const archiveMetrics: readonly Family<ArchiveFigures>[] = [
   single(
     "gauge",
     "quipu_backup_last_timestamp_seconds",
-    "When the newest backup of this cell in the place of the archive began.",
+    "When the newest backup of this cluster in the place of the archive began.",
     ({ status }) => secondsOf(status?.lastBackupMs),
   ),
   single(

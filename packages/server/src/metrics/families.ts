@@ -42,7 +42,7 @@ export function registerFamilies<Source>(
       const now = source();
       if (now !== undefined) for (const [labels, value] of samples(now)) set(labels, value);
     };
-    // Reset first: what has gone, as a node that left the cell, must disappear; and totals are kept elsewhere.
+    // Reset first: what has gone, as a node that left the cluster, must disappear; and totals are kept elsewhere.
     if (type === "gauge") {
       new Gauge({
         ...common,

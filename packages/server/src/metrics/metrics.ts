@@ -7,7 +7,7 @@ import { WriteTimes } from "@quipu/shard";
 import { Counter, Histogram, Registry, collectDefaultMetrics } from "prom-client";
 import type { NodeStatus } from "../status/node-status.ts";
 import { type ArchiveFigures, archiveMetrics } from "./archive-metrics.ts";
-import { cellMetrics } from "./cell-metrics.ts";
+import { clusterMetrics } from "./cluster-metrics.ts";
 import { type ClientFigures, clientMetrics } from "./client-metrics.ts";
 import { diskMetrics, type DiskUsage } from "./disk-usage.ts";
 import { registerFamilies, registerHistograms } from "./families.ts";
@@ -70,7 +70,7 @@ export class Metrics {
     });
     registerFamilies(this.#registry, nodeMetrics, () => this.#status);
     registerFamilies(this.#registry, shardMetrics, () => this.#status);
-    registerFamilies(this.#registry, cellMetrics, () => this.#status?.cell ?? undefined);
+    registerFamilies(this.#registry, clusterMetrics, () => this.#status?.cluster ?? undefined);
     registerFamilies(this.#registry, clientMetrics, () => {
       const clients = this.#clients?.();
       return clients === undefined ? undefined : { ...clients, httpErrors: this.#httpErrors };

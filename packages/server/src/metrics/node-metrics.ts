@@ -27,13 +27,13 @@ export const nodeMetrics: readonly Family<NodeStatus>[] = [
   single(
     "gauge",
     "quipu_replica_lag_seconds",
-    "Of a server that follows another cell: how old its state may be.",
+    "Of a server that follows another cluster: how old its state may be.",
     ({ follows }) => (follows === undefined || follows.lagMs === null ? undefined : follows.lagMs / 1000),
   ),
   single(
     "gauge",
     "quipu_settings_warnings",
-    "Settings of the cell with which this node disagrees, or that a start has left off. quipu status names them.",
+    "Settings of the cluster with which this node disagrees, or that a start has left off. quipu status names them.",
     ({ settings }) => settings?.warnings.length,
   ),
   single(

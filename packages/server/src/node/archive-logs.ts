@@ -5,7 +5,7 @@ import type { BlobStore } from "@quipu/log";
 import type { Log } from "@quipu/platform/process/log";
 import { ArchiveFiles } from "../backup/archive-files.ts";
 import { BaseBackup, textOf } from "../backup/base-backup.ts";
-import { OwnCellSource } from "../backup/own-cell-source.ts";
+import { OwnClusterSource } from "../backup/own-cluster-source.ts";
 import type { BackupKey } from "../backup/part-format.ts";
 import { openPlace, readKey } from "../backup/place.ts";
 import { RestorePointWatch } from "../backup/restore-point.ts";
@@ -54,19 +54,25 @@ export class Archive {
   }
 
   /**
-   * Begins when the core serves: its next checkpoint may trim the log. `cell`: for the shards that this node does not have. Undefined: the core has no
-   * logs of its own at present. `endMs`: when the cell has ended, because another one took over; the list of cells then shows that.
+   * Begins when the core serves: its next checkpoint may trim the log. `cluster`: for the shards that this node does not have. Undefined: the core has no
+   * logs of its own at present. `endMs`: when the cluster has ended, because another one took over; the list of clusters then shows that.
    */
-  follow(core: NodeCore, log: Log, cell: BackupSource, endMs: () => number, clock: Clock): FollowedArchive | undefined {
+  follow(
+    core: NodeCore,
+    log: Log,
+    cluster: BackupSource,
+    endMs: () => number,
+    clock: Clock,
+  ): FollowedArchive | undefined {
     const { backup } = core;
     if (backup === undefined) return undefined;
     const { place } = this.#settings;
     const outage = new Outage(log, place);
     const ofPlace = { blobs: this.#blobs, key: this.#key };
-    const sink = new ArchiveFiles({ ...ofPlace, cell: backup.cellId }).sink(core.status().node);
+    const sink = new ArchiveFiles({ ...ofPlace, cluster: backup.clusterId }).sink(core.status().node);
     const base = new BaseBackup({
-      ...{ place: ofPlace, cell: backup.cellId, log },
-      source: new OwnCellSource(backup, cell),
+      ...{ place: ofPlace, cluster: backup.clusterId, log },
+      source: new OwnClusterSource(backup, cluster),
       isMaker: () => core.leads(0),
     });
     const archiver = backup.archive({
@@ -87,7 +93,7 @@ export class Archive {
       },
       onLateBeginning: () => base.needNew(),
     });
-    const point = new RestorePointWatch(ofPlace, { id: backup.cellId, shards: () => backup.shards }, clock);
+    const point = new RestorePointWatch(ofPlace, { id: backup.clusterId, shards: () => backup.shards }, clock);
     return new FollowedArchive(archiver, base, point, outage);
   }
 }
@@ -95,7 +101,7 @@ export class Archive {
 /** How often a replica looks whether it has taken over. */
 const lookMs = 1_000;
 
-/** Archives as soon as the core has logs of its own: a replica of another cell has none until it takes over. */
+/** Archives as soon as the core has logs of its own: a replica of another cluster has none until it takes over. */
 export class ServerArchive {
   readonly #begin: () => FollowedArchive | undefined;
   #followed: FollowedArchive | undefined;
@@ -153,7 +159,7 @@ export class FollowedArchive {
     this.#base = base;
   }
 
-  /** How much would be lost with the cell now. */
+  /** How much would be lost with the cluster now. */
   get lagMs(): number {
     return Math.max(this.#archiver.lagMs, this.#base.missingMs, this.point.stalledMs);
   }

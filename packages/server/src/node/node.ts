@@ -8,7 +8,7 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
-import { openCellCore } from "../cell/cell-core.ts";
+import { openClusterCore } from "../cluster/cluster-core.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
 import { isLoopback } from "../config/loopback.ts";
 import type { Configuration } from "../config/settings.ts";
@@ -20,8 +20,8 @@ import type { HttpDoorOptions } from "../http/http-door.ts";
 import type { ClientFigures } from "../metrics/client-metrics.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
 import { Metrics } from "../metrics/metrics.ts";
-import { openReplicaCore, requireNoReplica } from "../replica-cell/replica-core.ts";
-import { SuccessorWatch } from "../replica-cell/successor.ts";
+import { openReplicaCore, requireNoReplica } from "../replica-cluster/replica-core.ts";
+import { SuccessorWatch } from "../replica-cluster/successor.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { SettingsKeeper } from "../shared-settings/settings-keeper.ts";
 import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
@@ -43,7 +43,7 @@ export interface NodeOptions {
   readonly onFatal: (error: unknown) => void;
   /** Defaults to the production ports. Tests pass others to inject faults. */
   readonly ports?: NodePorts;
-  /** Cancels the startup. In a cell, the startup may wait for other nodes forever. */
+  /** Cancels the startup. In a cluster, the startup may wait for other nodes forever. */
   readonly signal?: AbortSignal;
 }
 
@@ -163,7 +163,7 @@ function openCore(options: CoreOptions): Promise<NodeCore> {
   const { replicaOf, dataDirectory } = options.configuration;
   if (replicaOf !== undefined) return openReplicaCore(options, replicaOf);
   requireNoReplica(dataDirectory);
-  return openCellCore(options);
+  return openClusterCore(options);
 }
 
 function withProblems(
@@ -188,7 +188,7 @@ interface Followers {
   readonly outlets: Outlets;
 }
 
-/** Resolves when the settings of the cell are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
+/** Resolves when the settings of the cluster are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
 async function followSettings(
   core: NodeCore,
   settings: SettingsKeeper,
@@ -265,16 +265,16 @@ function clientFigures(
 }
 
 /** By what they are for. */
-function certificatesOf({ tls, cell, service }: Configuration): ReadonlyMap<string, CertificateFiles> {
-  const all = { clients: tls?.files, nodes: cell?.tls, engine: service.tls };
+function certificatesOf({ tls, cluster, service }: Configuration): ReadonlyMap<string, CertificateFiles> {
+  const all = { clients: tls?.files, nodes: cluster?.tls, engine: service.tls };
   return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
 }
 
 function watchCertificates(configuration: Configuration, { clock }: NodePorts, log: Log, closers: Closers): void {
-  const { tls, cell, bind } = configuration;
+  const { tls, cluster, bind } = configuration;
   for (const files of new Set(certificatesOf(configuration).values()))
     closers.add("the watch over certificates", files.watch(clock, log));
-  if ((tls?.files ?? cell?.tls)?.isOptional === true) {
+  if ((tls?.files ?? cluster?.tls)?.isOptional === true) {
     log.warn(
       {},
       "connections without TLS are accepted: restart without --tls-optional when all clients and nodes use TLS",

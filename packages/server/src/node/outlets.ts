@@ -1,15 +1,15 @@
-/** Runs the archive and the webhook of a node as the settings of its cell say, and starts them anew when these change. */
+/** Runs the archive and the webhook of a node as the settings of its cluster say, and starts them anew when these change. */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { textOf } from "../backup/base-backup.ts";
-import { wholeCell } from "../backup/own-cell-source.ts";
+import { wholeCluster } from "../backup/own-cluster-source.ts";
 import { isAddress } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
 import type { NodeCore } from "../core/node-core.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
-import type { SuccessorWatch } from "../replica-cell/successor.ts";
+import type { SuccessorWatch } from "../replica-cluster/successor.ts";
 import type { SettingsKeeper } from "../shared-settings/settings-keeper.ts";
 import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
@@ -49,7 +49,7 @@ export class Outlets {
   constructor(options: OutletsOptions) {
     this.#options = options;
     this.history.archiveNow = async () => await this.#archive?.running.archiveNow();
-    this.history.cell = () => options.core.backup?.cellId;
+    this.history.cluster = () => options.core.backup?.clusterId;
   }
 
   /** Undefined: this node archives nothing. */
@@ -66,7 +66,7 @@ export class Outlets {
     let cancel = (): void => undefined;
     const late = new Promise<false>((resolve) => (cancel = clock.setTimer(credentialsMsMax, () => resolve(false))));
     if (!(await Promise.race([archive.running.lacksCredentials(), late]).finally(() => cancel()))) return;
-    const what = `the cell archives to ${archive.settings.place}, and this node has no credentials for it`;
+    const what = `the cluster archives to ${archive.settings.place}, and this node has no credentials for it`;
     throw new QuipuError(
       "INVALID_CONFIGURATION",
       `${what}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`,
@@ -76,7 +76,7 @@ export class Outlets {
   /** Goes on in the background. */
   settingsChanged(): void {
     this.#update().catch((error: unknown) => {
-      this.#options.log.error({ error: textOf(error) }, "this node cannot archive as the settings of its cell say");
+      this.#options.log.error({ error: textOf(error) }, "this node cannot archive as the settings of its cluster say");
     });
   }
 
@@ -126,18 +126,18 @@ export class Outlets {
     if (wanted === undefined) return;
     const archive = (areEqual(value, settings.own.values.archive) ? opened : undefined) ?? (await Archive.open(wanted));
     const endMs = (): number => successor.lastChangeMs;
-    const running = new ServerArchive(() => archive.follow(core, log, this.#wholeCell(), endMs, clock), clock);
+    const running = new ServerArchive(() => archive.follow(core, log, this.#wholeCluster(), endMs, clock), clock);
     this.#archive = { settings: wanted, running };
     this.history.archive = wanted;
     metrics.watchArchive(running);
   }
 
-  /** Of several tokens of the admin, the cell may know only some. */
-  #wholeCell(): ReturnType<typeof wholeCell> {
+  /** Of several tokens of the admin, the cluster may know only some. */
+  #wholeCluster(): ReturnType<typeof wholeCluster> {
     const { configuration, settings, held } = this.#options;
     const adminSecrets = configuration.adminSecrets.filter(
       (each) => settings.values.login?.includes(hashOf(each)) ?? true,
     );
-    return wholeCell({ ...configuration, adminSecrets }, held.port);
+    return wholeCluster({ ...configuration, adminSecrets }, held.port);
   }
 }

@@ -8,7 +8,7 @@ import type { SharedClients } from "../clients/shared-clients.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { NodeCore } from "../core/node-core.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
-import type { ClusterView } from "../resp/base/cluster-view.ts";
+import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import { type RespDoor, type RespDoorOptions, startRespDoor } from "../resp/door.ts";
 import { waitingForOf } from "../status/node-health.ts";
 import type { Users } from "../users/users.ts";
@@ -50,7 +50,7 @@ export async function openRespDoors(setup: RespDoorsSetup): Promise<RespDoors> {
   };
   const plain = await openDoor(setup, "--resp-port", respPort, options);
   let port = 0;
-  const view = (): ClusterView => core.cluster?.() ?? clusterOfOne(setup, port);
+  const view = (): RedisClusterView => core.redisCluster?.() ?? redisClusterOfOne(setup, port);
   const cluster = await openDoor(setup, "--cluster-port", clusterPort, { ...options, cluster: view });
   port = cluster.port;
   return {
@@ -58,7 +58,7 @@ export async function openRespDoors(setup: RespDoorsSetup): Promise<RespDoors> {
     cluster,
     serve: () => {
       plain.serve(core.door);
-      cluster.serve(core.clusterDoor?.() ?? core.door);
+      cluster.serve(core.redisClusterDoor?.() ?? core.door);
     },
   };
 }
@@ -78,7 +78,7 @@ async function openDoor(
 }
 
 /** A single server and a node in front of a service present themselves as a cluster of one node with all slots. */
-function clusterOfOne({ core, configuration }: RespDoorsSetup, port: number): ClusterView {
+function redisClusterOfOne({ core, configuration }: RespDoorsSetup, port: number): RedisClusterView {
   const { node } = core.status();
   const name = "self";
   return {

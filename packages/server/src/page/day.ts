@@ -1,8 +1,8 @@
 /** What a node remembers of the last day for its page: its load, where the time of writes went, the values of some counters, and events. */
-import type { CellEvent } from "@quipu/page";
+import type { ClusterEvent } from "@quipu/page";
 import type { WriteTimes } from "@quipu/shard";
 import type { NodeStatus } from "../status/node-status.ts";
-import { eventsBetween } from "./cell-events.ts";
+import { eventsBetween } from "./cluster-events.ts";
 import { Curve, type Sample } from "./curve.ts";
 import { FollowedCounters, type FollowedCountersOptions } from "./followed-counters.ts";
 
@@ -16,10 +16,10 @@ export interface DayOptions extends FollowedCountersOptions {
 
 export class Day {
   readonly #options: DayOptions;
-  /** Commands per second of the cell; then ms of a write in each stage. */
+  /** Commands per second of the cluster; then ms of a write in each stage. */
   readonly load: Curve = new Curve();
   readonly counters: FollowedCounters;
-  #events: readonly CellEvent[] = [];
+  #events: readonly ClusterEvent[] = [];
   #status: NodeStatus | undefined;
   /** Since the start of the node. */
   #stageSums: readonly Sample[] = [];
@@ -30,7 +30,7 @@ export class Day {
   }
 
   /** The newest first. */
-  get events(): readonly CellEvent[] {
+  get events(): readonly ClusterEvent[] {
     return this.#events;
   }
 
@@ -41,7 +41,7 @@ export class Day {
       if (news.length > 0) this.#events = [...news, ...this.#events].slice(0, eventsMax);
     }
     this.#status = status;
-    const commands = (status.cell?.shards ?? []).reduce((sum, { commandsPerSecond }) => sum + commandsPerSecond, 0);
+    const commands = (status.cluster?.shards ?? []).reduce((sum, { commandsPerSecond }) => sum + commandsPerSecond, 0);
     this.load.add(atMs, [[commands, 1], ...this.#stageMs()]);
     this.counters.look(atMs);
   }

@@ -3,7 +3,7 @@
  * changed; one that reads slowly gets only the last state.
  */
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import type { BackupSection, CellSection, Overview, StuckTransaction } from "@quipu/page";
+import type { BackupSection, ClusterSection, Overview, StuckTransaction } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
 import { isWithinShare, type KeyName, type OutcomeValue, OwnerUsage } from "@quipu/state";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
@@ -132,7 +132,7 @@ export class Overviews {
     return {
       user: { name: user.name, isAdmin: user.isAdmin, read: user.rights.read, write: user.rights.write },
       health: healthSection(status),
-      cell: cellSection(status),
+      cluster: clusterSection(status),
       backup: backupSection(status),
       counters: this.#survey.counters(user),
       holds: this.#survey.holds(user),
@@ -211,22 +211,22 @@ function backupSection(status: NodeStatus): BackupSection {
   return { state: "read", restorableUntilMs, lastBackupMs, isBehind: isArchiveBehind(status) };
 }
 
-function cellSection({ version, engine, cell, node, shards, endpoints }: NodeStatus): CellSection {
-  const draining = new Set(cell?.planning.draining);
+function clusterSection({ version, engine, cluster, node, shards, endpoints }: NodeStatus): ClusterSection {
+  const draining = new Set(cluster?.planning.draining);
   return {
-    name: cell?.name ?? `node ${node}`,
+    name: cluster?.name ?? `node ${node}`,
     version,
     engine,
     keys: shards.reduce((sum, { keys }) => sum + keys, 0),
     respPort: endpoints.resp.port,
     respHost: endpoints.resp.host,
-    nodes: (cell?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, standing, lag, problem, http }) => {
+    nodes: (cluster?.nodes ?? []).map(({ name, isLeader, isReachable, isReady, standing, lag, problem, http }) => {
       const isDrained = draining.has(name);
-      const led = (cell?.shards ?? []).filter(({ leader }) => leader === name);
+      const led = (cluster?.shards ?? []).filter(({ leader }) => leader === name);
       const commandsPerSecond = led.reduce((sum, shard) => sum + shard.commandsPerSecond, 0);
       return { name, isLeader, isReachable, isReady, standing, isDrained, commandsPerSecond, lag, problem, http };
     }),
-    shards: (cell?.shards ?? []).map(({ shard, leader, replicas, commandsPerSecond, move, split, disputed }) => {
+    shards: (cluster?.shards ?? []).map(({ shard, leader, replicas, commandsPerSecond, move, split, disputed }) => {
       return { shard, leader, replicas, commandsPerSecond, move, split, disputed };
     }),
   };

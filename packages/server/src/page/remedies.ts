@@ -1,34 +1,36 @@
-/** Which command mends a node or its cell, besides the sentence that says what is wrong (node-health.ts). */
+/** Which command mends a node or its cluster, besides the sentence that says what is wrong (node-health.ts). */
 import type { HealthSection, Remedy } from "@quipu/page";
 import { healthOf, warningsOfStatus } from "../status/node-health.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 
 export function healthSection(status: NodeStatus): HealthSection {
   const { acceptsChanges, sentence } = healthOf(status);
-  const isWhole = (status.cell?.nodes ?? []).every(
+  const isWhole = (status.cluster?.nodes ?? []).every(
     ({ isReachable, isReady, through }) => isReachable && isReady && through === null,
   );
   const level = !acceptsChanges ? "bad" : isWhole && warningsOfStatus(status).length === 0 ? "good" : "warning";
   return { level, sentence, remedies: remediesOf(status) };
 }
 
-function remediesOf({ follows, cell, overloaded }: NodeStatus): readonly Remedy[] {
+function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Remedy[] {
   if (follows !== undefined && follows.problem !== null && !follows.isTakingOver) {
-    return [{ when: "If the other cell is lost for good", command: "quipu cell promote-replica", asksNode: true }];
+    return [
+      { when: "If the other cluster is lost for good", command: "quipu cluster promote-replica", asksNode: true },
+    ];
   }
   // Nothing is wrong with the nodes that it does not reach.
-  if (cell?.removal !== undefined) return [];
-  const away = (cell?.nodes ?? []).filter(({ isReachable }) => !isReachable);
+  if (cluster?.removal !== undefined) return [];
+  const away = (cluster?.nodes ?? []).filter(({ isReachable }) => !isReachable);
   if (away.length > 0) {
     const starts = away.map(({ name }) => {
       const when = `On the machine of ${name}, with the settings of its last start`;
       return { when, command: "quipu start --data DIR", asksNode: false };
     });
     // Only a majority can let another node in.
-    if (lacksMajority(cell)) return [...starts, recovery];
+    if (lacksMajority(cluster)) return [...starts, recovery];
     return away.flatMap(({ name }, index) => {
       const when = `If the machine or disk of ${name} is lost`;
-      return [...starts.slice(index, index + 1), { when, command: `quipu cell replace ${name}`, asksNode: true }];
+      return [...starts.slice(index, index + 1), { when, command: `quipu cluster replace ${name}`, asksNode: true }];
     });
   }
   if (!overloaded) return [];
@@ -37,11 +39,11 @@ function remediesOf({ follows, cell, overloaded }: NodeStatus): readonly Remedy[
 
 const recovery: Remedy = {
   when: "If the disks of most nodes are lost for good: stop the node with the newest copy; this shows what you would lose",
-  command: "quipu cell recover --data DIR",
+  command: "quipu cluster recover --data DIR",
   asksNode: false,
 };
 
-function lacksMajority(cell: NodeStatus["cell"]): boolean {
-  const voters = (cell?.nodes ?? []).filter(({ standing }) => standing === "voter");
+function lacksMajority(cluster: NodeStatus["cluster"]): boolean {
+  const voters = (cluster?.nodes ?? []).filter(({ standing }) => standing === "voter");
   return voters.filter(({ isReachable }) => isReachable).length * 2 <= voters.length;
 }

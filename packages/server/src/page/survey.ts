@@ -30,7 +30,7 @@ type Rounds<Search extends LeastLeftSearch | OldestHoldsSearch> = Map<string, Se
 
 export class Survey {
   readonly #options: SurveyOptions;
-  /** By what their readers may see: otherwise the counters of others would take all places. Not more than the cell has users. */
+  /** By what their readers may see: otherwise the counters of others would take all places. Not more than the cluster has users. */
   readonly #scarce: Rounds<LeastLeftSearch> = new Map();
   /** As for counters. */
   readonly #holds: Rounds<OldestHoldsSearch> = new Map();

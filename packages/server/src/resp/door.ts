@@ -22,7 +22,7 @@ import type { HistoryReader } from "../history/history-reader.ts";
 import type { User } from "../users/rights.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { ClusterPort } from "./base/cluster-port.ts";
-import type { ClusterView } from "./base/cluster-view.ts";
+import type { RedisClusterView } from "./base/cluster-view.ts";
 import type { DoorAddress } from "./base/connection-face.ts";
 import { DoorSettings } from "./base/door-settings.ts";
 import { LatencyEvents } from "./base/latency-events.ts";
@@ -39,12 +39,12 @@ export interface RespDoorOptions {
   /** Quipu's version, for INFO. */
   readonly version?: string;
   readonly limits?: Partial<RespDoorLimits>;
-  /** All doors of the cell. By default only this one. */
+  /** All doors of the cluster. By default only this one. */
   readonly doors?: () => readonly DoorAddress[] | undefined;
   /** The limits that all doors of the process share. Otherwise the door has its own. */
   readonly clients?: Partial<SharedClients>;
   /** Makes this the door for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
-  readonly cluster?: () => ClusterView;
+  readonly cluster?: () => RedisClusterView;
   /** Answers `Q.WHY`. Undefined: the node has no archive. */
   readonly history?: Pick<HistoryReader, "read"> | undefined;
   /** Undefined only in tests of other things. */

@@ -1,5 +1,5 @@
 /**
- * Changes the rules of a cell (decision 0035). The first shard has the list that counts: a change replaces the version that it
+ * Changes the rules of a cluster (decision 0035). The first shard has the list that counts: a change replaces the version that it
  * has read, or begins again. Then every shard adopts the new list, and the change is acknowledged when all have it.
  */
 import { QuipuError } from "@quipu/core";

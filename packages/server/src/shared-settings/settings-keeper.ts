@@ -1,5 +1,5 @@
 /**
- * Keeps a node in line with the settings of its cell, which are a document of the replicated state. At its start, the node stores what
+ * Keeps a node in line with the settings of its cluster, which are a document of the replicated state. At its start, the node stores what
  * it has to change, or is refused. Then it follows the changes of other nodes.
  */
 import { type Clock, QuipuError } from "@quipu/core";
@@ -46,7 +46,7 @@ export class SettingsKeeper implements CoreSettings {
   readonly #log: Log;
   /** What is in effect. Undefined: the node does not know yet. */
   #present: StoredSettings | undefined;
-  /** False while {@link #present} is only what this node would store: it follows another cell, or its first shard is stopped. */
+  /** False while {@link #present} is only what this node would store: it follows another cluster, or its first shard is stopped. */
   #isStored = false;
   #warnings: readonly SettingWarning[] = [];
   #cancel: (() => void) | undefined;
@@ -60,7 +60,7 @@ export class SettingsKeeper implements CoreSettings {
     this.own = ownSettingsOf(configuration);
   }
 
-  /** Those of the cell; until the node knows them, its own. */
+  /** Those of the cluster; until the node knows them, its own. */
   get values(): SharedValues {
     return this.#present?.values ?? this.own.values;
   }
@@ -77,7 +77,7 @@ export class SettingsKeeper implements CoreSettings {
 
   get differing(): readonly SharedName[] {
     const dropped = this.#present?.dropped ?? {};
-    // What was dropped concerns the whole cell, and each node says it.
+    // What was dropped concerns the whole cluster, and each node says it.
     return this.#warnings.map(({ name }) => name).filter((name) => dropped[name] === undefined);
   }
 
@@ -115,7 +115,7 @@ export class SettingsKeeper implements CoreSettings {
         break;
       } catch (error) {
         if (!isPassing(error) || this.#isClosed) throw error;
-        if (!isTold) this.#log.info({ error: error.message }, "waiting for the settings of the cell");
+        if (!isTold) this.#log.info({ error: error.message }, "waiting for the settings of the cluster");
       }
       await new Promise<void>((resolve) => void this.#clock.setTimer(lookMs, resolve));
     }
@@ -129,12 +129,12 @@ export class SettingsKeeper implements CoreSettings {
 
   /** `mayRefuse`: the node serves no clients yet. */
   async #store(core: NodeCore, mayRefuse: boolean): Promise<void> {
-    const { follows, stoppedReplicas, cell, incarnation } = core.status();
-    const { cell: flags } = this.#configuration;
+    const { follows, stoppedReplicas, cluster, incarnation } = core.status();
+    const { cluster: flags } = this.#configuration;
     const isAlone = flags === undefined && frontHomeOf(this.#configuration) === undefined;
     const node: StartingNode = {
       own: this.own,
-      owner: isAlone || follows !== undefined ? null : (cell?.id ?? "service"),
+      owner: isAlone || follows !== undefined ? null : (cluster?.id ?? "service"),
       isFounder: incarnation === 1 && (flags?.peers.size ?? 0) > 1,
     };
     const refusalFor = ({ values }: StoredSettings): string | undefined =>
@@ -155,7 +155,8 @@ export class SettingsKeeper implements CoreSettings {
     if (isUsual && this.own.changes.length === 0) return this.#take(known, true);
     this.#take(await entry.change(core.door, next, noSettings), true);
     if (this.own.changes.length === 0) return;
-    const text = "the cell has this node's values of these settings now; leave out --change-settings at the next start";
+    const text =
+      "the cluster has this node's values of these settings now; leave out --change-settings at the next start";
     this.#log.warn({ settings: this.own.changes }, text);
   }
 
@@ -168,7 +169,7 @@ export class SettingsKeeper implements CoreSettings {
     if (!this.#isStored) {
       return await this.#store(core, false).catch((error: unknown) => {
         if (!isPassing(error))
-          this.#log.error({ error: String(error) }, "the settings of the cell could not be stored");
+          this.#log.error({ error: String(error) }, "the settings of the cluster could not be stored");
       });
     }
     const known = knownTo(core);
@@ -185,7 +186,7 @@ export class SettingsKeeper implements CoreSettings {
     this.#warnings = warningsOf(settings, this.own);
     for (const { name, text } of this.#warnings) if (!told.includes(text)) this.#log.warn({ setting: name }, text);
     if (!isNew) return;
-    this.#log.info({ settings: this.status?.values }, "these settings of the cell are in effect");
+    this.#log.info({ settings: this.status?.values }, "these settings of the cluster are in effect");
     this.onChange();
   }
 }

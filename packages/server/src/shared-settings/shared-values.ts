@@ -1,5 +1,5 @@
 /**
- * The values of the settings that are equal on all nodes of a cell, and how a node reads its own from its flags. Of a secret, they
+ * The values of the settings that are equal on all nodes of a cluster, and how a node reads its own from its flags. Of a secret, they
  * have only a hash.
  */
 import { createHash } from "node:crypto";
@@ -46,13 +46,13 @@ export const sharedValuesSchema: z.ZodType<SharedValues> = z.object({
   "etcd-history-seconds": z.number().optional(),
 });
 
-/** What a node was started with. A joining node sends it to the cell. */
+/** What a node was started with. A joining node sends it to the cluster. */
 export interface OwnSettings {
   readonly values: SharedValues;
-  /** Hashes of its secrets. It may have them without `--archive` and `--webhook`, for those of its cell. */
+  /** Hashes of its secrets. It may have them without `--archive` and `--webhook`, for those of its cluster. */
   readonly archiveKey?: string | undefined;
   readonly webhookSecrets: readonly string[];
-  /** `--change-settings`: the cell is to get this node's values of these. */
+  /** `--change-settings`: the cluster is to get this node's values of these. */
   readonly changes: readonly SharedName[];
 }
 

@@ -1,4 +1,4 @@
-/** Decides which settings a cell has after the start of a node, and whether the node can follow them (decision 0076). */
+/** Decides which settings a cluster has after the start of a node, and whether the node can follow them (decision 0076). */
 import { z } from "zod";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
 import {
@@ -13,9 +13,9 @@ import {
 export interface StoredSettings {
   /** Grows with each change. */
   readonly version: number;
-  /** Whose they are: the id of a cell, or `service`. Null: of a server to which no other node can come. */
+  /** Whose they are: the id of a cluster, or `service`. Null: of a server to which no other node can come. */
   readonly owner: string | null;
-  /** An operator has changed them, so the cell is not being created any more. */
+  /** An operator has changed them, so the cluster is not being created any more. */
   readonly wasChanged: boolean;
   readonly values: SharedValues;
   /** What was on before a restore, or before a single server was started without it. No operator has said yet that it is to be off. */
@@ -32,14 +32,14 @@ export const storedSettingsSchema: z.ZodType<StoredSettings> = z.object({
 
 export const noSettings: StoredSettings = { version: 0, owner: null, wasChanged: false, values: {}, dropped: {} };
 
-/** A new cell does not inherit these. It may be a copy for a trial, which must not write to the archive or the webhook of the original. */
+/** A new cluster does not inherit these. It may be a copy for a trial, which must not write to the archive or the webhook of the original. */
 const notInherited: readonly SharedName[] = ["tls", "archive", "webhook"];
 
 export interface StartingNode {
   readonly own: OwnSettings;
   /** As in {@link StoredSettings}. */
   readonly owner: string | null;
-  /** It is at its first start, as one of several that create the cell. Which of them comes first must not matter. */
+  /** It is at its first start, as one of several that create the cluster. Which of them comes first must not matter. */
   readonly isFounder: boolean;
 }
 
@@ -82,7 +82,7 @@ const tlsFlags: Readonly<Record<TlsLevel, string>> = {
 
 const rankOf = (level: TlsLevel | undefined): number => (level === undefined ? -1 : tlsLevels.indexOf(level));
 
-/** Says which secret the node lacks for this setting of its cell. Undefined: none. */
+/** Says which secret the node lacks for this setting of its cluster. Undefined: none. */
 export function lackOf(values: SharedValues, own: OwnSettings, name: SharedName): string | undefined {
   const { login, tls, archive, webhook } = values;
   const lack = (wanted: readonly string[], held: readonly string[], what: string, flag: string): string | undefined => {
@@ -111,8 +111,8 @@ export function refusalOf(values: SharedValues, own: OwnSettings): string | unde
   const lacking = sharedNames.filter((name) => lackOf(values, own, name) !== undefined);
   if (lacking.length === 0) return undefined;
   const lacks = lacking.map((name) => lackOf(values, own, name)).join("; ");
-  const change = `To change the settings of the whole cell instead, add --change-settings ${lacking.join(",")}`;
-  return `this node lacks what the settings of its cell need: ${lacks}. Start it with that. ${change}`;
+  const change = `To change the settings of the whole cluster instead, add --change-settings ${lacking.join(",")}`;
+  return `this node lacks what the settings of its cluster need: ${lacks}. Start it with that. ${change}`;
 }
 
 export interface SettingWarning {
@@ -121,7 +121,7 @@ export interface SettingWarning {
   readonly text: string;
 }
 
-/** Where a running node and the settings of its cell disagree. */
+/** Where a running node and the settings of its cluster disagree. */
 export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings): readonly SettingWarning[] {
   return sharedNames.flatMap((name) => {
     const change = `--change-settings ${name}`;
@@ -129,7 +129,7 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
     if (lack !== undefined) return { name, text: `The setting ${name} has changed: ${lack}. Restart it with that.` };
     if (isContradicted(values, own, name)) {
       const present = textOfValue(values, name) ?? "not set";
-      const what = `The flags of this node differ from the cell's setting ${name} (${present})`;
+      const what = `The flags of this node differ from the cluster's setting ${name} (${present})`;
       return { name, text: `${what}: correct them, or restart it with ${change}.` };
     }
     const before = textOfValue(dropped, name);
@@ -139,7 +139,7 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
   });
 }
 
-/** The node was given something else than the cell has. */
+/** The node was given something else than the cluster has. */
 function isContradicted(values: SharedValues, own: OwnSettings, name: SharedName): boolean {
   if (own.values[name] !== undefined) return !areEqual(own.values[name], values[name]);
   if (name === "archive") return own.archiveKey !== undefined && own.archiveKey !== values.archive?.key;

@@ -3,7 +3,7 @@
  * It needs only the node's status, so every program with that status gets the same result.
  */
 import type { ErrorCode } from "@quipu/core";
-import type { CellNodeStatus, CellStatus, FollowingStatus, NodeStatus } from "./node-status.ts";
+import type { ClusterNodeStatus, ClusterStatus, FollowingStatus, NodeStatus } from "./node-status.ts";
 
 export interface NodeHealth {
   /** False: the node refuses or delays some changes. */
@@ -14,10 +14,10 @@ export interface NodeHealth {
   readonly code?: ErrorCode;
 }
 
-/** A new cell needs some seconds for its first backup, and a store may be away for a moment. */
+/** A new cluster needs some seconds for its first backup, and a store may be away for a moment. */
 const archiveLagMsMax = 60_000;
 
-/** True if the cell is to have an archive, but its last changes could not be restored from it. */
+/** True if the cluster is to have an archive, but its last changes could not be restored from it. */
 export function isArchiveBehind({ archive, settings, follows, replacedAt, ready }: NodeStatus): boolean {
   if (!ready || follows !== undefined || replacedAt !== undefined) return false;
   return archive === undefined ? settings?.values["archive"] !== undefined : archive.lagMs > archiveLagMsMax;
@@ -25,10 +25,12 @@ export function isArchiveBehind({ archive, settings, follows, replacedAt, ready 
 
 /** What is wrong although clients notice nothing, in whole sentences. */
 export function warningsOfStatus(status: NodeStatus): readonly string[] {
-  const { settings, cell } = status;
-  const others = (cell?.nodes ?? []).filter((node) => node.name !== cell?.name && node.differingSettings !== undefined);
+  const { settings, cluster } = status;
+  const others = (cluster?.nodes ?? []).filter(
+    (node) => node.name !== cluster?.name && node.differingSettings !== undefined,
+  );
   const differing = [...new Set(others.flatMap(({ differingSettings = [] }) => differingSettings))].join(", ");
-  const ofOthers = `The setting ${differing} of the cell does not fit ${names(others)}: quipu status there says why.`;
+  const ofOthers = `The setting ${differing} of the cluster does not fit ${names(others)}: quipu status there says why.`;
   return [
     ...(isArchiveBehind(status) || hasArchiveProblem(status) ? [archiveText(status)] : []),
     ...(settings?.warnings ?? []),
@@ -36,7 +38,7 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
   ];
 }
 
-/** A new cell that has no backup yet is making one. */
+/** A new cluster that has no backup yet is making one. */
 function hasArchiveProblem({ archive }: NodeStatus): boolean {
   if (archive === undefined || archive.problem === null) return false;
   return archive.readAgoMs === null || archive.restorableUntilMs !== null;
@@ -61,11 +63,11 @@ export function healthOf(status: NodeStatus): NodeHealth {
 
 /** `isWell`: there are no warnings, so it may say "healthy". */
 function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
-  const { cell, ready, overloaded, notice } = status;
-  const lost = cell === null ? undefined : majorityLost(cell, isKeptByNodes(status));
+  const { cluster, ready, overloaded, notice } = status;
+  const lost = cluster === null ? undefined : majorityLost(cluster, isKeptByNodes(status));
   if (status.stopping === true) return refusing("SHUTTING_DOWN", "The server is stopping and accepts no new requests.");
   // The others do not talk to it any more. They need no help.
-  if (!ready && cell?.removal !== undefined) return refusing("NOT_READY", removedText(cell.removal));
+  if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
   const stopped = stoppedHealth(status);
   if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
@@ -80,21 +82,21 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
     return { acceptsChanges: false, sentence };
   }
   const healthy =
-    cell === null
+    cluster === null
       ? { acceptsChanges: true, sentence: readyText(1, isWell) }
-      : healthOfCell(cell, isKeptByNodes(status), isWell);
+      : healthOfCluster(cluster, isKeptByNodes(status), isWell);
   const health = notice === undefined ? healthy : { ...healthy, sentence: `${healthy.sentence} ${notice}` };
-  if (cell === null) return health;
-  const only = health.acceptsChanges ? onlyCopyOf(status, cell) : undefined;
-  return only === undefined ? health : { acceptsChanges: true, sentence: growingText(cell, only) };
+  if (cluster === null) return health;
+  const only = health.acceptsChanges ? onlyCopyOf(status, cluster) : undefined;
+  return only === undefined ? health : { acceptsChanges: true, sentence: growingText(cluster, only) };
 }
 
 /**
  * Returns the only node whose disk has all acknowledged changes, or undefined if more than one disk has them. This happens
- * while a single server grows into a cell: the new nodes cannot read the log of the engine `local`, and are ready only after
+ * while a single server grows into a cluster: the new nodes cannot read the log of the engine `local`, and are ready only after
  * they have copied the state.
  */
-function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: CellStatus): string | undefined {
+function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: ClusterStatus): string | undefined {
   if (nodes.length === 1) return undefined;
   const ready = nodes.filter(({ isReady }) => isReady);
   const isOnOneDisk = shards.some(({ chain }) => {
@@ -105,18 +107,18 @@ function onlyCopyOf({ shards }: NodeStatus, { name, nodes }: CellStatus): string
 }
 
 /** Undefined: no replica has stopped on a record. Describes one of them, this node's own first. */
-function stoppedHealth({ stoppedReplicas: all = [], shards, cell }: NodeStatus): NodeHealth | undefined {
+function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatus): NodeHealth | undefined {
   const [first] = all;
   if (first === undefined) return undefined;
   const { shard, position, command, what } = first;
   const stopped = all.filter((each) => each.shard === shard).map(({ node }) => node);
-  const replicas = cell?.shards.find((each) => each.shard === shard)?.replicas ?? [];
-  const isLeft = ({ name, isReachable }: CellNodeStatus): boolean =>
+  const replicas = cluster?.shards.find((each) => each.shard === shard)?.replicas ?? [];
+  const isLeft = ({ name, isReachable }: ClusterNodeStatus): boolean =>
     isReachable && replicas.includes(name) && !stopped.includes(name);
-  const left = cell?.nodes.filter(isLeft) ?? [];
+  const left = cluster?.nodes.filter(isLeft) ?? [];
   const others = new Set(all.map((each) => each.shard).filter((each) => each !== shard));
   const more = others.size === 0 ? "" : ` Replicas of ${shardNames([...others])} have stopped too.`;
-  const where = cell === null || cell.nodes.length === 1 ? "" : ` on ${stopped.join(", ")}`;
+  const where = cluster === null || cluster.nodes.length === 1 ? "" : ` on ${stopped.join(", ")}`;
   const problem = `A bug has stopped shard ${shard}${where} at position ${position}, in ${what}.`;
   if (left.length > 0) {
     const acceptsChanges = !shards.some(({ isStopped }) => isStopped);
@@ -129,23 +131,23 @@ function stoppedHealth({ stoppedReplicas: all = [], shards, cell }: NodeStatus):
   return { acceptsChanges: false, sentence: `${problem}${more} ${todo}` };
 }
 
-function growingText({ nodes }: CellStatus, only: string): string {
+function growingText({ nodes }: ClusterStatus, only: string): string {
   const others = nodes.filter(({ name }) => name !== only);
   const unreachable = others.filter(({ isReachable }) => !isReachable);
   const todo = unreachable.length === 0 ? "" : ` Start ${names(unreachable)}, or repair the network.`;
-  return `The cell accepts changes, but until ${names(others)} ${is(others)} ready, only ${only} has all data on disk.${todo}`;
+  return `The cluster accepts changes, but until ${names(others)} ${is(others)} ready, only ${only} has all data on disk.${todo}`;
 }
 
 function followingText({ endpoint, lagMs, problem, isTakingOver }: FollowingStatus): string {
-  if (isTakingOver) return "This cell takes over from the one that it followed, and accepts changes soon.";
+  if (isTakingOver) return "This cluster takes over from the one that it followed, and accepts changes soon.";
   const lag = lagMs === null ? "" : `, ${(lagMs / 1000).toFixed(1)} s behind`;
-  if (problem === null) return `This cell follows ${endpoint}${lag}: it accepts reads, and no changes.`;
-  const todo = "If that cell is lost for good, let this one take over: quipu cell promote-replica";
-  return `This cell cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
+  if (problem === null) return `This cluster follows ${endpoint}${lag}: it accepts reads, and no changes.`;
+  const todo = "If that cluster is lost for good, let this one take over: quipu cluster promote-replica";
+  return `This cluster cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
 }
 
 function replacedText(since: string): string {
-  return `Another cell took over from this one at ${since}. This one refuses changes, and reads show the values of that moment: send clients to the other cell.`;
+  return `Another cluster took over from this one at ${since}. This one refuses changes, and reads show the values of that moment: send clients to the other cluster.`;
 }
 
 function removedText(removal: string): string {
@@ -153,10 +155,10 @@ function removedText(removal: string): string {
 }
 
 function readyText(nodes: number, isWell: boolean): string {
-  if (!isWell) return `The ${nodes === 1 ? "server" : "cell"} accepts changes, but needs attention.`;
+  if (!isWell) return `The ${nodes === 1 ? "server" : "cluster"} accepts changes, but needs attention.`;
   return nodes === 1
     ? "The server is healthy: it accepts reads and changes."
-    : `The cell is healthy: all ${nodes} nodes are ready.`;
+    : `The cluster is healthy: all ${nodes} nodes are ready.`;
 }
 
 function refusing(code: ErrorCode, sentence: string): NodeHealth {
@@ -168,7 +170,7 @@ function isKeptByNodes({ engine }: NodeStatus): boolean {
   return engine === "raft" || engine === "multi-paxos";
 }
 
-function votersOf({ nodes }: CellStatus): readonly CellNodeStatus[] {
+function votersOf({ nodes }: ClusterStatus): readonly ClusterNodeStatus[] {
   return nodes.filter(({ standing }) => standing === "voter");
 }
 
@@ -177,47 +179,47 @@ function majorityOf(count: number): number {
 }
 
 /** Returns an error text if the majority is lost and needed, otherwise undefined. */
-function majorityLost(cell: CellStatus, isNeeded: boolean): string | undefined {
-  const voters = votersOf(cell);
+function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undefined {
+  const voters = votersOf(cluster);
   const away = voters.filter(({ isReachable }) => !isReachable);
   const needed = majorityOf(voters.length);
   const reached = voters.length - away.length;
   if (!isNeeded || voters.length === 0 || reached >= needed) return undefined;
   return (
-    `The cell cannot accept changes: ${cell.name} reaches ${reached} of ${voters.length} voters, but needs ${needed}. ` +
+    `The cluster cannot accept changes: ${cluster.name} reaches ${reached} of ${voters.length} voters, but needs ${needed}. ` +
     `Start ${names(away)}, or repair the network.`
   );
 }
 
-function healthOfCell(cell: CellStatus, isKeptHere: boolean, isWell: boolean): NodeHealth {
-  const leaderless = isKeptHere ? cell.shards.filter(({ leader }) => leader === null).map(({ shard }) => shard) : [];
+function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: boolean): NodeHealth {
+  const leaderless = isKeptHere ? cluster.shards.filter(({ leader }) => leader === null).map(({ shard }) => shard) : [];
   if (leaderless.length > 0) {
-    const which = cell.shards.length === 1 ? "the cell has" : `${shardNames(leaderless)} ${have(leaderless)}`;
+    const which = cluster.shards.length === 1 ? "the cluster has" : `${shardNames(leaderless)} ${have(leaderless)}`;
     return {
       acceptsChanges: false,
       sentence: `Some changes are waiting, because ${which} no leader; an election is in progress.`,
     };
   }
-  const voters = votersOf(cell);
-  const away = cell.nodes.filter(({ isReachable, isReady }) => !isReachable || !isReady);
+  const voters = votersOf(cluster);
+  const away = cluster.nodes.filter(({ isReachable, isReady }) => !isReachable || !isReady);
   if (away.length === 0) {
-    const healthy = readyText(cell.nodes.length, isWell);
-    const advice = isKeptHere ? thirdNodeAdvice(cell, voters) : "";
-    const sentence = detourOf(cell) ?? `${healthy}${advice}`;
+    const healthy = readyText(cluster.nodes.length, isWell);
+    const advice = isKeptHere ? thirdNodeAdvice(cluster, voters) : "";
+    const sentence = detourOf(cluster) ?? `${healthy}${advice}`;
     return { acceptsChanges: true, sentence };
   }
   const serving = voters.filter((voter) => !away.includes(voter)).length;
   const spare = serving - majorityOf(voters.length);
-  const left = isKeptHere && spare <= 0 ? " If one more node fails, the cell cannot accept changes." : "";
+  const left = isKeptHere && spare <= 0 ? " If one more node fails, the cluster cannot accept changes." : "";
   const state = away.every(({ isReachable }) => !isReachable) ? "not reachable" : "not ready";
   return {
     acceptsChanges: true,
-    sentence: `The cell accepts changes, but ${names(away)} ${is(away)} ${state}.${left}`,
+    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}.${left}`,
   };
 }
 
 /** Two voters cannot choose between them if they lose each other. */
-function thirdNodeAdvice({ nodes, planning }: CellStatus, voters: readonly CellNodeStatus[]): string {
+function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly ClusterNodeStatus[]): string {
   if (nodes.length === 1 || voters.length >= 3) return "";
   const followers = nodes.filter((node) => !voters.includes(node));
   if (nodes.length > 2) {
@@ -225,25 +227,25 @@ function thirdNodeAdvice({ nodes, planning }: CellStatus, voters: readonly CellN
     const next =
       drained === undefined
         ? "The others vote when they have caught up"
-        : `Drained nodes do not vote: add a node, or run quipu cell drain ${drained.name} --cancel`;
+        : `Drained nodes do not vote: add a node, or run quipu cluster drain ${drained.name} --cancel`;
     return ` But only ${names(voters)} ${voters.length === 1 ? "votes" : "vote"}, so it does not survive every failure. ${next}.`;
   }
   const copies =
     followers.length === 0
-      ? "Both copies vote, so the cell needs both"
+      ? "Both copies vote, so the cluster needs both"
       : `One copy votes, and ${names(followers)} follows`;
   return ` ${copies}; add a third node to survive a failure.`;
 }
 
 /** Returns undefined if this node has a direct link to every other node. */
-function detourOf({ name, nodes }: CellStatus): string | undefined {
+function detourOf({ name, nodes }: ClusterStatus): string | undefined {
   const far = nodes.filter(({ through }) => through !== null);
   const [first] = far;
   if (first === undefined) return undefined;
-  return `The cell accepts changes, but ${name} reaches ${names(far)} only through ${first.through}. Repair the network between them.`;
+  return `The cluster accepts changes, but ${name} reaches ${names(far)} only through ${first.through}. Repair the network between them.`;
 }
 
-/** A cell may have thousands of shards, so the text names only some. */
+/** A cluster may have thousands of shards, so the text names only some. */
 const namedMax = 5;
 
 function shardNames(shards: readonly number[]): string {
@@ -252,7 +254,7 @@ function shardNames(shards: readonly number[]): string {
   return `shards ${shards.slice(0, namedMax).join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
 }
 
-function names(nodes: readonly CellNodeStatus[]): string {
+function names(nodes: readonly ClusterNodeStatus[]): string {
   return nodes.map(({ name }) => name).join(", ");
 }
 
@@ -260,6 +262,6 @@ const is = (many: readonly unknown[]): string => (many.length === 1 ? "is" : "ar
 const have = (many: readonly unknown[]): string => (many.length === 1 ? "has" : "have");
 
 /** For people; null: it serves. */
-export function waitingForOf({ waitingFor, cell }: Pick<NodeStatus, "waitingFor" | "cell">): string | null {
-  return waitingFor ?? cell?.waitingFor ?? null;
+export function waitingForOf({ waitingFor, cluster }: Pick<NodeStatus, "waitingFor" | "cluster">): string | null {
+  return waitingFor ?? cluster?.waitingFor ?? null;
 }

@@ -20,10 +20,10 @@ export interface ChainLink {
   readonly end: string | null;
 }
 
-/** One node of the cell, from the view of the answering node. */
-export interface CellNodeStatus {
+/** One node of the cluster, from the view of the answering node. */
+export interface ClusterNodeStatus {
   readonly name: string;
-  /** Its number in the cell; null if it has none yet. */
+  /** Its number in the cluster; null if it has none yet. */
   readonly node: number | null;
   /** Member id of its current disk; null if it has not joined. */
   readonly member: number | null;
@@ -53,7 +53,7 @@ export interface CellNodeStatus {
   readonly http: ListenAddress | null;
   /** Why it is unreachable or was refused. */
   readonly problem: string | null;
-  /** Names of the settings in which it differs from the cell. Absent: none. */
+  /** Names of the settings in which it differs from the cluster. Absent: none. */
   readonly differingSettings?: readonly string[];
 }
 
@@ -69,7 +69,7 @@ export interface ShardMoveStatus {
   readonly sinceMs: number;
 }
 
-export interface CellShardStatus {
+export interface ClusterShardStatus {
   readonly shard: number;
   /** Hash slots; both ends are included. */
   readonly slots: readonly { readonly first: number; readonly last: number }[];
@@ -102,9 +102,9 @@ export interface PlanningStatus {
   readonly remarks: readonly string[];
   /** Names of nodes that are emptied, because they are to be switched off. */
   readonly draining: readonly string[];
-  /** Of nodes that have left the cell: what the provider of `quipu cell autoscale` has yet to take back. */
+  /** Of nodes that have left the cluster: what the provider of `quipu cluster autoscale` has yet to take back. */
   readonly machines: readonly { readonly name: string; readonly node: number }[];
-  /** How many nodes the cell wants; null: no operator has asked for it. */
+  /** How many nodes the cluster wants; null: no operator has asked for it. */
   readonly autoscale: {
     readonly min: number;
     readonly max: number;
@@ -114,36 +114,36 @@ export interface PlanningStatus {
   } | null;
 }
 
-export interface CellStatus {
-  /** Hexadecimal id; null while the cell is being created. */
+export interface ClusterStatus {
+  /** Hexadecimal id; null while the cluster is being created. */
   readonly id: string | null;
   readonly name: string;
   /** What this node is waiting for before it can serve; null if it is not waiting. */
   readonly waitingFor: string | null;
-  /** Why this node belongs to the cell no more: "n6 was taken out of the cell". Absent: it does, or does not know better. */
+  /** Why this node belongs to the cluster no more: "n6 was taken out of the cluster". Absent: it does, or does not know better. */
   readonly removal?: string;
   readonly role: string;
   readonly term: number;
   readonly leader: string | null;
   readonly committedPosition: string;
-  /** Feature level of new records: the highest that every version in the cell understands. */
+  /** Feature level of new records: the highest that every version in the cluster understands. */
   readonly featureLevel: number;
   /** The newest position at which a majority has the same state as this node; "0" if nothing was compared yet. */
   readonly comparedPosition: string;
   /** Number of times that this node's state differed from that of a majority. */
   readonly divergences: number;
-  readonly nodes: readonly CellNodeStatus[];
-  readonly shards: readonly CellShardStatus[];
+  readonly nodes: readonly ClusterNodeStatus[];
+  readonly shards: readonly ClusterShardStatus[];
   readonly planning: PlanningStatus;
 }
 
-/** Of a server that follows another cell. */
+/** Of a server that follows another cluster. */
 export interface FollowingStatus {
-  /** HTTP address of the other cell. */
+  /** HTTP address of the other cluster. */
   readonly endpoint: string;
   /** How old its state may be; null: it has none yet. */
   readonly lagMs: number | null;
-  /** Why the other cell cannot be followed at present; null: it can. */
+  /** Why the other cluster cannot be followed at present; null: it can. */
   readonly problem: string | null;
   /** It accepts changes soon. */
   readonly isTakingOver: boolean;
@@ -160,7 +160,7 @@ export interface StoppedReplica {
   readonly what: string;
 }
 
-/** The settings that all nodes of the cell share. */
+/** The settings that all nodes of the cluster share. */
 export interface SettingsStatus {
   /** For people, by name. Without those that are off or have their default. */
   readonly values: Readonly<Record<string, string>>;
@@ -174,7 +174,7 @@ export interface ArchiveStatus {
   readonly lagMs: number;
   /** The last moment that can be restored, as read from the archive. Null: there is none, or it was not read yet. */
   readonly restorableUntilMs: number | null;
-  /** When the newest backup of the cell in the same place began. */
+  /** When the newest backup of the cluster in the same place began. */
   readonly lastBackupMs: number | null;
   /** How long ago both were read. Null: no read has succeeded yet. */
   readonly readAgoMs: number | null;
@@ -199,10 +199,10 @@ export interface NodeStatus {
   readonly chain: readonly ChainLink[];
   readonly shards: readonly ShardStatus[];
   /** null for a node in front of a service. */
-  readonly cell: CellStatus | null;
+  readonly cluster: ClusterStatus | null;
   /**
-   * The service that the node is waiting for before it can serve; null or absent if there is none. In a cell, see
-   * `cell.waitingFor`.
+   * The service that the node is waiting for before it can serve; null or absent if there is none. In a cluster, see
+   * `cluster.waitingFor`.
    */
   readonly waitingFor?: string | null;
   /** Why changes are less safe than operators may think: the service has the log on one disk only. Absent: for no reason. */
@@ -214,7 +214,7 @@ export interface NodeStatus {
   readonly limits: Readonly<Record<string, number>>;
   /** Absent: the server accepts changes itself. */
   readonly follows?: FollowingStatus;
-  /** When another cell took over from this one, in ISO 8601. Absent: none has. */
+  /** When another cluster took over from this one, in ISO 8601. Absent: none has. */
   readonly replacedAt?: string;
   /** Of this node and those that it reaches, with the name of the node. Absent: there are none. */
   readonly stoppedReplicas?: readonly (StoppedReplica & { readonly node: string })[];
@@ -266,7 +266,7 @@ export interface ShardStatus {
   readonly applyFailures: number;
 }
 
-/** A refusal begins with it if the cell has no such node; the provisioner looks for it. */
+/** A refusal begins with it if the cluster has no such node; the provisioner looks for it. */
 export function unknownNodeText(name: string): string {
-  return `no node of the cell is named ${name}`;
+  return `no node of the cluster is named ${name}`;
 }

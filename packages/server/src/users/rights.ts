@@ -10,7 +10,7 @@ export interface Rights {
   readonly read: readonly string[];
   /** Of keys that the user may change, and read. */
   readonly write: readonly string[];
-  /** Everything: all keys, the settings of the server, the nodes of the cell, other users. */
+  /** Everything: all keys, the settings of the server, the nodes of the cluster, other users. */
   readonly isAdmin: boolean;
 }
 

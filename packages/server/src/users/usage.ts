@@ -17,7 +17,7 @@ import type { ListedUser } from "./users.ts";
 
 export interface MeasuredUser {
   readonly name: string;
-  /** In the whole cell, for the resources that were measured. */
+  /** In the whole cluster, for the resources that were measured. */
   readonly usage: Readonly<Partial<Record<StateResource, number>>>;
   /** Resources of which it may take no more, and which the state machine refuses only if the commands say so. */
   readonly exhausted: readonly StateResource[];

@@ -1,5 +1,5 @@
 /**
- * Who may connect. The admin's token is in a file or variable of each node, so that there is a first user; the settings of the cell have its hash. All others are a document of
+ * Who may connect. The admin's token is in a file or variable of each node, so that there is a first user; the settings of the cluster have its hash. All others are a document of
  * the replicated state, so a change reaches every node with the log.
  *
  * Tokens have 256 random bits, so their SHA-256 without salt is safe to store: no dictionary has them.
@@ -90,7 +90,7 @@ export class Users {
     this.#adminHashes = this.#ownHashes = adminSecrets.map(hashOf);
   }
 
-  /** The tokens of admin that the cell has stored replace those of this node, also for open connections. Undefined: it has none. */
+  /** The tokens of admin that the cluster has stored replace those of this node, also for open connections. Undefined: it has none. */
   useAdminHashes(hashes: readonly string[] | undefined): void {
     this.#adminHashes = hashes ?? this.#ownHashes;
     for (const listener of this.#listeners) listener();

@@ -36,7 +36,7 @@ export function differencesPage(): string {
   const paragraphs = [
     "<!-- Made from packages/server/test/fuzz/known-differences.ts by `npm run fuzz -- --write-page`. Do not edit. -->",
     "# Known differences",
-    "Quipu gives the replies of Redis 7.0.15, and a cell gives the same replies with any number of shards. This page lists\n" +
+    "Quipu gives the replies of Redis 7.0.15, and a cluster gives the same replies with any number of shards. This page lists\n" +
       "the exceptions. A [test](testing.md#generated-commands) sends random commands and fails at any other difference. It also\n" +
       "runs each example, on an empty database.",
     "## Several shards instead of one",

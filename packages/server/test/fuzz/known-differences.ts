@@ -29,13 +29,13 @@ export interface Context {
 }
 
 export interface KnownDifference {
-  /** `shards`: a cell with several shards differs from one with a single shard. */
+  /** `shards`: a cluster with several shards differs from one with a single shard. */
   readonly from: "redis" | "shards";
   /** Its heading on the page. */
   readonly subject: string;
   /** Markdown. */
   readonly text: string;
-  /** Shows the difference on an empty cell with four shards. A test runs it, so a row cannot outlive its difference. */
+  /** Shows the difference on an empty cluster with four shards. A test runs it, so a row cannot outlive its difference. */
   readonly example?: readonly Request[];
   /** Absent: the generated test does not come across this difference. */
   matches?(this: void, difference: Difference, context: Context): boolean;
@@ -116,7 +116,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cell.",
+    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cluster.",
   },
   {
     from: "shards",
@@ -209,7 +209,7 @@ const errors = about("Errors", [
     text: "New conditions have a new first word: `OUTOFBOUNDS`, `OVERLOADED` (certainly not executed), `INDOUBT` (perhaps executed), `SERVERERROR` (certainly not executed; an operator has to repair something) and [others](errors.md).",
   },
   {
-    text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` of anyone but the admin, get their reply only then. A node of a cell may have to wait for other nodes.",
+    text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` of anyone but the admin, get their reply only then. A node of a cluster may have to wait for other nodes.",
   },
   {
     text: "A connection has 10 seconds [to log in](configuration.md#before-the-login). `NOPERM` names the user and the key.",

@@ -1,6 +1,6 @@
 /** A real node with its RESP ports, in this process: on a disk in memory, and with a clock that moves only when it is told to. */
 import { Duplex } from "node:stream";
-import { CellDoor, CellNode, type CellNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
+import { ClusterDoor, ClusterNode, type ClusterNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
@@ -8,7 +8,7 @@ import { type CounterDoor, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import type { CounterMachine, CounterMutation } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
-import type { ClusterView } from "../../src/resp/base/cluster-view.ts";
+import type { RedisClusterView } from "../../src/resp/base/cluster-view.ts";
 import { embeddedRespDoor, type RespDoor } from "../../src/resp/door.ts";
 import { keepRules } from "../../src/rules/keep-rules.ts";
 import { User } from "../../src/users/rights.ts";
@@ -88,7 +88,7 @@ const shortTimersMax = 50;
 const replyMsMax = 2_000;
 
 /** The start of a node fills a file of its log with zeroes, so the files are no larger than the requests need. */
-function logSettings(requestBytesMax: number): CellNodeSettings {
+function logSettings(requestBytesMax: number): ClusterNodeSettings {
   const bytesMax = 16 * 1_024 + Math.min(12 * requestBytesMax, 3 * requestBytesMax + 2 ** 20);
   const frameBytesMax = bytesMax + 16 * 1_024;
   return {
@@ -97,7 +97,7 @@ function logSettings(requestBytesMax: number): CellNodeSettings {
   };
 }
 
-const clusterOfOne: ClusterView = {
+const redisClusterOfOne: RedisClusterView = {
   self: "n",
   nodes: [{ name: "n", id: "0".repeat(40), host: "127.0.0.1", port: 7_382, isOnline: true, position: 0 }],
   shards: [{ ranges: [{ first: 0, last: slotCount - 1 }], leader: "n", term: 1, servedBy: ["n"] }],
@@ -115,8 +115,8 @@ export interface MemoryNodeOptions {
 
 /** What a node has between a start and a crash. */
 interface Life {
-  readonly node: CellNode;
-  readonly cellDoor: CellDoor;
+  readonly node: ClusterNode;
+  readonly clusterDoor: ClusterDoor;
   readonly plain: RespDoor;
   readonly cluster: RespDoor;
   readonly admin: User | undefined;
@@ -149,7 +149,7 @@ export class MemoryNode {
   }
 
   get machines(): readonly CounterMachine[] {
-    return machinesOf(this.#up.cellDoor.door);
+    return machinesOf(this.#up.clusterDoor.door);
   }
 
   /** The stored entries of each shard. */
@@ -177,8 +177,8 @@ export class MemoryNode {
     if (!isFirst) [this.#disk, this.#store] = [this.#disk.crash("all"), this.#store.crash("all")];
     const clock = (this.#clock = new SteppedClock(this.nowMs));
     const random = this.#random;
-    const node = new CellNode({
-      ...{ disk: this.#disk, store: this.#store, clock, random, cell: 7, node: 1, initialEngine: "local" },
+    const node = new ClusterNode({
+      ...{ disk: this.#disk, store: this.#store, clock, random, cluster: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
       mutations: mutation === undefined ? {} : { counters: mutation },
       bootstrap: { type: "found", founders: [1] },
@@ -191,24 +191,24 @@ export class MemoryNode {
     });
     await this.#finish(node.start(), "the start");
     const onDoor = (door: CounterDoor): void => [plain, cluster].forEach((port) => port.serve(door));
-    const cellDoor = new CellDoor({ node, clock, random, protocol: "two", onDoor });
+    const clusterDoor = new ClusterDoor({ node, clock, random, protocol: "two", onDoor });
     const users = new Users([adminSecret]);
     const log: Log = {
       ...silentLog,
       error: (fields, text) => thrown.push(new Error(`${text} ${JSON.stringify(fields)}`)),
     };
-    const setup = { replica: cellDoor.door, users, clock, random: new SeededRandom(2), bind: "", port: 0, log };
+    const setup = { replica: clusterDoor.door, users, clock, random: new SeededRandom(2), bind: "", port: 0, log };
     const events = new KeyEvents({ shards: () => node.openShards && watchedShards(node.openShards, "7"), clock });
     const options = { allowFlush: true, events };
     const plain = embeddedRespDoor({ ...setup, options });
-    const cluster = embeddedRespDoor({ ...setup, options: { ...options, cluster: () => clusterOfOne } });
+    const cluster = embeddedRespDoor({ ...setup, options: { ...options, cluster: () => redisClusterOfOne } });
     keepRules({
       clock,
       get replica() {
-        return cellDoor.door;
+        return clusterDoor.door;
       },
     });
-    this.#life = { node, cellDoor, plain, cluster, admin: users.find(undefined, adminSecret), sockets: new Map() };
+    this.#life = { node, clusterDoor, plain, cluster, admin: users.find(undefined, adminSecret), sockets: new Map() };
     await this.#settle();
   }
 
@@ -226,7 +226,7 @@ export class MemoryNode {
     await this.#finish(requestSplit(node, shard, leaving), "a split");
     const isDone = (): boolean => node.shards.map.shards.length > map.shards.length && node.isServing;
     if (!(await this.#until(isDone, 20_000, 0))) throw new Failure("answered", "a split does not end");
-    // The metadata of the cell learn of the new shard a moment later.
+    // The metadata of the cluster learn of the new shard a moment later.
     await this.sleepUntil(this.nowMs + 300);
     return true;
   }

@@ -35,7 +35,7 @@ export interface AgreementOptions extends Pick<ComparisonOptions, "shard" | "clo
 const agreementsToForgive = 60;
 /**
  * Nodes take turns in raising the level, so that usually only the first one writes a record. The first one does so as soon as
- * possible, because a new cell refuses transactions over several shards until then.
+ * possible, because a new cluster refuses transactions over several shards until then.
  */
 const turns = 5;
 

@@ -1,4 +1,4 @@
-/** The feature levels that the members of a cell support, as far as this node knows (decision 0012). */
+/** The feature levels that the members of a cluster support, as far as this node knows (decision 0012). */
 import { type Configuration, type MemberId, membersOf } from "@quipu/consensus";
 import { firstFeatureLevel } from "@quipu/state";
 

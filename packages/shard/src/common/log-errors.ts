@@ -83,7 +83,10 @@ export function replicaStopped({ position }: ApplyFailure): QuipuError {
   return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 
-/** Definite. Right after the start of a cell, and during an upgrade. */
+/** Definite. Right after the start of a cluster, and during an upgrade. */
 export function unknownToMembers(): QuipuError {
-  return new QuipuError("OVERLOADED", "not all members of the cell are known to understand this command; retry later");
+  return new QuipuError(
+    "OVERLOADED",
+    "not all members of the cluster are known to understand this command; retry later",
+  );
 }

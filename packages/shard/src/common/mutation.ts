@@ -7,7 +7,7 @@ export type ReplicaMutation =
   | "read-ignores-tail"
   /** Log time follows every jump of the wall clock forward, at once. */
   | "wall-clock-believed"
-  /** The log is read one position too late. Set by {@link CellMutation} of that name, after an installed snapshot. */
+  /** The log is read one position too late. Set by {@link ClusterMutation} of that name, after an installed snapshot. */
   | "snapshot-position-off-by-one";
 
 /** Of a node that works for nodes without a replica of a shard. */
@@ -32,7 +32,7 @@ export type CheckpointerMutation =
   /** A checkpoint is written without the hash of its state. */
   | "no-state-hash";
 
-/** Of one shard on a node of a cell. */
+/** Of one shard on a node of a cluster. */
 export type ShardMutation =
   /** The log restarts after a snapshot before the snapshot is durable. */
   | "install-before-store-sync"
@@ -41,7 +41,7 @@ export type ShardMutation =
   /** The first record above an installed snapshot is passed over. */
   | "snapshot-position-off-by-one";
 
-export type CellMutation =
+export type ClusterMutation =
   | ShardMutation
   /** A node whose disk was lost or is damaged comes back as the member that it was, with an empty log. */
   | "rejoin-under-old-identity"
@@ -74,9 +74,9 @@ export type BackupMutation =
   | "restore-forgets-late-finishes"
   /** Each shard is restored as its state was stored, without the log up to the cut. */
   | "restore-without-logs"
-  /** A replica cell takes the latest log time of a shard for one that all shards have passed. */
+  /** A replica cluster takes the latest log time of a shard for one that all shards have passed. */
   | "replica-complete-too-early"
-  /** A replica cell that is behind takes over at the moment of its own latest record, although it could have everything. */
+  /** A replica cluster that is behind takes over at the moment of its own latest record, although it could have everything. */
   | "replica-finishes-behind";
 
 /** Of the archive. */
@@ -87,11 +87,11 @@ export type ArchiveMutation =
   | "segment-dropped-before-archived";
 
 export type FoundingMutation =
-  /** The coordinator commits when it has itself accepted: the others may never have heard of the cell. */
+  /** The coordinator commits when it has itself accepted: the others may never have heard of the cluster. */
   | "commit-before-all-accepted"
   /** A node says that it has accepted without having written it. */
   | "accept-not-durable"
-  /** A node that is told of a cell takes the place of a founder in it, though its disk knows nothing of it. */
+  /** A node that is told of a cluster takes the place of a founder in it, though its disk knows nothing of it. */
   | "empty-disk-founds";
 
 /** Of events. */

@@ -33,8 +33,8 @@ export interface ReaderHost {
   /** How far the shard is applied. Undefined: its changes do not come at present. */
   appliedOf(shard: number): number | undefined;
   closed(reader: EventReader): void;
-  /** The cell to which the positions belong. */
-  readonly cell?: string | undefined;
+  /** The cluster to which the positions belong. */
+  readonly cluster?: string | undefined;
   /** A deliberate bug. */
   readonly mutation?: EventMutation | undefined;
 }
@@ -115,7 +115,7 @@ export class EventReader {
   }
 
   get #takenText(): string {
-    return positionsText(this.#taken, this.#host.cell);
+    return positionsText(this.#taken, this.#host.cluster);
   }
 
   get #skipsChanges(): boolean {

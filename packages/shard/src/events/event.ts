@@ -60,24 +60,24 @@ export interface ReadEvent {
 /** Where a reader has been. */
 export interface EventPosition {
   readonly shards: ShardPositions;
-  /** The cell whose logs they are. Undefined: nodes in front of a service have none, and a client may leave it out. */
-  readonly cell: string | undefined;
+  /** The cluster whose logs they are. Undefined: nodes in front of a service have none, and a client may leave it out. */
+  readonly cluster: string | undefined;
 }
 
-/** `shard:position` for each shard, then `@` and the cell: another cell has other records at the same positions. */
-export function positionsText(positions: ReadonlyMap<number, number>, cell: string | undefined): string {
+/** `shard:position` for each shard, then `@` and the cluster: another cluster has other records at the same positions. */
+export function positionsText(positions: ReadonlyMap<number, number>, cluster: string | undefined): string {
   const text = [...positions].map(([shard, position]) => `${shard}:${position}`).join(",");
-  return text === "" || cell === undefined ? text : `${text}@${cell}`;
+  return text === "" || cluster === undefined ? text : `${text}@${cluster}`;
 }
 
 /** Undefined: the text is no position of events. */
 export function parsePositions(text: string): EventPosition | undefined {
-  const [, parts = "", cell] = /^([^@]*)(?:@([0-9a-f]{1,12}))?$/.exec(text) ?? [];
+  const [, parts = "", cluster] = /^([^@]*)(?:@([0-9a-f]{1,12}))?$/.exec(text) ?? [];
   const positions = new Map<number, Lsn>();
   for (const part of parts.split(",")) {
     const match = /^(\d{1,4}):(\d{1,15})$/.exec(part);
     if (match === null) return undefined;
     positions.set(Number(match[1]), Number(match[2]) as Lsn);
   }
-  return { shards: positions, cell };
+  return { shards: positions, cluster };
 }

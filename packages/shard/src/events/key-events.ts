@@ -25,8 +25,8 @@ const patienceMs = 5_000;
 /** The replicas of a node. */
 export interface WatchedShards {
   readonly map: ShardMap;
-  /** Whose logs they apply. Undefined: nodes in front of a service belong to no cell. */
-  readonly cell?: string | undefined;
+  /** Whose logs they apply. Undefined: nodes in front of a service belong to no cluster. */
+  readonly cluster?: string | undefined;
   /** Undefined: the node has no replica of the shard that serves. */
   machineOf(shard: number): CounterMachine | undefined;
   /** The keys with the most changes, the busiest first. Absent: nobody counts them. */
@@ -51,14 +51,14 @@ export class KeyEvents implements ReaderHost {
   readonly #owned = new OwnerUsage();
   #cancelLook: (() => void) | undefined;
   /** Of the present readers. */
-  #cell: string | undefined;
+  #cluster: string | undefined;
 
   constructor(options: KeyEventsOptions) {
     this.#options = options;
   }
 
   /**
-   * `after`: the position of an earlier reader of the same keys. In another cell it means nothing, so the reader begins anew: with the present value of
+   * `after`: the position of an earlier reader of the same keys. In another cluster it means nothing, so the reader begins anew: with the present value of
    * a key, or with a gap. Throws OVERLOADED, NOT_READY.
    */
   open(query: EventQuery, after?: EventPosition): EventReader {
@@ -80,9 +80,9 @@ export class KeyEvents implements ReaderHost {
       (shard) => isNeeded(shards.map, shard, query) && presentMachine(shards, shard) === undefined,
     );
     if (missing !== undefined) throw noReplica(missing);
-    this.#endOfOtherCell(shards);
+    this.#endOfOtherCluster(shards);
     this.#refresh(shards);
-    const isForeign = after?.cell !== undefined && shards.cell !== undefined && after.cell !== shards.cell;
+    const isForeign = after?.cluster !== undefined && shards.cluster !== undefined && after.cluster !== shards.cluster;
     const reader = new EventReader(this, query, isForeign ? undefined : after?.shards);
     if (isForeign && query.isPrefix) reader.lose("changes");
     this.#readers.add(reader);
@@ -120,8 +120,8 @@ export class KeyEvents implements ReaderHost {
     return this.#options.mutation;
   }
 
-  get cell(): string | undefined {
-    return this.#cell;
+  get cluster(): string | undefined {
+    return this.#cluster;
   }
 
   get waitingMax(): number {
@@ -150,7 +150,7 @@ export class KeyEvents implements ReaderHost {
     this.#cancelLook ??= this.#options.clock.setTimer(lookMs, () => {
       this.#cancelLook = undefined;
       const shards = this.#options.shards();
-      if (shards !== undefined) this.#endOfOtherCell(shards);
+      if (shards !== undefined) this.#endOfOtherCluster(shards);
       if (shards !== undefined && this.#readers.size > 0) {
         this.#refresh(shards);
         this.#endWithout(shards.map);
@@ -159,11 +159,11 @@ export class KeyEvents implements ReaderHost {
     });
   }
 
-  /** A server that followed another cell has taken over: its log goes on at other positions. */
-  #endOfOtherCell({ cell }: WatchedShards): void {
-    if (cell === this.#cell) return;
-    this.close(new QuipuError("NOT_READY", "this node belongs to another cell now; ask it again"));
-    this.#cell = cell;
+  /** A server that followed another cluster has taken over: its log goes on at other positions. */
+  #endOfOtherCluster({ cluster }: WatchedShards): void {
+    if (cluster === this.#cluster) return;
+    this.close(new QuipuError("NOT_READY", "this node belongs to another cluster now; ask it again"));
+    this.#cluster = cluster;
   }
 
   /** Readers go on with the present machine of each shard. */

@@ -42,7 +42,7 @@ export interface ShardOptions {
   /** Who the next replica is to the log: raised, above `above` too, and durable before it resolves. */
   readonly nextIdentity: (above?: number) => Promise<WriterIdentity>;
   /**
-   * True as long as the cell has no other node: then no other node writes to the log, or has to understand what is in it. When that
+   * True as long as the cluster has no other node: then no other node writes to the log, or has to understand what is in it. When that
    * changes, the owner calls {@link Shard.share}. Absent: there are other nodes.
    */
   readonly isAlone?: () => boolean;
@@ -57,7 +57,7 @@ export interface ShardOptions {
   readonly writeTimes?: WriteTimes;
   /** Each record that this replica has applied. */
   readonly onRecord?: (record: Uint8Array) => unknown;
-  /** Of the node's cell. */
+  /** Of the node's cluster. */
   readonly votersClocks?: VotersClocks;
   readonly checkpoints?: Partial<CheckpointSettings>;
   /** See {@link CheckpointerOptions}. */
@@ -74,7 +74,7 @@ export interface ShardOptions {
   readonly recovered?: (shard: number) => void;
   /** Absent: the shard is never split, nor made by a split. */
   readonly splits?: ShardSplits;
-  /** Of the cell. Absent: there are none. */
+  /** Of the cluster. Absent: there are none. */
   readonly voided?: VoidedCommands;
   /** The machine has thrown, and the replica has stopped: for logs. The shard goes on by itself when it can. */
   readonly onApplyFailure?: (shard: number, failure: ApplyFailure) => void;

@@ -224,7 +224,7 @@ export class Shard {
     return this.#replication !== undefined && this.#options.isAlone?.() !== true;
   }
 
-  /** The first other node joins the cell. Must be called before it can write to the log. */
+  /** The first other node joins the cluster. Must be called before it can write to the log. */
   share(): void {
     // A replica that starts later looks by itself.
     if (this.#phase !== "replaying" && this.#phase !== "serving") return;
@@ -366,7 +366,7 @@ export class Shard {
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,
-      // In a cell the other nodes know whether this disk was set back, and tell before anything is written.
+      // In a cluster the other nodes know whether this disk was set back, and tell before anything is written.
       ...(this.#isShared ? {} : { raiseIncarnation: async (above) => (this.#identity = await nextIdentity(above)) }),
       markVoided: voided && ((position, record) => voided.mark(shard, position, record)),
       onApplyFailure: (failure) => this.#applyFailed(failure),

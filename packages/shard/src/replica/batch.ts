@@ -13,7 +13,7 @@ export const placeRide = -1;
 export const placeRead = -2;
 export const placeFailure = -3;
 
-/** Whether other nodes write to the log too. Changes once from false to true, when the first other node joins the cell. */
+/** Whether other nodes write to the log too. Changes once from false to true, when the first other node joins the cluster. */
 export interface LogSharing {
   readonly isShared: boolean;
 }

@@ -1,4 +1,4 @@
-/** Which feature level all members of a cell are known to understand (decision 0012). */
+/** Which feature level all members of a cluster are known to understand (decision 0012). */
 import { invariant } from "@quipu/core";
 import { type Command, type CounterMachine, featureLevelOf } from "@quipu/state";
 

@@ -8,13 +8,13 @@
  * (`clockMs`), and what is to live for a while counts from there: so nothing of it ends early when log time is put right.
  *
  * Where several nodes write one log, log time is the highest stamp of any of them. So a node compares its own time with that of the
- * cell, which is the log time that it saw last plus what has passed since on its monotonic clock; where the two differ by more than
- * half a second, it stamps with the cell's. What a record took to arrive has passed too: else a log that stands still for a moment,
- * as in an election, would leave the time of the whole cell behind for good. A node that has just started makes no claim, and the others tell it the time (ticker.ts).
+ * cluster, which is the log time that it saw last plus what has passed since on its monotonic clock; where the two differ by more than
+ * half a second, it stamps with the cluster's. What a record took to arrive has passed too: else a log that stands still for a moment,
+ * as in an election, would leave the time of the whole cluster behind for good. A node that has just started makes no claim, and the others tell it the time (ticker.ts).
  * Its own clock is believed only if it is near the median of all that it has heard of; until log time is right, lifetimes given through
  * a node whose clock is not believed count from that median.
  *
- * Later, where nodes tell each other what their clocks show (controllers/wall-clocks.ts), none follows its own clock: the time of the cell
+ * Later, where nodes tell each other what their clocks show (controllers/wall-clocks.ts), none follows its own clock: the time of the cluster
  * approaches the median of the voters' clocks, on all nodes alike.
  */
 import type { Clock } from "@quipu/core";
@@ -26,7 +26,7 @@ const slewDivisor = 10;
 /** Clocks kept by NTP differ by less; one that differs by more does not count. */
 const disagreementMsMax = 500;
 
-/** Between two records the cell's time may have run slower for so long: a log that stood still for longer says nothing about it. */
+/** Between two records the cluster's time may have run slower for so long: a log that stood still for longer says nothing about it. */
 const slowerMsMax = 2500;
 
 /** Since the last record seen, monotonic clocks of two nodes may drift apart by one part in this many. */
@@ -53,7 +53,7 @@ export interface ClockDoubt {
   readonly believedInMs: number | null;
 }
 
-/** The wall clocks of those who vote in the cell. All times are less this node's monotonic clock. */
+/** The wall clocks of those who vote in the cluster. All times are less this node's monotonic clock. */
 export interface VotersClocks {
   /** Where the clocks of most voters want log time to be, which stands at `presentMs`. `ownMs`: what our wall clock shows. */
   medianOffsetMs(presentMs: number, ownMs: number): number;
@@ -88,9 +88,9 @@ export class LogClock {
   #isOutvoted = false;
   /** The median of all clocks that can be right, less our monotonic clock. */
   #medianOffsetMs = 0;
-  /** Log time as last observed, when that was, and the cell's time less our monotonic clock; undefined where nobody else writes. */
-  #cell: { logTimeMs: number; seenMs: number; offsetMs: number } | undefined;
-  /** No stamp is below one given before, though the base of the stamps may change; until the cell is first heard of. */
+  /** Log time as last observed, when that was, and the cluster's time less our monotonic clock; undefined where nobody else writes. */
+  #cluster: { logTimeMs: number; seenMs: number; offsetMs: number } | undefined;
+  /** No stamp is below one given before, though the base of the stamps may change; until the cluster is first heard of. */
   #lastStampMs = 0;
 
   /**
@@ -126,26 +126,26 @@ export class LogClock {
    */
   observe(logTimeMs: number, stampedMs?: number): void {
     // Only where time went on somebody has said what it is: a log that was idle may stand where it stood long ago.
-    if (logTimeMs <= (this.#cell?.logTimeMs ?? this.#floorMs)) return;
+    if (logTimeMs <= (this.#cluster?.logTimeMs ?? this.#floorMs)) return;
     const seenMs = this.#clock.monotonicMs();
     const offsetMs = logTimeMs - (stampedMs ?? seenMs);
-    if (this.#cell === undefined) {
-      this.#cell = { logTimeMs, seenMs, offsetMs };
-      // What we took for the time until now is worth nothing where the cell knows better.
+    if (this.#cluster === undefined) {
+      this.#cluster = { logTimeMs, seenMs, offsetMs };
+      // What we took for the time until now is worth nothing where the cluster knows better.
       this.#lastStampMs = 0;
       return;
     }
     // A record that was long on its way says little: time went on meanwhile. It may only run slower, as where clocks are set back.
-    const slowerMs = Math.min(seenMs - this.#cell.seenMs, slowerMsMax) / slewDivisor;
-    this.#cell.offsetMs = stampedMs === undefined ? Math.max(offsetMs, this.#cell.offsetMs - slowerMs) : offsetMs;
-    this.#cell.logTimeMs = logTimeMs;
-    this.#cell.seenMs = seenMs;
+    const slowerMs = Math.min(seenMs - this.#cluster.seenMs, slowerMsMax) / slewDivisor;
+    this.#cluster.offsetMs = stampedMs === undefined ? Math.max(offsetMs, this.#cluster.offsetMs - slowerMs) : offsetMs;
+    this.#cluster.logTimeMs = logTimeMs;
+    this.#cluster.seenMs = seenMs;
   }
 
   /** A record of another node has told what time it is there. */
   heard(node: number, shownMs: number): void {
     // Time does not go back: a clock that shows less than the log is wrong.
-    if (this.#hasSettled || shownMs < (this.#cell?.logTimeMs ?? this.#floorMs)) return;
+    if (this.#hasSettled || shownMs < (this.#cluster?.logTimeMs ?? this.#floorMs)) return;
     this.#others.set(node, shownMs - this.#clock.monotonicMs());
     this.#compare();
   }
@@ -153,7 +153,7 @@ export class LogClock {
   #compare(): void {
     if (this.#hasSettled || this.#others.size === 0) return;
     const offsets = [...this.#others.values()];
-    const isBehindLog = this.#wallOffsetMs + this.#clock.monotonicMs() < (this.#cell?.logTimeMs ?? this.#floorMs);
+    const isBehindLog = this.#wallOffsetMs + this.#clock.monotonicMs() < (this.#cluster?.logTimeMs ?? this.#floorMs);
     if (!isBehindLog) offsets.push(this.#wallOffsetMs);
     offsets.sort((left, right) => left - right);
     // Of two that differ the earlier one counts.
@@ -162,25 +162,25 @@ export class LogClock {
   }
 
   /**
-   * Until now no other node has written to the log, so the time of the cell is our own. Otherwise, the first record of another node, which
+   * Until now no other node has written to the log, so the time of the cluster is our own. Otherwise, the first record of another node, which
    * may only repeat the last log time, would set the time back by as long as the log was idle.
    */
   share(logTimeMs: number): void {
-    this.#cell ??= { logTimeMs, seenMs: this.#clock.monotonicMs(), offsetMs: this.#offsetMs };
+    this.#cluster ??= { logTimeMs, seenMs: this.#clock.monotonicMs(), offsetMs: this.#offsetMs };
   }
 
   /** Somebody has stamped a record since we began. */
-  get knowsCell(): boolean {
-    return this.#cell !== undefined;
+  get knowsCluster(): boolean {
+    return this.#cluster !== undefined;
   }
 
-  /** Milliseconds since the Unix epoch, whole, never decreasing but where the cell is first heard of. */
+  /** Milliseconds since the Unix epoch, whole, never decreasing but where the cluster is first heard of. */
   nowMs(): number {
     const monotonicMs = this.#clock.monotonicMs();
     const elapsedMs = monotonicMs - this.#lastMonotonicMs;
     if (elapsedMs >= 1000) this.#follow(monotonicMs, elapsedMs);
     const ownMs = this.#offsetMs + monotonicMs;
-    const nowMs = Math.floor(this.#cell === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
+    const nowMs = Math.floor(this.#cluster === undefined ? ownMs : this.#agreed(ownMs, monotonicMs));
     this.#lastStampMs = Math.max(this.#lastStampMs, nowMs);
     return this.#lastStampMs;
   }
@@ -189,7 +189,7 @@ export class LogClock {
   clockMs(): number {
     if (this.#hasSettled) return this.#clockIfSetBack();
     const shownMs = this.#isOutvoted ? this.#medianOffsetMs : this.#wallOffsetMs;
-    const presentMs = this.#isOutvoted ? (this.#cell?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
+    const presentMs = this.#isOutvoted ? (this.#cluster?.offsetMs ?? this.#offsetMs) : this.#offsetMs;
     const isTogether = Math.abs(shownMs - presentMs) <= disagreementMsMax;
     if (isTogether) return this.#isOutvoted ? 0 : this.#clockIfSetBack();
     return Math.max(0, Math.floor(shownMs + this.#clock.monotonicMs()));
@@ -197,7 +197,7 @@ export class LogClock {
 
   /** A clock that was set far back, and stays there, may have been wrong at the start. Records then say so (decision 0075). */
   #clockIfSetBack(): number {
-    if ((this.#cell?.offsetMs ?? this.#offsetMs) - this.#wallOffsetMs <= setBackMsMin) return 0;
+    if ((this.#cluster?.offsetMs ?? this.#offsetMs) - this.#wallOffsetMs <= setBackMsMin) return 0;
     const monotonicMs = this.#clock.monotonicMs();
     const staysThere = monotonicMs - this.#evenSinceMs >= setBackForMs;
     return staysThere ? Math.max(0, Math.floor(this.#wallOffsetMs + monotonicMs)) : 0;
@@ -222,20 +222,20 @@ export class LogClock {
     return { aheadMs, believedInMs: this.#hasSettled || this.#isOutvoted ? null : leftMs };
   }
 
-  /** Our own time, where the cell agrees with it; never below log time. */
+  /** Our own time, where the cluster agrees with it; never below log time. */
   #agreed(ownMs: number, monotonicMs: number): number {
-    const cellMs = this.#cellMs(monotonicMs);
-    return Math.max(this.#agrees(ownMs, monotonicMs) ? ownMs : cellMs, this.#cell?.logTimeMs ?? 0);
+    const clusterMs = this.#clusterMs(monotonicMs);
+    return Math.max(this.#agrees(ownMs, monotonicMs) ? ownMs : clusterMs, this.#cluster?.logTimeMs ?? 0);
   }
 
-  #cellMs(monotonicMs: number): number {
-    return (this.#cell?.offsetMs ?? this.#offsetMs) + monotonicMs;
+  #clusterMs(monotonicMs: number): number {
+    return (this.#cluster?.offsetMs ?? this.#offsetMs) + monotonicMs;
   }
 
   #agrees(timeMs: number, monotonicMs: number): boolean {
-    if (this.#cell === undefined) return false;
-    const driftMsMax = (monotonicMs - this.#cell.seenMs) / driftDivisor;
-    return Math.abs(timeMs - this.#cellMs(monotonicMs)) <= disagreementMsMax + driftMsMax;
+    if (this.#cluster === undefined) return false;
+    const driftMsMax = (monotonicMs - this.#cluster.seenMs) / driftDivisor;
+    return Math.abs(timeMs - this.#clusterMs(monotonicMs)) <= disagreementMsMax + driftMsMax;
   }
 
   /** Once a second or less often. */
@@ -266,25 +266,25 @@ export class LogClock {
   }
 
   /**
-   * All nodes adjust the time of the cell by the same amount, so their clocks stay together whichever node writes.
+   * All nodes adjust the time of the cluster by the same amount, so their clocks stay together whichever node writes.
    * `elapsedMs`: how much of the time that has passed counts.
    */
   #followVoters(voters: VotersClocks, monotonicMs: number, elapsedMs: number): void {
-    if (this.#cell !== undefined && !this.#agrees(this.#offsetMs + monotonicMs, monotonicMs)) {
-      this.#offsetMs = this.#cell.offsetMs;
+    if (this.#cluster !== undefined && !this.#agrees(this.#offsetMs + monotonicMs, monotonicMs)) {
+      this.#offsetMs = this.#cluster.offsetMs;
     }
     const aheadMs = voters.medianOffsetMs(this.#offsetMs, this.#wallOffsetMs) - this.#offsetMs;
     const slewMs = elapsedMs / slewDivisor;
     const byMs =
       aheadMs <= disagreementMsMax ? Math.max(aheadMs, -slewMs) : Math.min(aheadMs, this.#sleptMs() + slewMs);
     this.#offsetMs += byMs;
-    if (this.#cell !== undefined) this.#cell.offsetMs += byMs;
+    if (this.#cluster !== undefined) this.#cluster.offsetMs += byMs;
   }
 
   #putRight(wallMs: number, monotonicMs: number): void {
     this.#offsetMs = this.#wallOffsetMs;
-    if (this.#cell === undefined) return;
-    this.#cell = { logTimeMs: Math.floor(wallMs), seenMs: monotonicMs, offsetMs: this.#wallOffsetMs };
+    if (this.#cluster === undefined) return;
+    this.#cluster = { logTimeMs: Math.floor(wallMs), seenMs: monotonicMs, offsetMs: this.#wallOffsetMs };
   }
 
   /** While a machine sleeps its monotonic clock may stand still. Such time has passed, whatever the wall clock shows. */

@@ -12,7 +12,7 @@ import type { ClockDoubt, VotersClocks } from "./log-clock.ts";
 import type { SplitApplied } from "./taken-back.ts";
 
 export interface WriterIdentity {
-  /** This node, unique in the cell for ever. */
+  /** This node, unique in the cluster for ever. */
   readonly node: number;
   /** Raised and made durable at each start, so that numbers begin at 1 again without meeting old ones. */
   readonly incarnation: number;

@@ -137,11 +137,11 @@ export class Replica implements ReplicaDoor {
   }
 
   get #forTicker(): { readonly turn: number; readonly knowsTime: () => boolean } {
-    return { turn: this.#intake.submitter.node, knowsTime: () => this.#logClock.knowsCell };
+    return { turn: this.#intake.submitter.node, knowsTime: () => this.#logClock.knowsCluster };
   }
 
   /**
-   * The first other node joins the cell. Must be called before it can write to the log: from then on, reads behind commands get a position
+   * The first other node joins the cluster. Must be called before it can write to the log: from then on, reads behind commands get a position
    * in the log, and log time follows the clocks of all.
    */
   share(): void {

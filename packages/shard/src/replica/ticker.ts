@@ -28,7 +28,7 @@ export interface TickerOptions {
   readonly shared?: {
     /** Its number, by which they take turns. */
     readonly turn: number;
-    /** The time of the cell has been seen. */
+    /** The time of the cluster has been seen. */
     readonly knowsTime: () => boolean;
   };
   /** Log time as a record would be stamped now. */

@@ -1,16 +1,16 @@
 /**
  * The commands that an operator has voided, because no replica could apply them (decision 0064). They are in a register of
- * the cell's metadata, or of the service, so they can be stored while their shard is stopped.
+ * the cluster's metadata, or of the service, so they can be stored while their shard is stopped.
  *
  * A log never changes. Instead, everybody who reads the log of a shard passes its records through
- * {@link VoidedCommands.mark}. Backups, archives and replica cells get the marked records, and need no register.
+ * {@link VoidedCommands.mark}. Backups, archives and replica clusters get the marked records, and need no register.
  */
 import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
 import { type LinePlace, withVoided } from "@quipu/state";
 import type { MetadataStore, Subscription } from "@quipu/log";
 
 export const voidedKey = "voided";
-/** The metadata of a cell are small, and a cell that needs more has to get a fixed version. */
+/** The metadata of a cluster are small, and a cluster that needs more has to get a fixed version. */
 const voidedMax = 1_024;
 
 export interface VoidedCommand {

@@ -3,7 +3,7 @@ import type { ShardMap } from "@quipu/routing";
 import type { OneShardDoor } from "./caller.ts";
 
 export interface ShardSet {
-  /** A new object if the shards of the cell have changed. */
+  /** A new object if the shards of the cluster have changed. */
   readonly map: ShardMap;
   /** The door of a shard in `map`. It refuses commands while the replica does not serve. */
   door(shard: number): OneShardDoor;

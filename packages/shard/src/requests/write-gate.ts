@@ -1,6 +1,6 @@
 /**
- * Whether clients may change something through this node (decision 0048). Closed: another cell has taken over from this one, or this node is out of its cell. Parts of transactions that
- * have begun pass, and so do changes of what the cell knows of itself.
+ * Whether clients may change something through this node (decision 0048). Closed: another cluster has taken over from this one, or this node is out of its cluster. Parts of transactions that
+ * have begun pass, and so do changes of what the cluster knows of itself.
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, isRead, isStep, systemDatabase } from "@quipu/state";
@@ -15,9 +15,9 @@ export interface Admitted {
 export class WriteGate {
   /** Each part adds itself for as long as it has such requests. */
   readonly admitted: Set<Admitted> = new Set();
-  /** What clients are told since another cell has taken over. */
+  /** What clients are told since another cluster has taken over. */
   replaced: QuipuError | undefined;
-  /** What they are told since this node was taken out of its cell. Otherwise their changes would wait in vain, and end in doubt. */
+  /** What they are told since this node was taken out of its cluster. Otherwise their changes would wait in vain, and end in doubt. */
   removed: QuipuError | undefined;
 
   /** Undefined: the gate is open. */
@@ -34,11 +34,11 @@ export class WriteGate {
   refusalOf(request: Pick<DoorRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
     if (this.refusal === undefined || request.type === "readInOrder" || request.type === "ride") return undefined;
     const { command } = request;
-    return command !== undefined && isOfCell(command) ? undefined : this.refusal;
+    return command !== undefined && isOfCluster(command) ? undefined : this.refusal;
   }
 }
 
-function isOfCell(command: Command): boolean {
+function isOfCluster(command: Command): boolean {
   if (isStep(command) || command.type === "split") return true;
   if (command.type === "transaction") return command.operations.every(({ database }) => database === systemDatabase);
   return "database" in command && (command.database === systemDatabase || isRead(command));

@@ -1,5 +1,5 @@
 /**
- * The door of a cell with several shards. Clients use it like the replica of a single shard (decision 0019).
+ * The door of a cluster with several shards. Clients use it like the replica of a single shard (decision 0019).
  *
  *   keys on one shard             → to this shard
  *   keys on several shards        → a transaction over them (decision 0018)
@@ -58,7 +58,7 @@ import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole
 import { type Spread, spread } from "./whole-operations.ts";
 
 const severalKeysInBatch =
-  "in a cell with several shards, each operation of a batch names keys of one shard; use a transaction for others";
+  "in a cluster with several shards, each operation of a batch names keys of one shard; use a transaction for others";
 
 const noSlots = SlotSet.of([]);
 

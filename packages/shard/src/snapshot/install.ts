@@ -96,7 +96,7 @@ export async function tellLogStart(
   member: number,
   replication: Pick<LogReplication, "installed"> | undefined,
 ): Promise<void> {
-  // A new member has a new log, which gets its start from the cell when the member joins.
+  // A new member has a new log, which gets its start from the cluster when the member joins.
   if (stored === undefined || stored.member !== member) return;
   invariant(replication !== undefined, "the store has the log start of a replicated log, but the log is on one node");
   await replication.installed(stored.bytes, stored.isOwn);

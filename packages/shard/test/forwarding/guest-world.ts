@@ -14,7 +14,7 @@ import { Replica, type SnapshotLink } from "../../src/mod.ts";
 import type { GuestLimits, HostLimits } from "../../src/replica/forwarding-limits.ts";
 import type { OneShardDoor } from "../../src/requests/caller.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
-import { CellLog, CommonLog } from "../cell-log.ts";
+import { ClusterLog, CommonLog } from "../cluster-log.ts";
 
 export interface GuestWorldOptions {
   readonly seed?: number;
@@ -34,7 +34,7 @@ export interface GuestWorldOptions {
 /** A node with a replica. */
 export interface HostNode {
   readonly member: MemberId;
-  readonly log: CellLog;
+  readonly log: ClusterLog;
   replica: Replica | undefined;
   incarnation: number;
 }
@@ -72,7 +72,7 @@ export class GuestWorld {
   static async open(options: GuestWorldOptions = {}): Promise<GuestWorld> {
     const world = new GuestWorld(options);
     for (let number = 1; number <= (options.hosts ?? 3); number++) {
-      const host = { member: memberId(number), log: new CellLog(world.common), replica: undefined, incarnation: 0 };
+      const host = { member: memberId(number), log: new ClusterLog(world.common), replica: undefined, incarnation: 0 };
       world.hosts.push(host);
       world.#serve(host);
       await world.start(host);
@@ -175,7 +175,7 @@ export class GuestWorld {
     const { lost = 0, repeated = 0, delayMsMax = 0 } = this.#options;
     this.sent.push(`${from} to ${to}: ${message.type}`);
     if (this.#down.has(from) || !this.filter(from, to, message)) return;
-    const bytes = encodePeerFrame({ cell: 1, from, to, message });
+    const bytes = encodePeerFrame({ cluster: 1, from, to, message });
     const copies = this.random.chance(lost, 100) ? 0 : this.random.chance(repeated, 100) ? 2 : 1;
     for (let copy = 0; copy < copies; copy++) {
       const delayMs = delayMsMax === 0 ? 0 : this.random.uint32() % delayMsMax;

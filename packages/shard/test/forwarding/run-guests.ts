@@ -6,7 +6,7 @@ import { type Int64, type QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
 import type { Guest } from "../../src/forwarding/guest.ts";
 import type { Caller } from "../../src/requests/caller.ts";
-import type { CellLog } from "../cell-log.ts";
+import type { ClusterLog } from "../cluster-log.ts";
 import { get, text } from "../replica-world.ts";
 import { GuestWorld, type GuestWorldOptions } from "./guest-world.ts";
 
@@ -101,7 +101,7 @@ class Client implements Caller {
   flush(): void {}
 }
 
-function reconnect(log: CellLog, connected: boolean): void {
+function reconnect(log: ClusterLog, connected: boolean): void {
   log.connected = connected;
   log.deliver();
 }

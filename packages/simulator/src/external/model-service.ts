@@ -55,12 +55,12 @@ export interface ModelServiceOptions {
   /** All logs together hold this much; beyond, LOG_FULL. */
   readonly bytesMax?: number;
   readonly mutation?: ExternalMutation;
-  /** As PostgreSQL: one server, and standbys that may be behind when one of them takes over. See {@link ModelCluster.failOver}. */
+  /** As PostgreSQL: one server, and standbys that may be behind when one of them takes over. See {@link ModelEnsemble.failOver}. */
   readonly hasStandby?: boolean;
 }
 
 /** The service itself. */
-export class ModelCluster {
+export class ModelEnsemble {
   readonly options: ModelServiceOptions;
   readonly logs: Map<string, ModelLog> = new Map();
   readonly blobs: Map<string, Uint8Array> = new Map();
@@ -110,31 +110,31 @@ class ModelService implements ExternalService {
   readonly valueBytesMax: number;
   readonly registers: MetadataStore;
   readonly blobs: BlobStore;
-  readonly cluster: ModelCluster;
+  readonly ensemble: ModelEnsemble;
   /** What the node remembers beside the service. */
   readonly marks: MarkStore | undefined;
   isClosed = false;
 
-  constructor(cluster: ModelCluster, marks: MarkStore | undefined) {
-    this.cluster = cluster;
+  constructor(ensemble: ModelEnsemble, marks: MarkStore | undefined) {
+    this.ensemble = ensemble;
     this.marks = marks;
-    this.valueBytesMax = cluster.options.valueBytesMax ?? 1024 * 1024;
+    this.valueBytesMax = ensemble.options.valueBytesMax ?? 1024 * 1024;
     this.registers = {
-      get: (key) => this.call("read", () => cluster.registers.get(key)),
+      get: (key) => this.call("read", () => ensemble.registers.get(key)),
       compareAndSet: (key, version, value) =>
-        this.call("write", () => cluster.registers.compareAndSet(key, version, value)),
+        this.call("write", () => ensemble.registers.compareAndSet(key, version, value)),
     };
     this.blobs = {
-      put: (name, bytes) => this.call("write", () => void cluster.blobs.set(name, bytes.slice())),
-      get: (name) => this.call("read", () => cluster.blobs.get(name)),
-      remove: (name) => this.call("write", () => void cluster.blobs.delete(name)),
+      put: (name, bytes) => this.call("write", () => void ensemble.blobs.set(name, bytes.slice())),
+      get: (name) => this.call("read", () => ensemble.blobs.get(name)),
+      remove: (name) => this.call("write", () => void ensemble.blobs.delete(name)),
       list: (prefix) =>
-        this.call("read", () => [...cluster.blobs.keys()].filter((name) => name.startsWith(prefix)).sort()),
+        this.call("read", () => [...ensemble.blobs.keys()].filter((name) => name.startsWith(prefix)).sort()),
     };
   }
 
   createLog(log: string): Promise<void> {
-    const { logs, options } = this.cluster;
+    const { logs, options } = this.ensemble;
     return this.call("write", () => {
       const { mutation, hasStandby = false } = options;
       if (!logs.has(log)) logs.set(log, new ModelLog({ describe: `model, log ${log}`, mutation, hasStandby }));
@@ -142,12 +142,12 @@ class ModelService implements ExternalService {
   }
 
   async openLog(log: string): Promise<ExternalLog> {
-    await this.call("read", () => this.cluster.log(log));
+    await this.call("read", () => this.ensemble.log(log));
     return new ModelHandle(this, log);
   }
 
   removeLog(log: string): Promise<void> {
-    return this.call("write", () => void this.cluster.logs.delete(log));
+    return this.call("write", () => void this.ensemble.logs.delete(log));
   }
 
   close(): Promise<void> {
@@ -157,12 +157,12 @@ class ModelService implements ExternalService {
 
   /** One request: what happens to it on its way is drawn. */
   call<Result>(kind: "read" | "write", effect: () => Result | Promise<Result>): Promise<Result> {
-    const { cluster } = this;
-    const { clock, random } = cluster.options;
-    const { delayMsMax, timeoutMs, requestsLost, answersLost, requestsLate, lateMsMax } = cluster.faults;
+    const { ensemble } = this;
+    const { clock, random } = ensemble.options;
+    const { delayMsMax, timeoutMs, requestsLost, answersLost, requestsLate, lateMsMax } = ensemble.faults;
     const delay = (): number => random.below(delayMsMax + 1);
     const draw = random.below(1000);
-    const { takeovers } = cluster;
+    const { takeovers } = ensemble;
     return new Promise((resolve, reject) => {
       const after = (ms: number, action: () => void): void => void clock.setTimer(ms, action);
       const settle = (action: () => void): void => {
@@ -173,7 +173,7 @@ class ModelService implements ExternalService {
           settle(() => reject(new QuipuError(kind === "read" ? "NOQUORUM" : "LOG_APPEND_UNKNOWN", "model: no answer"))),
         );
       const carryOut = (answer: boolean): void => {
-        if (cluster.takeovers !== takeovers) {
+        if (ensemble.takeovers !== takeovers) {
           if (answer) noAnswer();
           return;
         }
@@ -184,7 +184,7 @@ class ModelService implements ExternalService {
       };
       if (this.isClosed) return;
       after(delay(), () => {
-        if (cluster.isDown) {
+        if (ensemble.isDown) {
           // Refused, or swallowed.
           if (random.chance(1, 2)) settle(() => reject(new QuipuError("NOQUORUM", "model: refused")));
           else noAnswer();
@@ -212,7 +212,7 @@ class ModelHandle implements ExternalLog {
   constructor(service: ModelService, name: string) {
     this.#service = service;
     this.#name = name;
-    const { hasStandby, mutation } = service.cluster.options;
+    const { hasStandby, mutation } = service.ensemble.options;
     this.#known = hasStandby === true ? new KnownBatch(name, service.marks, mutation) : undefined;
   }
 
@@ -229,7 +229,7 @@ class ModelHandle implements ExternalLog {
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
     invariant(batch.length <= this.#service.valueBytesMax, `a batch of ${batch.length} bytes`);
     const head = await this.#service.call("write", () => {
-      this.#service.cluster.checkSpace(batch.length);
+      this.#service.ensemble.checkSpace(batch.length);
       return this.#log.append(at, batch, tail);
     });
     return head === undefined ? undefined : this.#shown(head);
@@ -238,7 +238,7 @@ class ModelHandle implements ExternalLog {
   async read(from: number, bytesMax: number): Promise<readonly Uint8Array[]> {
     const seen = this.#seen;
     const known = this.#known?.newest;
-    const { options, faults } = this.#service.cluster;
+    const { options, faults } = this.#service.ensemble;
     const { batches, chain, last } = await this.#service.call("read", () => {
       const below = options.random.below(1000) < faults.readsOld ? seen : Infinity;
       const batches = this.#log.read(from, below, bytesMax);
@@ -263,10 +263,10 @@ class ModelHandle implements ExternalLog {
   }
 
   watch(onHint: (nextBatch?: number) => void): { readonly close: () => void } {
-    const { random, clock } = this.#service.cluster.options;
+    const { random, clock } = this.#service.ensemble.options;
     const log = this.#log;
     const watcher = (nextBatch: number): void => {
-      const { delayMsMax, hintsMissed, hintsWrong } = this.#service.cluster.faults;
+      const { delayMsMax, hintsMissed, hintsWrong } = this.#service.ensemble.faults;
       if (random.below(1000) < hintsMissed) return;
       const isWrong = random.below(1000) < hintsWrong;
       const shown = isWrong ? nextBatch + random.below(5) : random.chance(1, 4) ? undefined : nextBatch;
@@ -279,7 +279,7 @@ class ModelHandle implements ExternalLog {
   }
 
   get #log(): ModelLog {
-    return this.#service.cluster.log(this.#name);
+    return this.#service.ensemble.log(this.#name);
   }
 
   #shown(head: LogHead): LogHead {

@@ -10,7 +10,7 @@ import { check, SimulationFailure } from "../failure.ts";
 import { type ProcessLife, Scheduler } from "../scheduler.ts";
 import { LogBook, type LogObserver } from "./log-book.ts";
 import { NodeMarks } from "./node-marks.ts";
-import { ModelCluster, type ModelServiceFaults, noFaults } from "./model-service.ts";
+import { ModelEnsemble, type ModelServiceFaults, noFaults } from "./model-service.ts";
 import { allMicrotasks } from "../microtasks.ts";
 
 export interface ExternalSimulationOptions {
@@ -69,7 +69,7 @@ class ExternalSimulation {
   readonly #scheduler: Scheduler;
   readonly #wall: WallClock;
   readonly #clock: Clock;
-  readonly #cluster: ModelCluster;
+  readonly #ensemble: ModelEnsemble;
   readonly #book: LogBook = new LogBook();
   readonly #up: Map<number, Node> = new Map();
   #parameters = "";
@@ -92,7 +92,7 @@ class ExternalSimulation {
     this.#wall = new WallClock(this.#scheduler);
     this.#clock = new SimulatedClock(this.#scheduler, this.#wall, { alive: true }, split());
     const seldom = (limit: number): number => (this.#random.chance(1, 2) ? 0 : this.#random.below(limit));
-    this.#cluster = new ModelCluster({
+    this.#ensemble = new ModelEnsemble({
       clock: this.#clock,
       random: split(),
       faults: {
@@ -145,7 +145,7 @@ class ExternalSimulation {
     if (this.#options.failover === true) this.#after(this.#random.below(runMs / 2), () => this.#failOver());
   }
 
-  #engine(life: ProcessLife, service = this.#cluster.connect()): ReturnType<typeof externalEngine> {
+  #engine(life: ProcessLife, service = this.#ensemble.connect()): ReturnType<typeof externalEngine> {
     const { mutation } = this.#options;
     return externalEngine({
       service,
@@ -159,7 +159,7 @@ class ExternalSimulation {
 
   async #start(number: number): Promise<void> {
     const life: ProcessLife = { alive: true };
-    const service = this.#cluster.connect(this.#marks[number - 1]);
+    const service = this.#ensemble.connect(this.#marks[number - 1]);
     let loglet: Loglet;
     try {
       loglet = await this.#engine(life, service).open(this.#parameters);
@@ -225,9 +225,9 @@ class ExternalSimulation {
   }
 
   #outage(): void {
-    this.#cluster.isDown = true;
+    this.#ensemble.isDown = true;
     this.#after(this.#random.below(this.#random.chance(1, 2) ? 4000 : 400), () => {
-      this.#cluster.isDown = false;
+      this.#ensemble.isDown = false;
     });
   }
 
@@ -280,7 +280,7 @@ class ExternalSimulation {
   #failOver(): void {
     if (this.#faultsEnd) return;
     const known = Math.min(...this.#marks.map(({ newest }) => newest));
-    this.#hasLost = [...this.#cluster.logs.keys()].some((log) => this.#cluster.failOver(log, known));
+    this.#hasLost = [...this.#ensemble.logs.keys()].some((log) => this.#ensemble.failOver(log, known));
     if (this.#hasLost) this.#book.damaged();
     else this.#after(50, () => this.#failOver());
   }
@@ -300,7 +300,7 @@ class ExternalSimulation {
     };
     for (const { loglet, observer } of this.#up.values()) await refuses(loglet.tail(), `tail of ${observer.name}`);
     for (const [i, marks] of this.#marks.entries()) {
-      const engine = this.#engine({ alive: true }, this.#cluster.connect(marks));
+      const engine = this.#engine({ alive: true }, this.#ensemble.connect(marks));
       await refuses(engine.open(this.#parameters), `start of node ${i + 1}`);
     }
   }
@@ -308,7 +308,7 @@ class ExternalSimulation {
   /** Nodes start before a batch that somebody removed or changed; nothing else goes wrong from there on. */
   #damage(): void {
     this.#endFaults();
-    for (const [, log] of this.#cluster.logs) {
+    for (const [, log] of this.#ensemble.logs) {
       const { nextBatch } = log.head();
       if (nextBatch < 4) continue;
       for (const node of this.#up.values()) node.kill();
@@ -362,8 +362,8 @@ class ExternalSimulation {
 
   #endFaults(): void {
     this.#faultsEnd = true;
-    this.#cluster.faults = { ...noFaults, delayMsMax: 2 };
-    this.#cluster.isDown = false;
+    this.#ensemble.faults = { ...noFaults, delayMsMax: 2 };
+    this.#ensemble.isDown = false;
   }
 
   async #compare(loglet: Loglet, observer: LogObserver): Promise<void> {
@@ -396,7 +396,7 @@ class ExternalSimulation {
 
   #result(): ExternalSimulationResult {
     let batches = 0;
-    for (const log of this.#cluster.logs.values()) batches += log.head().nextBatch - 1;
+    for (const log of this.#ensemble.logs.values()) batches += log.head().nextBatch - 1;
     const { acknowledged, unknown, refused, positions } = this.#book;
     const virtualMs = this.#clock.monotonicMs();
     const end = this.#hasLost ? "refused" : "whole";

@@ -1,7 +1,7 @@
 /** Searches for a seed with which the simulator catches a deliberate bug, by the check that is named for it. */
-import type { CellMutationCase } from "../cell/mutations.ts";
+import type { ClusterMutationCase } from "../cluster/mutations.ts";
 import type { CheckName } from "../failure.ts";
-import { CellSimulation } from "./simulation.ts";
+import { ClusterSimulation } from "./simulation.ts";
 
 export interface MutationResult {
   /** The seed that caught it; undefined if none did. */
@@ -18,7 +18,7 @@ const unspecificChecks: ReadonlySet<CheckName> = new Set(["not-live", "fatal-wit
  * passes without the bug; the search ends without a seed if it does not.
  */
 export async function catchMutation(
-  { mutations, swarm, check }: CellMutationCase,
+  { mutations, swarm, check }: ClusterMutationCase,
   storedSeed: number,
   seedsMax: number,
 ): Promise<MutationResult> {
@@ -26,14 +26,14 @@ export async function catchMutation(
   // The replay of the log has no bug, so it would see every bug of the state machine before the named check can.
   const isBlind = check !== "state-hash";
   for (let seed = storedSeed; seed < storedSeed + seedsMax; seed++) {
-    const { failure } = await new CellSimulation({ seed, mutations, swarm, isBlind }).run();
+    const { failure } = await new ClusterSimulation({ seed, mutations, swarm, isBlind }).run();
     if (failure?.check !== check) {
       const other = failure?.check ?? "no check";
       others.set(other, (others.get(other) ?? 0) + 1);
       continue;
     }
     const needsControl = seed !== storedSeed || unspecificChecks.has(check);
-    const control = needsControl ? (await new CellSimulation({ seed, swarm }).run()).failure : undefined;
+    const control = needsControl ? (await new ClusterSimulation({ seed, swarm }).run()).failure : undefined;
     if (control === undefined) return { seed, message: failure.message };
     const replay = `npm run sim -- --seed ${seed} --set '${JSON.stringify(swarm)}'`;
     return { seed: undefined, message: `the run fails without the bug too: ${control.message}; replay: ${replay}` };

@@ -1,10 +1,10 @@
 /**
  * Clients that mix the workloads of ../workloads: for each turn, a client draws one of those that the run has. Backups,
- * a standby cell and readers of events run beside them.
+ * a standby cluster and readers of events run beside them.
  */
 import type { CounterMachine } from "@quipu/state";
-import type { Load, LoadOptions } from "../cell/load.ts";
-import type { CellSwarm, WorkloadName } from "../cell/swarm.ts";
+import type { Load, LoadOptions } from "../cluster/load.ts";
+import type { ClusterSwarm, WorkloadName } from "../cluster/swarm.ts";
 import { check } from "../failure.ts";
 import type { ProcessLife } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
@@ -27,7 +27,7 @@ const usMax = 12_000_000;
 const eventsMax = 40_000;
 const eventReaders = 2;
 
-const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm: CellSwarm) => MixedWorkload>> = {
+const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, swarm: ClusterSwarm) => MixedWorkload>> = {
   bank: (options, { accounts }) => new BankWorkload(options, accounts),
   sale: (options) => new SaleWorkload(options),
   registers: (options, { registers }) => new RegisterWorkload(options, registers),
@@ -66,7 +66,7 @@ export class MixedLoad implements Load {
     return Math.max(1 - this.#goesLeft / swarm.goes, scheduler.nowUs / usMax, scheduler.events / eventsMax);
   }
 
-  /** Clients begin nothing new any more. In a cell that grows, they go on until the faults end. */
+  /** Clients begin nothing new any more. In a cluster that grows, they go on until the faults end. */
   #isOver(): boolean {
     const { wanted, swarm } = this.#options;
     return wanted() !== "new" || (this.progress >= 1 && !swarm.grows);

@@ -1,35 +1,35 @@
 /**
- * One run: a seed, a swarm configuration, a cell of whole nodes under load and faults, then healing ({@link Healing}). The
+ * One run: a seed, a swarm configuration, a cluster of whole nodes under load and faults, then healing ({@link Healing}). The
  * workload, the faults and the checks are parts of their own; this file connects them.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalMutation } from "@quipu/log";
-import { ArchivePlace } from "../cell/archive-place.ts";
-import type { BookOptions, ConsensusBook, ObservedGroup } from "../cell/book.ts";
-import { CellRoster } from "../cell/cell-roster.ts";
-import { CellCoverage } from "../cell/cell-state.ts";
-import { ChainBooks } from "../cell/chain-books.ts";
-import { Chaos } from "../cell/chaos.ts";
-import { CounterLoad } from "../cell/counter-load.ts";
-import { drawSettings } from "../cell/draw-settings.ts";
-import { describe } from "../cell/error-text.ts";
-import { isSnapshotChunk } from "../cell/frames.ts";
-import { GroupBook } from "../cell/group-book.ts";
-import { Growth } from "../cell/growth.ts";
-import { Healing } from "../cell/healing.ts";
-import { CellHost } from "../cell/host.ts";
-import type { Load, LoadOptions } from "../cell/load.ts";
-import { metadataGroup } from "../cell/metadata-book.ts";
-import type { CellMutationSet, LinkMutation } from "../cell/mutation-set.ts";
-import { SimulatedNetwork } from "../cell/network.ts";
-import { PaxosBook } from "../cell/paxos-book.ts";
-import { CellEar, type PlannerSurroundings } from "../cell/planned-cell.ts";
-import { Promises } from "../cell/promises.ts";
-import { ServiceLoss } from "../cell/service-loss.ts";
-import { CellService } from "../cell/service.ts";
-import { Standing } from "../cell/standing.ts";
-import type { CellSwarm } from "../cell/swarm.ts";
+import { ArchivePlace } from "../cluster/archive-place.ts";
+import type { BookOptions, ConsensusBook, ObservedGroup } from "../cluster/book.ts";
+import { ClusterRoster } from "../cluster/cluster-roster.ts";
+import { ClusterCoverage } from "../cluster/cluster-state.ts";
+import { ChainBooks } from "../cluster/chain-books.ts";
+import { Chaos } from "../cluster/chaos.ts";
+import { CounterLoad } from "../cluster/counter-load.ts";
+import { drawSettings } from "../cluster/draw-settings.ts";
+import { describe } from "../cluster/error-text.ts";
+import { isSnapshotChunk } from "../cluster/frames.ts";
+import { GroupBook } from "../cluster/group-book.ts";
+import { Growth } from "../cluster/growth.ts";
+import { Healing } from "../cluster/healing.ts";
+import { ClusterHost } from "../cluster/host.ts";
+import type { Load, LoadOptions } from "../cluster/load.ts";
+import { metadataGroup } from "../cluster/metadata-book.ts";
+import type { ClusterMutationSet, LinkMutation } from "../cluster/mutation-set.ts";
+import { SimulatedNetwork } from "../cluster/network.ts";
+import { PaxosBook } from "../cluster/paxos-book.ts";
+import { ClusterEar, type PlannerSurroundings } from "../cluster/planned-cluster.ts";
+import { Promises } from "../cluster/promises.ts";
+import { ServiceLoss } from "../cluster/service-loss.ts";
+import { ClusterService } from "../cluster/service.ts";
+import { Standing } from "../cluster/standing.ts";
+import type { ClusterSwarm } from "../cluster/swarm.ts";
 import { Effects } from "../effects.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import { allMicrotasks } from "../microtasks.ts";
@@ -39,21 +39,21 @@ import { Scheduler } from "../scheduler.ts";
 import { Trace } from "../trace.ts";
 import { MixedLoad } from "./mixed-load.ts";
 
-export interface CellSimulationOptions {
+export interface ClusterSimulationOptions {
   readonly seed: number;
   readonly trace?: Trace;
-  readonly mutations?: CellMutationSet;
-  readonly coverage?: CellCoverage;
+  readonly mutations?: ClusterMutationSet;
+  readonly coverage?: ClusterCoverage;
   /** Settings of the swarm to fix instead of drawing them. */
-  readonly swarm?: Partial<CellSwarm>;
+  readonly swarm?: Partial<ClusterSwarm>;
   /** The states of the nodes are not compared with a replay of the log, so that other checks have to see a mutation. */
   readonly isBlind?: boolean;
 }
 
-export interface CellResult {
+export interface ClusterResult {
   readonly seed: number;
   /** All settings, drawn or fixed. */
-  readonly swarm: CellSwarm;
+  readonly swarm: ClusterSwarm;
   readonly effects: Effects;
   readonly failure: SimulationFailure | undefined;
   readonly traceHash: string;
@@ -73,11 +73,11 @@ const growthSeed = 0x6207;
 const lossSeed = 0x1055;
 const placeSeed = 0x91ace;
 
-export class CellSimulation {
+export class ClusterSimulation {
   readonly #seed: number;
   readonly #trace: Trace;
-  readonly #coverage: CellCoverage;
-  readonly #swarm: CellSwarm;
+  readonly #coverage: ClusterCoverage;
+  readonly #swarm: ClusterSwarm;
   readonly #random: Random;
   readonly #scheduler: Scheduler;
   /** By shard. */
@@ -88,9 +88,9 @@ export class CellSimulation {
   readonly #chains: ChainBooks;
   readonly #promises: Promises;
   readonly #network: SimulatedNetwork;
-  readonly #service: CellService | undefined;
+  readonly #service: ClusterService | undefined;
   readonly #archive: ArchivePlace | undefined;
-  readonly #hosts: readonly CellHost[];
+  readonly #hosts: readonly ClusterHost[];
   readonly #load: Load;
   readonly #chaos: Chaos;
   readonly #standing: Standing;
@@ -100,8 +100,8 @@ export class CellSimulation {
   #isFaulty = true;
   #failure: SimulationFailure | undefined;
 
-  constructor(options: CellSimulationOptions) {
-    const { seed, trace = new Trace(), coverage = new CellCoverage() } = options;
+  constructor(options: ClusterSimulationOptions) {
+    const { seed, trace = new Trace(), coverage = new ClusterCoverage() } = options;
     [this.#seed, this.#trace, this.#coverage] = [seed, trace, coverage];
     const random = new SeededRandom(options.seed);
     const split = (): Random => new SeededRandom(random.uint32());
@@ -165,7 +165,7 @@ export class CellSimulation {
   }
 
   /** Runs to the end. Never rejects: what goes wrong is in the result. */
-  async run(): Promise<CellResult> {
+  async run(): Promise<ClusterResult> {
     this.#trace.add(`seed ${this.#seed} ${JSON.stringify(this.#swarm)}`);
     try {
       await this.#run();
@@ -220,10 +220,10 @@ export class CellSimulation {
 
   #maybeCrash(): void {
     const { nodes, crashEveryEvents } = this.#swarm;
-    const first = this.#hosts[0] as CellHost;
+    const first = this.#hosts[0] as ClusterHost;
     const everyEvents = nodes === 1 ? first.crashEveryEvents : crashEveryEvents;
     if (everyEvents === 0 || this.#random.below(everyEvents) > 0) return;
-    const host = nodes === 1 ? first : (this.#hosts[this.#random.below(nodes)] as CellHost);
+    const host = nodes === 1 ? first : (this.#hosts[this.#random.below(nodes)] as ClusterHost);
     if (nodes === 1 && !host.isFaulty) return;
     host.met("crash at an event");
     host.crash("at an event");
@@ -265,7 +265,7 @@ export class CellSimulation {
     return book;
   }
 
-  #hostOf(member: MemberId): CellHost | undefined {
+  #hostOf(member: MemberId): ClusterHost | undefined {
     return this.#hosts[nodeOf(member) - 1];
   }
 
@@ -304,10 +304,10 @@ export class CellSimulation {
   }
 
   /** Its own chance: runs without it are what they would be if there were none. */
-  #makeService(mutation: ExternalMutation | undefined): CellService | undefined {
+  #makeService(mutation: ExternalMutation | undefined): ClusterService | undefined {
     if (!this.#swarm.engines.includes("external")) return undefined;
     const random = new SeededRandom((this.#seed ^ serviceSeed) >>> 0);
-    return new CellService({
+    return new ClusterService({
       scheduler: this.#scheduler,
       split: () => new SeededRandom(random.uint32()),
       mutation,
@@ -352,19 +352,19 @@ export class CellSimulation {
     }).start();
   }
 
-  #makeHosts(options: CellSimulationOptions, split: () => Random): readonly CellHost[] {
-    const ear = new CellEar(() => this.#hosts);
+  #makeHosts(options: ClusterSimulationOptions, split: () => Random): readonly ClusterHost[] {
+    const ear = new ClusterEar(() => this.#hosts);
     const planner: PlannerSurroundings = {
       look: (nowMs, shards, draining) => ear.look(nowMs, shards, draining),
       onChange: () => this.#effects.count("planner changed a placement"),
     };
-    const roster = new CellRoster({
+    const roster = new ClusterRoster({
       scheduler: this.#scheduler,
       random: new SeededRandom((this.#seed ^ rosterSeed) >>> 0),
       hosts: () => this.#hosts,
     });
     return Array.from({ length: this.#swarm.nodes }, (_, i) => {
-      const host: CellHost = new CellHost(i + 1, i < this.#swarm.founders, {
+      const host: ClusterHost = new ClusterHost(i + 1, i < this.#swarm.founders, {
         scheduler: this.#scheduler,
         network: this.#network,
         histories: this.#histories,
@@ -420,7 +420,7 @@ export class CellSimulation {
     return { latestStampMs: () => Math.max(...this.#hosts.map(({ wall }) => wall.latestStampMs(fastest))) };
   }
 
-  #loadOptions(split: () => Random, mutations: CellMutationSet): LoadOptions {
+  #loadOptions(split: () => Random, mutations: ClusterMutationSet): LoadOptions {
     return {
       seed: this.#seed,
       random: split(),
@@ -464,11 +464,11 @@ export class CellSimulation {
 
   // What hosts report
 
-  #scheduleStart(host: CellHost, delayUs: number): void {
+  #scheduleStart(host: ClusterHost, delayUs: number): void {
     this.#scheduler.schedule(delayUs, undefined, () => this.#guard(() => host.start()));
   }
 
-  #stepped(host: CellHost, group: number): void {
+  #stepped(host: ClusterHost, group: number): void {
     const { member } = host;
     const view = member === undefined ? undefined : this.#groupBooks.get(group)?.member(member as never)?.view;
     if (view === undefined) return;
@@ -486,7 +486,7 @@ export class CellSimulation {
     if (isBad && this.#isFaulty) this.#chaos.badMoment(host);
   }
 
-  #recovered(host: CellHost, shard: number): void {
+  #recovered(host: ClusterHost, shard: number): void {
     const at = host.process?.machines[shard]?.appliedLsn;
     this.#note(`node ${host.node} has shard ${shard} at ${at}, the log ends at ${this.#histories[shard]?.lastLsn}`);
     this.#checkState(host, shard);
@@ -494,20 +494,20 @@ export class CellSimulation {
   }
 
   /** The states of all shards on a node that serves. */
-  #checkStates(host: CellHost): void {
+  #checkStates(host: ClusterHost): void {
     this.#histories.forEach((_, shard) => this.#checkState(host, shard));
   }
 
-  #checkState(host: CellHost, shard: number): void {
+  #checkState(host: ClusterHost, shard: number): void {
     const machine = host.process?.machines[shard];
     if (machine !== undefined && !this.#isBlind) this.#histories[shard]?.checkState(machine);
   }
 
-  #started(host: CellHost): void {
+  #started(host: ClusterHost): void {
     this.#note(`node ${host.node} serves`);
   }
 
-  #down(host: CellHost): void {
+  #down(host: ClusterHost): void {
     this.#load.disconnected(host.life);
     if (!this.#isFaulty && this.#healing.step === "stopping") return;
     const delayUs = this.#isFaulty ? this.#random.below(this.#swarm.restartUsMax) : 1_000;

@@ -3,12 +3,12 @@
  * settings are JSON and complete, so that the run stays the same when seeds begin to draw something else.
  */
 import { invariant } from "@quipu/core";
-import type { CellSwarm } from "../cell/swarm.ts";
+import type { ClusterSwarm } from "../cluster/swarm.ts";
 
 export interface StoredSeed {
   readonly seed: number;
   readonly name: string;
-  readonly swarm: Partial<CellSwarm>;
+  readonly swarm: Partial<ClusterSwarm>;
 }
 
 export function storedSeedLine({ seed, name, swarm }: StoredSeed): string {
@@ -25,6 +25,6 @@ export function parseStoredSeeds(text: string): readonly StoredSeed[] {
       const [, digits = "", name = "", settings = ""] = /^(\d+)\s+([^{]+?)\s*(\{.*\})$/.exec(line) ?? [];
       const seed = Number(digits);
       invariant(Number.isSafeInteger(seed) && name !== "", `not a stored seed: ${line}`);
-      return { seed, name, swarm: JSON.parse(settings) as Partial<CellSwarm> };
+      return { seed, name, swarm: JSON.parse(settings) as Partial<ClusterSwarm> };
     });
 }

@@ -11,11 +11,11 @@ export interface ScaleCosts {
   readonly recordUs: number;
   /** The same record at a node that is alone: write it to the log, apply it. */
   readonly aloneUs: number;
-  /** A record at each replica of a cell: take it, write it to the log, apply it. */
+  /** A record at each replica of a cluster: take it, write it to the log, apply it. */
   readonly replicaUs: number;
   /** A record at the leader for each other replica: send it, take the answer. */
   readonly followerUs: number;
-  /** A record at a node that appends it for one without a replica. It has all that a cell of four costs more than the other figures explain. */
+  /** A record at a node that appends it for one without a replica. It has all that a cluster of four costs more than the other figures explain. */
   readonly hostUs: number;
   /** A packet between two nodes, half of it at each. Messages that leave in one turn share it. */
   readonly packetUs: number;
@@ -35,7 +35,7 @@ export interface ScaleCosts {
 export interface BackgroundCosts {
   /** A group that is awake, for each second. */
   readonly groupUs: number;
-  /** A report that is received: a constant part, and one for each shard of the cell. */
+  /** A report that is received: a constant part, and one for each shard of the cluster. */
   readonly reportUs: number;
   readonly reportShardUs: number;
 }

@@ -1,8 +1,8 @@
 /**
- * How long a cell takes to be even again after it has lost a node for good: the real planner, with its real settings, looks at a modelled cell
+ * How long a cluster takes to be even again after it has lost a node for good: the real planner, with its real settings, looks at a modelled cluster
  * every second, and the copies that it asks for take their time.
  */
-import { type CellPicture, defaultPlannerSettings, planCell, type PlannerStep } from "@quipu/cluster";
+import { type ClusterPicture, defaultPlannerSettings, planCluster, type PlannerStep } from "@quipu/cluster";
 import { invariant } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { placeEvenly } from "./placement.ts";
@@ -39,25 +39,25 @@ const looksMax = 10_000;
 const evenShare = 0.2;
 
 export function evenOutAfterLoss(options: EveningOutOptions): EveningOutResult {
-  const cell = new ShrunkCell(options);
+  const cluster = new ShrunkCluster(options);
   const { lostMs } = defaultPlannerSettings;
   let mendedMs: number | undefined;
   for (let nowMs = 0; nowMs <= looksMax * lookMs; nowMs += lookMs) {
-    cell.plan(nowMs);
-    if (mendedMs === undefined && cell.isMended(nowMs)) mendedMs = nowMs;
-    if (mendedMs === undefined || !cell.isEven(nowMs)) continue;
+    cluster.plan(nowMs);
+    if (mendedMs === undefined && cluster.isMended(nowMs)) mendedMs = nowMs;
+    if (mendedMs === undefined || !cluster.isEven(nowMs)) continue;
     return {
       waitedSeconds: lostMs / 1000,
       mendedSeconds: mendedMs / 1000,
       evenSeconds: nowMs / 1000,
-      copies: cell.copies,
+      copies: cluster.copies,
     };
   }
-  throw new Error(`the cell is not even after ${looksMax} looks`);
+  throw new Error(`the cluster is not even after ${looksMax} looks`);
 }
 
 /** Its first node is gone, and the planner has waited for it. */
-class ShrunkCell {
+class ShrunkCluster {
   readonly #options: EveningOutOptions;
   readonly #shards: readonly ModelShard[];
   /** By node: until when it copies. */
@@ -78,7 +78,7 @@ class ShrunkCell {
   }
 
   plan(nowMs: number): void {
-    for (const step of planCell(this.#picture(nowMs)).steps) this.#take(step, nowMs);
+    for (const step of planCluster(this.#picture(nowMs)).steps) this.#take(step, nowMs);
   }
 
   isMended(nowMs: number): boolean {
@@ -97,7 +97,7 @@ class ShrunkCell {
     return this.isMended(nowMs) && [...counts.values()].every((count) => count <= Math.ceil((1 + evenShare) * average));
   }
 
-  #picture(nowMs: number): CellPicture {
+  #picture(nowMs: number): ClusterPicture {
     const { nodes, bytesPerShard } = this.#options;
     const { lostMs } = defaultPlannerSettings;
     const slotsPerShard = slotCount / this.#shards.length;

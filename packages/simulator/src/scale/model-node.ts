@@ -1,5 +1,5 @@
 /**
- * The way of a write through the nodes of a cell, as packages/cluster and packages/log carry it out: commands gather while a record of their
+ * The way of a write through the nodes of a cluster, as packages/cluster and packages/log carry it out: commands gather while a record of their
  * node and shard is under way, and a busy node submits records together; the leader sends a record before it syncs; a majority has it on disk before anyone is answered.
  */
 import type { ScaleCosts } from "./costs.ts";
@@ -30,7 +30,7 @@ interface WaitingShard {
   underWay: number;
 }
 
-export interface CellSurroundings {
+export interface ClusterSurroundings {
   readonly costs: ScaleCosts;
   readonly replicasOf: (shard: number) => Replicas;
   readonly nodeOf: (node: number) => ModelNode;
@@ -49,7 +49,7 @@ const groupCommit = { siblingsMin: 4, delayTurns: 6 };
 
 export class ModelNode extends ModelProcess {
   readonly #node: number;
-  readonly #around: CellSurroundings;
+  readonly #around: ClusterSurroundings;
   /** Built here so far. */
   records = 0;
   #commands: (readonly [shard: number, caller: ModelCaller])[] = [];
@@ -71,7 +71,7 @@ export class ModelNode extends ModelProcess {
   /** Written in the present turn. Behind the sync, the leader counts its own, and the others tell it. */
   #written: ModelRecord[] = [];
 
-  constructor(node: number, machine: Machine, around: CellSurroundings) {
+  constructor(node: number, machine: Machine, around: ClusterSurroundings) {
     super(machine);
     this.#node = node;
     this.#around = around;

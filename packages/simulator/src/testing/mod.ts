@@ -1,3 +1,3 @@
-/** Cells in memory, without faults of their own, for the tests of other packages. */
-export { PlacedCell } from "./placed-cell.ts";
-export { TestCell, TestHost } from "./test-cell.ts";
+/** Clusters in memory, without faults of their own, for the tests of other packages. */
+export { PlacedCluster } from "./placed-cluster.ts";
+export { TestCluster, TestHost } from "./test-cluster.ts";

@@ -14,10 +14,10 @@ import {
   type ReadOperation,
   senderOf,
 } from "@quipu/state";
-import { describe } from "../cell/error-text.ts";
-import type { CellHost } from "../cell/host.ts";
-import type { CellMutationSet } from "../cell/mutation-set.ts";
-import type { CellSwarm } from "../cell/swarm.ts";
+import { describe } from "../cluster/error-text.ts";
+import type { ClusterHost } from "../cluster/host.ts";
+import type { ClusterMutationSet } from "../cluster/mutation-set.ts";
+import type { ClusterSwarm } from "../cluster/swarm.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
@@ -42,15 +42,15 @@ export interface AnsweredRequest {
 }
 
 export interface AskerOptions {
-  readonly hosts: readonly CellHost[];
-  readonly swarm: CellSwarm;
+  readonly hosts: readonly ClusterHost[];
+  readonly swarm: ClusterSwarm;
   readonly scheduler: Scheduler;
   readonly wanted: () => "new" | "unresolved" | "none";
-  readonly afterGo: (host: CellHost) => void;
+  readonly afterGo: (host: ClusterHost) => void;
   readonly guard: (action: () => void) => void;
   readonly random: Random;
   readonly effects: Effects;
-  readonly mutations: CellMutationSet;
+  readonly mutations: ClusterMutationSet;
 }
 
 const latencyUsMax = 300;
@@ -149,7 +149,7 @@ export class Asker {
     }
   }
 
-  #send(host: CellHost, request: DoorRequest, sender: string | undefined): Promise<Answer> {
+  #send(host: ClusterHost, request: DoorRequest, sender: string | undefined): Promise<Answer> {
     const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
     const { life } = host;
     const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);

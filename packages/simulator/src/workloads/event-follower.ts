@@ -4,7 +4,7 @@
  */
 import { QuipuError, type Random } from "@quipu/core";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
-import type { CellHost } from "../cell/host.ts";
+import type { ClusterHost } from "../cluster/host.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { bytesOf, textOf } from "../text.ts";
@@ -17,7 +17,7 @@ const lateUsMax = 30_000_000;
 const unservedUsMax = 10_000_000;
 
 export interface EventFollowerOptions {
-  readonly hosts: readonly CellHost[];
+  readonly hosts: readonly ClusterHost[];
   readonly random: Random;
   readonly effects: Effects;
   readonly prefix: string;
@@ -57,7 +57,7 @@ export class EventFollower {
   }
 
   /** Undefined: the node cannot tell events at present. */
-  #open({ process }: CellHost): EventReader | undefined {
+  #open({ process }: ClusterHost): EventReader | undefined {
     const query = { database: 0, key: bytesOf(this.#options.prefix), isPrefix: true } as const;
     try {
       // From the beginning of the log, so that no change is missed before the first position.
@@ -71,7 +71,7 @@ export class EventFollower {
     }
   }
 
-  async #follow(host: CellHost, reader: EventReader): Promise<void> {
+  async #follow(host: ClusterHost, reader: EventReader): Promise<void> {
     const { random, pause } = this.#options;
     const { life } = host;
     for (;;) {

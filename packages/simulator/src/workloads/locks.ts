@@ -97,7 +97,7 @@ export class LockWorkload implements MixedWorkload {
         await this.#asker.ask({ type: "unlock", ...this.#nameOf(lock), token });
         return false;
       }
-      // Without a pause, a client of a cell without a majority would ask all the time.
+      // Without a pause, a client of a cluster without a majority would ask all the time.
       await this.#asker.pause(20_000);
     }
   }

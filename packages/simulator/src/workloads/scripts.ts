@@ -7,7 +7,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
-import type { CellHost } from "../cell/host.ts";
+import type { ClusterHost } from "../cluster/host.ts";
 import { check } from "../failure.ts";
 import { outcomeText, textOf } from "../text.ts";
 import { EventFollower } from "./event-follower.ts";
@@ -60,7 +60,7 @@ export class ScriptWorkload implements MixedWorkload {
   }
 
   /** Reads events until it has seen the last value of each counter. */
-  follow(hosts: readonly CellHost[]): Promise<void> {
+  follow(hosts: readonly ClusterHost[]): Promise<void> {
     const { asker, isOver } = this.#options;
     const isFinal = (): boolean => isOver() && this.#counters.every((each) => each.begun === each.acknowledged);
     const values = (): ReadonlyMap<string, number> =>

@@ -1,22 +1,22 @@
 /**
- * What is kept beside a cell while clients transfer money in it: backups, and another cell that follows it. Whatever is restored from them must
+ * What is kept beside a cluster while clients transfer money in it: backups, and another cluster that follows it. Whatever is restored from them must
  * be the state at one moment.
  */
 import type { RestoredMachine, StoredBackup } from "@quipu/backup";
 import { SeededRandom } from "@quipu/core";
-import { backUp, restored } from "../cell/backups.ts";
-import type { LoadOptions } from "../cell/load.ts";
-import { ReplicaCell } from "../cell/replica-cell.ts";
+import { backUp, restored } from "../cluster/backups.ts";
+import type { LoadOptions } from "../cluster/load.ts";
+import { ReplicaCluster } from "../cluster/replica-cluster.ts";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { Asker } from "./asker.ts";
 import type { BankWorkload } from "./bank.ts";
 import { numberOf } from "./workload.ts";
 
-/** Between two backups, and two replica cells. */
+/** Between two backups, and two replica clusters. */
 const pauseUs = 100_000;
 const backupUsMax = 3_000_000;
 const followUsMax = 2_000_000;
-/** Between two checks of a replica cell that follows. */
+/** Between two checks of a replica cluster that follows. */
 const lookUsMax = 20_000;
 /** Any: runs without copies are what they would be if there were none. */
 const backupSeed = 0xbac1;
@@ -50,7 +50,7 @@ export class SecondCopies {
     }
   }
 
-  /** One replica cell after another: each follows for a while, and takes over. */
+  /** One replica cluster after another: each follows for a while, and takes over. */
   async follow(): Promise<void> {
     const { bank, hosts, mutations, scheduler, seed, asker, guard, effects } = this.#options;
     const random = new SeededRandom((seed ^ replicaSeed) >>> 0);
@@ -64,7 +64,7 @@ export class SecondCopies {
       const backup = await this.#backup(random);
       if (backup === undefined) continue;
       const mutation = mutations.backup;
-      const replica = await ReplicaCell.start({ hosts, random, clock, backup, mutation }, onBug);
+      const replica = await ReplicaCluster.start({ hosts, random, clock, backup, mutation }, onBug);
       for (let looks = random.below(followUsMax / lookUsMax); looks > 0; looks--) {
         await asker.pause(lookUsMax);
         guard(() => replica.checkMoment());
@@ -75,8 +75,8 @@ export class SecondCopies {
       if (random.chance(1, 2)) {
         const all = await replica.takeOverAll();
         if (all === undefined) continue;
-        this.#check(all, checkAll, "a cell that took over in order");
-      } else this.#check(await replica.takeOver(), checkSum, "a cell that took over from a lost one");
+        this.#check(all, checkAll, "a cluster that took over in order");
+      } else this.#check(await replica.takeOver(), checkSum, "a cluster that took over from a lost one");
       effects.count("standby took over");
     }
   }

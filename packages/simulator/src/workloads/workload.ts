@@ -24,9 +24,9 @@ export interface MixedWorkload {
   open?(): Promise<void>;
   /** One turn of one client. Several clients take turns at the same time. */
   step(): Promise<void>;
-  /** Last requests, when the cell has healed and all splits and moves are over. */
+  /** Last requests, when the cluster has healed and all splits and moves are over. */
   finish?(): Promise<void>;
-  /** Checks the state of the cell, when all outcomes are known and no transaction is in progress. `machines`: one of each shard. */
+  /** Checks the state of the cluster, when all outcomes are known and no transaction is in progress. `machines`: one of each shard. */
   checkState?(read: ReadState, machines: readonly CounterMachine[]): void;
   /** Checks all replies together, at the end of the run. */
   checkHistory?(): void;

@@ -16,7 +16,7 @@ const noSlot = 0xffff;
 const writer = new ByteWriter(256);
 const reader = new ByteReader();
 
-/** The slot of the first key, by which clients of a cell with several shards get to the reply. */
+/** The slot of the first key, by which clients of a cluster with several shards get to the reply. */
 function slotOf(operation: Operation): number {
   if ("key" in operation) return keySlot(operation.key);
   let slot: number | undefined;

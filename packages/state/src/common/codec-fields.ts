@@ -14,9 +14,9 @@ import {
 import { isFieldDatabase } from "./field-name.ts";
 import type { Database, Position } from "./keys.ts";
 
-/** Redis' default number of databases, and one more for the entries of the cell itself. */
+/** Redis' default number of databases, and one more for the entries of the cluster itself. */
 export const databaseCount = 17;
-/** Data of the cell itself, such as its nodes. Clients cannot SELECT it, and FLUSHALL does not delete it. */
+/** Data of the cluster itself, such as its nodes. Clients cannot SELECT it, and FLUSHALL does not delete it. */
 export const systemDatabase = 16;
 /**
  * Limit for the keys of a command, the operations of a transaction and others. Redis has the same for the words of a
@@ -24,7 +24,7 @@ export const systemDatabase = 16;
  */
 export const itemsMax: number = 1024 * 1024;
 
-/** True for a database of clients, that of the cell, and those of the fields of hashes. */
+/** True for a database of clients, that of the cluster, and those of the fields of hashes. */
 export function isDatabase(database: number): boolean {
   return Number.isInteger(database) && database >= 0 && (database < databaseCount || isFieldDatabase(database));
 }

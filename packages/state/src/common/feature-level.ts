@@ -3,7 +3,7 @@
  * replicas do the same. A new command, or a change of meaning, raises the highest level.
  */
 
-/** The level of a new cell. */
+/** The level of a new cluster. */
 export const firstFeatureLevel = 1;
 /** The highest level that this version understands. A record contains the level that its reader needs. */
 export const featureLevelMax = 1;

@@ -124,7 +124,7 @@ export const defaultLimits: MachineLimits = {
   sessionRepliesMax: 1_024, // Batches that a client has in progress. More would be a bug in the client.
   sessionReplyBytesMax: 16 * 1024 * 1024, // A window of 1,024 batches at 16 KiB each.
   sessionsReplyBytesMax: 512 * 1024 * 1024, // Every session at 5 KiB, or 32 of them at their own limit.
-  writersMax: 65_536, // Nodes are numbered by the cell, not by clients.
+  writersMax: 65_536, // Nodes are numbered by the cluster, not by clients.
   transactionsMax: 200_000, // 10,000 a second, each remembered until a deadline of some seconds has passed.
   transactionBytesMax: 256 * 1024 * 1024, // Four of the longest possible replies.
   // More than any coordinator needs. The time of a shard that a node with a wrong clock has founded is behind at first.

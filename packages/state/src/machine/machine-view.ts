@@ -59,7 +59,7 @@ export abstract class MachineView {
     return this.state.split !== undefined;
   }
 
-  /** The slots of the shard. Undefined: those that it got when the cell was founded. */
+  /** The slots of the shard. Undefined: those that it got when the cluster was founded. */
   get slots(): SlotSet | undefined {
     return this.state.slots;
   }
@@ -209,7 +209,7 @@ export abstract class MachineView {
     const nowMs = operation.type === "timeToLive" || operation.type === "readScript" ? this.presentMs : state.logTimeMs;
     state.budget.begin();
     const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
-    // The cell's own documents are looked at all the time.
+    // The cluster's own documents are looked at all the time.
     if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);
     return outcome;
   }

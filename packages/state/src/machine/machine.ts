@@ -505,7 +505,7 @@ export class CounterMachine extends MachineView {
   }
 
   /**
-   * Moves the ends of idempotency keys and holds: the cell did not run for this time, so nobody could repeat a request or settle a
+   * Moves the ends of idempotency keys and holds: the cluster did not run for this time, so nobody could repeat a request or settle a
    * hold (decision 0045).
    */
   postponeEnds(byMs: number): void {
@@ -516,7 +516,7 @@ export class CounterMachine extends MachineView {
 
   /**
    * Forgets all locks and skips fencing tokens: others may have held the locks after the moment to which the state was restored
-   * (decision 0049). New tokens are far above `highestToken`, the highest that any cell is known to have given out. The skip is the date `nowMs`:
+   * (decision 0049). New tokens are far above `highestToken`, the highest that any cluster is known to have given out. The skip is the date `nowMs`:
    * so a second restore stays ahead of a first one of which nothing is known, unless that gave out more than a token per ms in one slot.
    */
   forgetLocks(highestToken: number = 0, nowMs: number = 0): void {

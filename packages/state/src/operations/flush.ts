@@ -1,5 +1,5 @@
 /**
- * FLUSHDB, FLUSHALL (database null): ok. Data of the cell itself stays.
+ * FLUSHDB, FLUSHALL (database null): ok. Data of the cluster itself stays.
  *
  * The keys are hidden at once, however many there are, and each replica removes them later (decision 0068).
  */

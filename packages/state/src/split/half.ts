@@ -9,7 +9,7 @@ export class Half {
     this.#leaving = leaving;
   }
 
-  /** Data of the cell itself stay, whatever their slots are: the first shard has them. */
+  /** Data of the cluster itself stay, whatever their slots are: the first shard has them. */
   hasKey(database: number, slot: number): boolean {
     return database !== systemDatabase && this.#leaving.has(slot);
   }

@@ -1,12 +1,12 @@
 /**
- * Chaos test: a cell of real processes runs under load with a seeded series of faults. Then all faults end, and all data must
+ * Chaos test: a cluster of real processes runs under load with a seeded series of faults. Then all faults end, and all data must
  * be exact. `npm run chaos` runs it for long, a test for a short time.
  */
 import { SeededRandom } from "@quipu/core";
 import { delay } from "../delay.ts";
 import type { Services } from "../services.ts";
 import { WriteGaps } from "../write-gaps.ts";
-import { ChaosCell } from "./chaos-cell.ts";
+import { ChaosCluster } from "./chaos-cluster.ts";
 import { drawFault, type Fault } from "./faults.ts";
 import { type RecordedOperation, Workload } from "./workload.ts";
 
@@ -25,7 +25,7 @@ export interface ChaosOptions {
 
 export interface ChaosEvent {
   readonly what: string;
-  /** Longest time without a successful write, from the start of the fault until the cell accepted writes after it. */
+  /** Longest time without a successful write, from the start of the fault until the cluster accepted writes after it. */
   readonly withoutWriteMs: number;
 }
 
@@ -38,14 +38,14 @@ export interface ChaosResult {
   readonly stateHash: string | undefined;
 }
 
-/** Maximum pause between two faults, so that some affect an idle cell and others one that is still catching up. */
+/** Maximum pause between two faults, so that some affect an idle cluster and others one that is still catching up. */
 const restMsMax = 2_000;
-/** After a fault, the cell must accept writes again within this time, even on a busy machine. */
+/** After a fault, the cluster must accept writes again within this time, even on a busy machine. */
 const progressMsMax = 60_000;
 
 export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
-  const cell = await ChaosCell.start(options.directory, options.nodes, options.services?.settings);
-  const run = new ChaosRun(cell, options);
+  const cluster = await ChaosCluster.start(options.directory, options.nodes, options.services?.settings);
+  const run = new ChaosRun(cluster, options);
   try {
     await run.run();
   } catch (error) {
@@ -58,7 +58,7 @@ export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
 
 class ChaosRun {
   readonly problems: string[] = [];
-  readonly #cell: ChaosCell;
+  readonly #cluster: ChaosCluster;
   readonly #options: ChaosOptions;
   readonly #random: SeededRandom;
   readonly #gaps = new WriteGaps(() => performance.now());
@@ -67,11 +67,11 @@ class ChaosRun {
   readonly #startMs = performance.now();
   #stateHash: string | undefined;
 
-  constructor(cell: ChaosCell, options: ChaosOptions) {
-    this.#cell = cell;
+  constructor(cluster: ChaosCluster, options: ChaosOptions) {
+    this.#cluster = cluster;
     this.#options = options;
     this.#random = new SeededRandom(options.seed);
-    this.#workload = new Workload(cell.nodes, options.seed + 1, this.#gaps);
+    this.#workload = new Workload(cluster.nodes, options.seed + 1, this.#gaps);
   }
 
   async run(): Promise<void> {
@@ -81,7 +81,7 @@ class ChaosRun {
       const fault = this.#options.series === undefined ? drawFault(this.#random) : this.#options.series[index];
       if (fault === undefined || (this.#options.series === undefined && performance.now() > endMs)) break;
       await this.#happen(fault);
-      if (this.#cell.surprises.length > 0) break;
+      if (this.#cluster.surprises.length > 0) break;
       await delay(this.#random.below(restMsMax));
     }
     await this.#judge();
@@ -92,7 +92,7 @@ class ChaosRun {
     this.#note(fault.name);
     const note = (text: string): void => this.#note(`  ${text}`);
     const { services } = this.#options;
-    await fault.run({ cell: this.#cell, random: this.#random, note, services });
+    await fault.run({ cluster: this.#cluster, random: this.#random, note, services });
     const before = this.#workload.acknowledged;
     const waitedSinceMs = performance.now();
     while (this.#workload.acknowledged === before) {
@@ -108,17 +108,17 @@ class ChaosRun {
 
   async #judge(): Promise<void> {
     this.#note("heal everything");
-    await this.#cell.heal();
-    await this.#cell.whenWhole();
+    await this.#cluster.heal();
+    await this.#cluster.whenWhole();
     await this.#workload.stop();
-    this.#stateHash = await this.#cell.whenEqual();
+    this.#stateHash = await this.#cluster.whenEqual();
     this.#note(`one state on all nodes: ${this.#stateHash}`);
     this.problems.push(...(await this.#workload.compare()));
   }
 
   async close(): Promise<void> {
     await this.#workload.close().catch((error: unknown) => this.problems.push(String(error)));
-    await this.#cell.dispose();
+    await this.#cluster.dispose();
   }
 
   result(): ChaosResult {
@@ -126,7 +126,7 @@ class ChaosRun {
       events: this.#events,
       acknowledged: this.#workload.acknowledged,
       history: this.#workload.history,
-      problems: [...this.#cell.surprises, ...this.#workload.problems, ...this.problems],
+      problems: [...this.#cluster.surprises, ...this.#workload.problems, ...this.problems],
       stateHash: this.#stateHash,
     };
   }

@@ -1,17 +1,17 @@
 /**
- * Faults for a cell of real processes. Each fault affects a minority, or all nodes for a short time, and ends by itself.
+ * Faults for a cluster of real processes. Each fault affects a minority, or all nodes for a short time, and ends by itself.
  * Afterwards everything is running again, but nodes may still be catching up.
  */
 import type { SeededRandom } from "@quipu/core";
 import type { EngineName } from "quipudb/config/engine-names";
-import type { LocalNode } from "quipudb/local-cell/local-cell";
+import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import { delay } from "../delay.ts";
 import type { Services } from "../services.ts";
-import type { ChaosCell } from "./chaos-cell.ts";
+import type { ChaosCluster } from "./chaos-cluster.ts";
 import { openLink, type LinkFault } from "./peer-proxy.ts";
 
 export interface FaultContext {
-  readonly cell: ChaosCell;
+  readonly cluster: ChaosCluster;
   readonly random: SeededRandom;
   readonly note: (text: string) => void;
   /** etcd and ZooKeeper, if the run uses them. */
@@ -28,10 +28,10 @@ export interface Fault {
 const hourMs = 3_600_000;
 
 export const faults: readonly Fault[] = [
-  { name: "kill the leader", weight: 3, run: async (context) => kill(context, await context.cell.leader()) },
+  { name: "kill the leader", weight: 3, run: async (context) => kill(context, await context.cluster.leader()) },
   { name: "kill a node", weight: 2, run: (context) => kill(context, anyNode(context)) },
   { name: "kill all nodes", weight: 1, run: killAll },
-  { name: "pause the leader", weight: 3, run: async (context) => pause(context, await context.cell.leader()) },
+  { name: "pause the leader", weight: 3, run: async (context) => pause(context, await context.cluster.leader()) },
   { name: "pause a node", weight: 2, run: (context) => pause(context, anyNode(context)) },
   { name: "block an event loop", weight: 2, run: block },
   { name: "cut a node off", weight: 2, run: (context) => isolate(context, "cut", "cut") },
@@ -67,26 +67,26 @@ function between(random: SeededRandom, min: number, max: number): number {
   return min + random.below(max - min + 1);
 }
 
-function anyNode({ cell, random }: FaultContext): LocalNode {
-  return cell.nodes[random.below(cell.nodes.length)] as LocalNode;
+function anyNode({ cluster, random }: FaultContext): LocalNode {
+  return cluster.nodes[random.below(cluster.nodes.length)] as LocalNode;
 }
 
-function others(cell: ChaosCell, node: LocalNode): readonly LocalNode[] {
-  return cell.nodes.filter((each) => each !== node);
+function others(cluster: ChaosCluster, node: LocalNode): readonly LocalNode[] {
+  return cluster.nodes.filter((each) => each !== node);
 }
 
-async function kill({ cell, random, note }: FaultContext, node: LocalNode): Promise<void> {
+async function kill({ cluster, random, note }: FaultContext, node: LocalNode): Promise<void> {
   note(`kill -9 ${node.name}`);
-  await cell.kill(node);
+  await cluster.kill(node);
   await delay(between(random, 0, 4_000));
   note(`start ${node.name}`);
-  await cell.restart(node);
+  await cluster.restart(node);
 }
 
-async function killAll({ cell, note }: FaultContext): Promise<void> {
+async function killAll({ cluster, note }: FaultContext): Promise<void> {
   note("kill -9 all nodes; start them");
-  await Promise.all(cell.nodes.map((node) => cell.kill(node)));
-  await Promise.all(cell.nodes.map((node) => cell.restart(node)));
+  await Promise.all(cluster.nodes.map((node) => cluster.kill(node)));
+  await Promise.all(cluster.nodes.map((node) => cluster.restart(node)));
 }
 
 async function pause({ random, note }: FaultContext, node: LocalNode): Promise<void> {
@@ -101,98 +101,98 @@ async function block(context: FaultContext): Promise<void> {
   const node = anyNode(context);
   const ms = between(context.random, 200, 3_000);
   context.note(`the event loop of ${node.name} is blocked for ${ms} ms`);
-  await context.cell.tell(node, { type: "block", ms });
+  await context.cluster.tell(node, { type: "block", ms });
 }
 
 /** `says` is the state of everything that the node sends, `hears` of everything that it receives, on all its connections. */
 async function isolate(context: FaultContext, says: LinkFault["out"], hears: LinkFault["out"]): Promise<void> {
-  const { cell, random, note } = context;
-  const node = random.below(2) === 0 ? await cell.leader() : anyNode(context);
+  const { cluster, random, note } = context;
+  const node = random.below(2) === 0 ? await cluster.leader() : anyNode(context);
   const ms = between(random, 500, 8_000);
   note(`${node.name} for ${ms} ms: sending ${says}, receiving ${hears}`);
-  for (const other of others(cell, node)) {
-    cell.proxyOf(other).set(node.name, { ...openLink, out: says, back: hears });
-    cell.proxyOf(node).set(other.name, { ...openLink, out: hears, back: says });
+  for (const other of others(cluster, node)) {
+    cluster.proxyOf(other).set(node.name, { ...openLink, out: says, back: hears });
+    cluster.proxyOf(node).set(other.name, { ...openLink, out: hears, back: says });
   }
   await delay(ms);
-  for (const each of cell.nodes) cell.proxyOf(each).heal();
+  for (const each of cluster.nodes) cluster.proxyOf(each).heal();
 }
 
-async function delayLinks({ cell, random, note }: FaultContext): Promise<void> {
+async function delayLinks({ cluster, random, note }: FaultContext): Promise<void> {
   const ms = between(random, 1_000, 8_000);
   note(`links are slow for ${ms} ms`);
-  for (const node of cell.nodes) {
-    for (const other of others(cell, node)) {
-      cell.proxyOf(node).set(other.name, { ...openLink, delayMs: between(random, 0, 150) });
+  for (const node of cluster.nodes) {
+    for (const other of others(cluster, node)) {
+      cluster.proxyOf(node).set(other.name, { ...openLink, delayMs: between(random, 0, 150) });
     }
   }
   await delay(ms);
-  for (const each of cell.nodes) cell.proxyOf(each).heal();
+  for (const each of cluster.nodes) cluster.proxyOf(each).heal();
 }
 
 /** Damaged bytes, as from a broken switch or an attacker on the network. */
-async function damageLinks({ cell, random, note }: FaultContext): Promise<void> {
+async function damageLinks({ cluster, random, note }: FaultContext): Promise<void> {
   const ms = between(random, 1_000, 8_000);
   const everyBytes = between(random, 300, 10_000);
   note(`one bit in ${everyBytes} bytes is flipped between the nodes for ${ms} ms`);
-  for (const node of cell.nodes) {
-    for (const other of others(cell, node)) {
-      cell.proxyOf(node).set(other.name, { ...openLink, damage: { everyBytes, random } });
+  for (const node of cluster.nodes) {
+    for (const other of others(cluster, node)) {
+      cluster.proxyOf(node).set(other.name, { ...openLink, damage: { everyBytes, random } });
     }
   }
   await delay(ms);
-  for (const each of cell.nodes) cell.proxyOf(each).heal();
+  for (const each of cluster.nodes) cluster.proxyOf(each).heal();
 }
 
 /** Disconnects two nodes from each other; a third node still reaches both. */
 async function part(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
-  const leader = await cell.leader();
-  const [other] = others(cell, leader);
+  const { cluster, random, note } = context;
+  const leader = await cluster.leader();
+  const [other] = others(cluster, leader);
   if (other === undefined) return;
   const ms = between(random, 2_000, 8_000);
   const state = random.below(2) === 0 ? "cut" : "hole";
   note(`no connection between ${leader.name} and ${other.name} for ${ms} ms (${state})`);
-  cutBetween(cell, leader, other, state);
+  cutBetween(cluster, leader, other, state);
   await delay(ms);
-  for (const each of cell.nodes) cell.proxyOf(each).heal();
+  for (const each of cluster.nodes) cluster.proxyOf(each).heal();
 }
 
-export function cutBetween(cell: ChaosCell, one: LocalNode, other: LocalNode, state: LinkFault["out"]): void {
-  cell.proxyOf(one).set(other.name, { ...openLink, out: state, back: state });
-  cell.proxyOf(other).set(one.name, { ...openLink, out: state, back: state });
+export function cutBetween(cluster: ChaosCluster, one: LocalNode, other: LocalNode, state: LinkFault["out"]): void {
+  cluster.proxyOf(one).set(other.name, { ...openLink, out: state, back: state });
+  cluster.proxyOf(other).set(one.name, { ...openLink, out: state, back: state });
 }
 
 async function flap(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
+  const { cluster, random, note } = context;
   const [node, times] = [anyNode(context), between(random, 3, 12)];
   note(`the links of ${node.name} break ${times} times`);
   for (let time = 0; time < times; time++) {
-    for (const other of others(cell, node)) {
-      cell.proxyOf(node).set(other.name, { ...openLink, out: "cut" });
-      cell.proxyOf(other).set(node.name, { ...openLink, out: "cut" });
+    for (const other of others(cluster, node)) {
+      cluster.proxyOf(node).set(other.name, { ...openLink, out: "cut" });
+      cluster.proxyOf(other).set(node.name, { ...openLink, out: "cut" });
     }
     await delay(between(random, 20, 400));
-    for (const each of cell.nodes) cell.proxyOf(each).heal();
+    for (const each of cluster.nodes) cluster.proxyOf(each).heal();
     await delay(between(random, 20, 400));
   }
 }
 
-async function rollingRestart({ cell, note }: FaultContext): Promise<void> {
-  for (const node of cell.nodes) {
+async function rollingRestart({ cluster, note }: FaultContext): Promise<void> {
+  for (const node of cluster.nodes) {
     note(`stop ${node.name} gracefully, start it`);
-    await cell.stop(node);
-    await cell.restart(node);
-    await cell.whenWhole();
+    await cluster.stop(node);
+    await cluster.restart(node);
+    await cluster.whenWhole();
   }
 }
 
 async function transfer(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
-  const targets = others(cell, await cell.leader());
+  const { cluster, random, note } = context;
+  const targets = others(cluster, await cluster.leader());
   const target = targets[random.below(targets.length)] as LocalNode;
   note(`transfer leadership to ${target.name}`);
-  note(await cell.ask({ type: "transferLeadership", to: target.name }));
+  note(await cluster.ask({ type: "transferLeadership", to: target.name }));
 }
 
 /** Chooses an engine that is available in this run, and its endpoints. */
@@ -210,7 +210,7 @@ function drawEngine({ random, services }: FaultContext): { engine: EngineName; e
 async function switchEngine(context: FaultContext): Promise<void> {
   const target = drawEngine(context);
   context.note(`switch to ${target.engine}`);
-  context.note(await context.cell.ask({ type: "switchEngine", ...target }));
+  context.note(await context.cluster.ask({ type: "switchEngine", ...target }));
 }
 
 /**
@@ -218,17 +218,17 @@ async function switchEngine(context: FaultContext): Promise<void> {
  * nothing has changed.
  */
 async function killAmidSwitch(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
+  const { cluster, random, note } = context;
   const target = drawEngine(context);
-  const victim = random.below(3) === 0 ? anyNode(context) : await cell.leader();
+  const victim = random.below(3) === 0 ? anyNode(context) : await cluster.leader();
   const afterMs = random.below(400);
   note(`switch to ${target.engine}, kill -9 ${victim.name} after ${afterMs} ms`);
-  const asked = cell.ask({ type: "switchEngine", ...target });
+  const asked = cluster.ask({ type: "switchEngine", ...target });
   asked.catch(() => undefined);
   await delay(afterMs);
-  await cell.kill(victim);
+  await cluster.kill(victim);
   await delay(between(random, 0, 2_000));
-  await cell.restart(victim);
+  await cluster.restart(victim);
   note(await asked);
 }
 
@@ -242,8 +242,8 @@ async function killServiceMember(context: FaultContext): Promise<void> {
   await services.withoutMember(engine, member, () => delay(between(random, 0, 4_000)));
 }
 
-async function follower({ cell, random }: FaultContext): Promise<LocalNode> {
-  const candidates = others(cell, await cell.leader());
+async function follower({ cluster, random }: FaultContext): Promise<LocalNode> {
+  const candidates = others(cluster, await cluster.leader());
   return candidates[random.below(candidates.length)] as LocalNode;
 }
 
@@ -251,63 +251,63 @@ async function follower({ cell, random }: FaultContext): Promise<LocalNode> {
  * Deletes the data of a node. The node has to be replaced, joins as a learner under its old name, and becomes a voter again.
  */
 async function wipe(context: FaultContext): Promise<void> {
-  const { cell, note } = context;
+  const { cluster, note } = context;
   const node = await follower(context);
   note(`kill -9 ${node.name}, remove its data, replace it`);
-  await cell.kill(node);
-  cell.wipe(node);
+  await cluster.kill(node);
+  cluster.wipe(node);
   // Use force, because the leader still believes for a moment that the dead node is alive.
-  note(await cell.ask({ type: "replace", name: node.name, force: true }));
-  await cell.restart(node);
-  await cell.whenWhole();
+  note(await cluster.ask({ type: "replace", name: node.name, force: true }));
+  await cluster.restart(node);
+  await cluster.whenWhole();
   note(`${node.name} votes again`);
 }
 
-async function guest({ cell, note }: FaultContext): Promise<void> {
-  const { guest: node, guestAddress: address } = cell;
-  note(await cell.ask({ type: "add", name: node.name, address }));
-  await cell.restart(node);
-  await cell.until(`${node.name} to follow the cell`, async () => {
-    const status = await cell.status(node);
-    const own = status?.cell?.nodes.find(({ name }) => name === node.name);
+async function guest({ cluster, note }: FaultContext): Promise<void> {
+  const { guest: node, guestAddress: address } = cluster;
+  note(await cluster.ask({ type: "add", name: node.name, address }));
+  await cluster.restart(node);
+  await cluster.until(`${node.name} to follow the cluster`, async () => {
+    const status = await cluster.status(node);
+    const own = status?.cluster?.nodes.find(({ name }) => name === node.name);
     return own?.isReady === true && own.standing !== "none" ? true : undefined;
   });
   note(`${node.name} follows`);
   // If a founder has lost its vote, the node may vote and lead by now, and a leader cannot be removed.
-  await cell.ask({ type: "transferLeadership", to: (cell.nodes[0] as LocalNode).name });
-  note(await cell.ask({ type: "remove", name: node.name }));
-  await cell.kill(node);
-  cell.wipe(node);
+  await cluster.ask({ type: "transferLeadership", to: (cluster.nodes[0] as LocalNode).name });
+  note(await cluster.ask({ type: "remove", name: node.name }));
+  await cluster.kill(node);
+  cluster.wipe(node);
 }
 
 async function fullDisk(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
-  const node = random.below(2) === 0 ? await cell.leader() : anyNode(context);
+  const { cluster, random, note } = context;
+  const node = random.below(2) === 0 ? await cluster.leader() : anyNode(context);
   const ms = between(random, 500, 5_000);
   note(`the disk of ${node.name} is full for ${ms} ms`);
-  await cell.tell(node, { type: "disk", state: "full" });
+  await cluster.tell(node, { type: "disk", state: "full" });
   await delay(ms);
-  await cell.tell(node, { type: "disk", state: "good" });
+  await cluster.tell(node, { type: "disk", state: "good" });
 }
 
 async function failingDisk(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
-  const node = random.below(2) === 0 ? await cell.leader() : anyNode(context);
+  const { cluster, random, note } = context;
+  const node = random.below(2) === 0 ? await cluster.leader() : anyNode(context);
   note(`the next fsync of ${node.name} fails, so its process has to end`);
-  await cell.expectEnd(node, () => cell.tell(node, { type: "disk", state: "failing" }));
+  await cluster.expectEnd(node, () => cluster.tell(node, { type: "disk", state: "failing" }));
   const { code } = await node.server.exited;
   note(`it ended with code ${code}; start ${node.name}`);
-  await cell.restart(node);
+  await cluster.restart(node);
 }
 
 async function shiftClock(context: FaultContext): Promise<void> {
-  const { cell, random, note } = context;
+  const { cluster, random, note } = context;
   const node = anyNode(context);
   const offsetMs = between(random, -hourMs, hourMs);
   const rate = between(random, 85, 115) / 100;
   const ms = between(random, 1_000, 6_000);
   note(`the clock of ${node.name} jumps by ${Math.round(offsetMs / 1000)} s and runs at ${rate}, for ${ms} ms`);
-  await cell.tell(node, { type: "clock", offsetMs, rate });
+  await cluster.tell(node, { type: "clock", offsetMs, rate });
   await delay(ms);
-  await cell.tell(node, { type: "clock", offsetMs: 0, rate: 1 });
+  await cluster.tell(node, { type: "clock", offsetMs: 0, rate: 1 });
 }

@@ -4,7 +4,7 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
-import type { LocalNode } from "quipudb/local-cell/local-cell";
+import type { LocalNode } from "quipudb/local-cluster/local-cluster";
 import { delay } from "../delay.ts";
 import { RawConnection, RawError, RawLoss, type RawReply } from "../raw-connection.ts";
 import type { WriteGaps } from "../write-gaps.ts";

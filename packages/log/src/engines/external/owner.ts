@@ -1,5 +1,5 @@
 /**
- * Which cell owns the prefix of a service: cleaning up after one cell must not delete the log of another that was put
+ * Which cluster owns the prefix of a service: cleaning up after one cluster must not delete the log of another that was put
  * beside it by mistake. Written once to a register, and never changed.
  */
 import { QuipuError } from "@quipu/core";

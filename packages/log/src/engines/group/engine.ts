@@ -1,5 +1,5 @@
 /**
- * The engines of a cell: loglets that are groups of a consensus core. All groups of a node share its write-ahead log,
+ * The engines of a cluster: loglets that are groups of a consensus core. All groups of a node share its write-ahead log,
  * its peer hub and one tick timer.
  */
 import type { GroupEnginesOptions } from "./options.ts";

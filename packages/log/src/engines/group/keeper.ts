@@ -2,7 +2,7 @@
  * Maintains the membership of a group without an operator. A member that is in no configuration asks to join. The
  * leader admits it as a learner, in place of the member that ran on the same node before it lost its disk, and promotes
  * learners that have caught up to voters, also in place of voters that are lost or about to be switched off. One change
- * runs at a time; refused ones are retried later. A leader whose disk is full transfers its leadership. If the leader has left the cell, another member takes over. {@link nextMembers}
+ * runs at a time; refused ones are retried later. A leader whose disk is full transfers its leadership. If the leader has left the cluster, another member takes over. {@link nextMembers}
  * decides where the replicas are to be on certain nodes.
  */
 import { type CoreView, isJoint, isLearner, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
@@ -22,7 +22,7 @@ export class MembershipKeeper {
   #changing = false;
   /** Since this process has started, this node was a member for certain. */
   #wasMember = false;
-  /** How often in a row the leader was not in the cell. */
+  /** How often in a row the leader was not in the cluster. */
   #looksWithoutLeader = 0;
 
   constructor(host: GroupHost, pulses: Pick<Pulses, "silentTicks">, change: ChangeMembers, membersChange: boolean) {
@@ -169,7 +169,7 @@ export class MembershipKeeper {
   }
 
   /**
-   * Removes members that no longer belong to the cell. If the leader is one of them, it transfers its leadership first.
+   * Removes members that no longer belong to the cluster. If the leader is one of them, it transfers its leadership first.
    */
   #expel(): void {
     if (!this.#mayChange()) return;
@@ -200,7 +200,7 @@ export class MembershipKeeper {
   }
 
   /**
-   * A node that has left the cell is told nothing any more. If it leads this group, it does not know that it has to go, so the voters that stay
+   * A node that has left the cluster is told nothing any more. If it leads this group, it does not know that it has to go, so the voters that stay
    * take over: one at a time, until one succeeds. A leader that has just joined may be new to this node only, hence the second look.
    */
   #replaceLeader(): void {

@@ -15,7 +15,7 @@ export interface GroupEnginesOptions {
   readonly random: Random;
   /**
    * Chooses the number and the founding voters of a new group. The number must never have been used before in the whole
-   * cell. `request` is that of {@link LogletEngine.prepare}.
+   * cluster. `request` is that of {@link LogletEngine.prepare}.
    */
   readonly plan: (engine: GroupEngine, request: string | undefined) => Promise<NewGroup>;
   /**

@@ -3,7 +3,7 @@ import { type LogIndex, type MemberId, membersMax, votersMax } from "@quipu/cons
 import { invariant, QuipuError } from "@quipu/core";
 
 export interface GroupParameters {
-  /** From 1, below 2^32; never reused in the cell. */
+  /** From 1, below 2^32; never reused in the cluster. */
   readonly group: number;
   /** Founding voters, ascending. Empty: every node that opens the group has to join it (Raft). */
   readonly members: readonly MemberId[];

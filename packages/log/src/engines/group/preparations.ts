@@ -1,5 +1,5 @@
 /**
- * Creates a group while the cell runs. The node that needs the group creates its own replica and announces the group to
+ * Creates a group while the cluster runs. The node that needs the group creates its own replica and announces the group to
  * the other founding voters, repeatedly, until they have elected a leader and a read barrier has passed. The group is
  * not used before that; if it does not get there in time, all nodes drop it.
  */

@@ -78,10 +78,10 @@ export interface GroupSettings {
   readonly admitNewNodes: boolean;
   /**
    * Whether a node, given by its number, may join at all: the layer above the log may know which nodes belong to the
-   * cell.
+   * cluster.
    */
   readonly admits: (node: number, group: number) => boolean;
-  /** Whether the leader must remove a member from the group because it has left the cell. */
+  /** Whether the leader must remove a member from the group because it has left the cluster. */
   readonly expels: (member: MemberId, group: number) => boolean;
   /**
    * Whether this node belongs to the group, as far as it knows. If it hears no leader, it asks again to be let in. `wasMember`: since this process

@@ -1,9 +1,9 @@
-/** What the door for Redis Cluster clients knows besides: the state of the cell, and which slots this node serves. */
+/** What the door for Redis Cluster clients knows besides: the state of the cluster, and which slots this node serves. */
 import type { Clock } from "@quipu/core";
-import { type ClusterNode, ClusterRoles, type ClusterView } from "./cluster-view.ts";
+import { type RedisClusterNode, RedisClusterRoles, type RedisClusterView } from "./cluster-view.ts";
 
 /**
- * Maximum age of a view of the cell. A shard that has just stopped refuses commands itself, so this only delays when
+ * Maximum age of a view of the cluster. A shard that has just stopped refuses commands itself, so this only delays when
  * clients are sent to other nodes. It saves work for every request.
  */
 const viewAgeMsMax = 50;
@@ -20,24 +20,24 @@ interface Master {
 type Masters = ReadonlyMap<number, Master>;
 
 export class ClusterPort {
-  readonly #view: () => ClusterView;
+  readonly #view: () => RedisClusterView;
   readonly #clock: Clock;
-  #roles: ClusterRoles | undefined;
+  #roles: RedisClusterRoles | undefined;
   #isWhole = true;
   #seenAtMs = Number.NEGATIVE_INFINITY;
   /** The master of each forwarded shard, and since when it has been the same. By first slot. */
   #masters: Masters = new Map();
 
-  constructor(view: () => ClusterView, clock: Clock) {
+  constructor(view: () => RedisClusterView, clock: Clock) {
     this.#view = view;
     this.#clock = clock;
   }
 
-  get roles(): ClusterRoles {
+  get roles(): RedisClusterRoles {
     const nowMs = this.#clock.monotonicMs();
     if (this.#roles === undefined || nowMs - this.#seenAtMs > viewAgeMsMax) {
       const view = this.#view();
-      this.#roles = new ClusterRoles(view);
+      this.#roles = new RedisClusterRoles(view);
       this.#isWhole = view.shards.every(({ servedBy }) => servedBy.includes(view.self));
       this.#seenAtMs = nowMs;
       this.#masters = this.#mastersOf(this.#roles, nowMs);
@@ -45,7 +45,7 @@ export class ClusterPort {
     return this.#roles;
   }
 
-  #mastersOf({ shards }: ClusterRoles, nowMs: number): Masters {
+  #mastersOf({ shards }: RedisClusterRoles, nowMs: number): Masters {
     const masters = new Map<number, Master>();
     for (const { shard, master } of shards) {
       const first = shard.ranges[0]?.first;
@@ -62,7 +62,7 @@ export class ClusterPort {
   /**
    * Where to send a client with a command on `slot`. "here": this node executes it, or forwards it. Undefined: no node serves the slot.
    */
-  placeOf(slot: number): ClusterNode | "here" | undefined {
+  placeOf(slot: number): RedisClusterNode | "here" | undefined {
     const role = this.roles.roleOfSlot(slot);
     if (role === undefined) return undefined;
     const { shard, master } = role;

@@ -1,17 +1,17 @@
 /** The replies of `CLUSTER …`, with the fields and the order of Redis 7, because clients parse them. */
 import type { RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
-import type { ClusterNode, ClusterRoles, SlotInterval } from "./cluster-view.ts";
+import type { RedisClusterNode, RedisClusterRoles, SlotInterval } from "./cluster-view.ts";
 import type { ClientState } from "./connection-face.ts";
 
 /** If the door listens on every address, clients get the one to which they have connected. */
-export function hostFor({ host }: ClusterNode, { localAddress }: ClientState): string {
+export function hostFor({ host }: RedisClusterNode, { localAddress }: ClientState): string {
   if (host !== "0.0.0.0" && host !== "::") return host;
   return localAddress.slice(0, localAddress.lastIndexOf(":")).replace(/^::ffff:/, "");
 }
 
 /** Each range: first slot, last slot, master, replicas. */
-export function writeSlots(reply: RespWriter, roles: ClusterRoles, client: ClientState): void {
+export function writeSlots(reply: RespWriter, roles: RedisClusterRoles, client: ClientState): void {
   const rows = roles.shards
     .flatMap(({ shard, master }) => {
       if (master === undefined) return [];
@@ -36,7 +36,7 @@ export function writeSlots(reply: RespWriter, roles: ClusterRoles, client: Clien
 }
 
 /** One entry for each master, with all its slots, because that is a shard in Redis. */
-export function writeShards(reply: RespWriter, roles: ClusterRoles, client: ClientState): void {
+export function writeShards(reply: RespWriter, roles: RedisClusterRoles, client: ClientState): void {
   const masters = roles.view.nodes.filter(({ name }) => roles.isMaster(name));
   reply.arrayHeader(masters.length);
   for (const master of masters) {
@@ -56,7 +56,12 @@ export function writeShards(reply: RespWriter, roles: ClusterRoles, client: Clie
   }
 }
 
-function writeShardNode(reply: RespWriter, node: ClusterNode, role: "master" | "replica", client: ClientState): void {
+function writeShardNode(
+  reply: RespWriter,
+  node: RedisClusterNode,
+  role: "master" | "replica",
+  client: ClientState,
+): void {
   const host = hostFor(node, client);
   reply.mapHeader(7);
   writeText(reply, "id", node.id);
@@ -76,7 +81,7 @@ function writeText(reply: RespWriter, name: string, value: string): void {
 }
 
 /** A line of `CLUSTER NODES`: id, address, flags, master, last ping and pong, epoch, link, slots. */
-export function nodeLine(roles: ClusterRoles, node: ClusterNode, client: ClientState): string {
+export function nodeLine(roles: RedisClusterRoles, node: RedisClusterNode, client: ClientState): string {
   const isSelf = node.name === roles.view.self;
   const isMaster = roles.isMaster(node.name);
   const master = isMaster ? undefined : roles.masterOf(node);
@@ -105,17 +110,17 @@ function rangeText({ first, last }: SlotInterval): string {
 }
 
 /** A replica has the epoch of its master. */
-function epochOfNode(roles: ClusterRoles, name: string): number {
+function epochOfNode(roles: RedisClusterRoles, name: string): number {
   const node = roles.view.nodes.find((each) => each.name === name);
   const master = node === undefined || roles.isMaster(name) ? undefined : roles.masterOf(node);
   return roles.epochOf(master?.name ?? name);
 }
 
-export function nodesText(roles: ClusterRoles, client: ClientState): string {
+export function nodesText(roles: RedisClusterRoles, client: ClientState): string {
   return roles.view.nodes.map((node) => `${nodeLine(roles, node, client)}\n`).join("");
 }
 
-export function clusterInfoText(roles: ClusterRoles): string {
+export function clusterInfoText(roles: RedisClusterRoles): string {
   const served = roles.shards.filter(({ master }) => master !== undefined).flatMap(({ shard }) => shard.ranges);
   const slotsServed = served.reduce((sum, { first, last }) => sum + last - first + 1, 0);
   const fields = {

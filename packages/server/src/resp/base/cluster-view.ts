@@ -1,9 +1,9 @@
 /**
- * A cell as Redis Cluster clients see it: nodes with their addresses, shards with their slots. {@link ClusterRoles}
- * turns the state of the cell into the roles that clients expect.
+ * A cluster as Redis Cluster clients see it: nodes with their addresses, shards with their slots. {@link RedisClusterRoles}
+ * turns the state of the cluster into the roles that clients expect.
  */
 
-export interface ClusterNode {
+export interface RedisClusterNode {
   readonly name: string;
   /** 40 hexadecimal digits. The same on every node, and after a restart. */
   readonly id: string;
@@ -16,7 +16,7 @@ export interface ClusterNode {
   readonly position: number;
 }
 
-export interface ClusterShard {
+export interface RedisClusterShard {
   readonly ranges: readonly SlotInterval[];
   /** Name of the node that leads the shard. Undefined: none is known. */
   readonly leader: string | undefined;
@@ -34,18 +34,18 @@ export interface SlotInterval {
   readonly last: number;
 }
 
-export interface ClusterView {
+export interface RedisClusterView {
   /** Name of this node. */
   readonly self: string;
-  readonly nodes: readonly ClusterNode[];
+  readonly nodes: readonly RedisClusterNode[];
   /** Together they have every slot once. */
-  readonly shards: readonly ClusterShard[];
+  readonly shards: readonly RedisClusterShard[];
 }
 
 /** A shard and the node that clients see as its master. Undefined: no node serves it. */
 export interface ShardRoles {
-  readonly shard: ClusterShard;
-  readonly master: ClusterNode | undefined;
+  readonly shard: RedisClusterShard;
+  readonly master: RedisClusterNode | undefined;
 }
 
 /**
@@ -53,12 +53,12 @@ export interface ShardRoles {
  * rely on it: redis-py keeps the first role that it saw. So a node that leads any shard is a master. All other nodes
  * are replicas of every shard, because each node has all of them.
  */
-export class ClusterRoles {
-  readonly view: ClusterView;
+export class RedisClusterRoles {
+  readonly view: RedisClusterView;
   readonly shards: readonly ShardRoles[];
   readonly #masters: ReadonlySet<string>;
 
-  constructor(view: ClusterView) {
+  constructor(view: RedisClusterView) {
     this.view = view;
     const nodes = new Map(view.nodes.map((node) => [node.name, node]));
     this.shards = view.shards.map((shard) => {
@@ -75,12 +75,12 @@ export class ClusterRoles {
   }
 
   /** The nodes that serve the shard and are not masters. */
-  replicasOf(shard: ClusterShard): readonly ClusterNode[] {
+  replicasOf(shard: RedisClusterShard): readonly RedisClusterNode[] {
     return this.view.nodes.filter(({ name }) => shard.servedBy.includes(name) && !this.isMaster(name));
   }
 
   /** The master of a replica. Clients expect only one. */
-  masterOf(node: ClusterNode): ClusterNode | undefined {
+  masterOf(node: RedisClusterNode): RedisClusterNode | undefined {
     return this.shards.find(({ shard, master }) => master !== undefined && shard.servedBy.includes(node.name))?.master;
   }
 

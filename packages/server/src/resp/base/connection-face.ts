@@ -150,7 +150,7 @@ export interface DoorServices {
   readonly runId: string;
   readonly version: string;
   readonly startedAtMs: number;
-  /** The RESP doors of the cell that currently serve, this one first. */
+  /** The RESP doors of the cluster that currently serve, this one first. */
   doors(): readonly DoorAddress[];
   /** Set only on the door for Redis Cluster clients. */
   readonly cluster: ClusterPort | undefined;

@@ -160,8 +160,8 @@ function stats({ statistics, replica, memory: { evictions } }: DoorServices): Fi
 }
 
 /**
- * For Redis clients, each node is a master, because it accepts every command. Q.CELL and `quipu status` show the nodes
- * of a cell.
+ * For Redis clients, each node is a master, because it accepts every command. Q.CLUSTER and `quipu status` show the nodes
+ * of a cluster.
  */
 function replication({ runId }: DoorServices): Fields {
   return {

@@ -4,7 +4,7 @@ import type { CounterDoor, ShardPositions } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ClientState } from "./connection-face.ts";
 
-/** The first shard of a cell, which may be the only one. */
+/** The first shard of a cluster, which may be the only one. */
 const onlyShard = 0;
 
 export class Reading {

@@ -8,7 +8,7 @@ import { type CommandArguments, integerAt, textAt } from "../../arguments/comman
 import { failureText, Refusal } from "../../arguments/refusal.ts";
 import { scanCountMax } from "../../common/limits.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
-import type { ClusterRoles } from "../base/cluster-view.ts";
+import type { RedisClusterRoles } from "../base/cluster-view.ts";
 import type { CommandFlag } from "../base/command.ts";
 import type { CommandEntry, DoorServices, RespConnection } from "../base/connection-face.ts";
 import { container } from "../base/container.ts";
@@ -17,14 +17,14 @@ import { formatByContext, writeOutcome } from "../base/reply-format.ts";
 /**
  * On the ordinary port, replies like a Redis without cluster support, so that clients see that they use the wrong port.
  */
-function rolesOf({ door }: RespConnection): ClusterRoles {
+function rolesOf({ door }: RespConnection): RedisClusterRoles {
   if (door.cluster === undefined) throw new Refusal("ERR This instance has cluster support disabled");
   return door.cluster.roles;
 }
 
 type Run = (
   reply: RespWriter,
-  roles: ClusterRoles,
+  roles: RedisClusterRoles,
   connection: RespConnection,
   commandArguments: CommandArguments,
 ) => void;
@@ -66,7 +66,7 @@ function told(run: Run): CommandEntry["action"] {
 
 function writeReplicas(
   reply: RespWriter,
-  roles: ClusterRoles,
+  roles: RedisClusterRoles,
   { client }: RespConnection,
   commandArguments: CommandArguments,
 ): void {

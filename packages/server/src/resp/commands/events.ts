@@ -112,7 +112,7 @@ async function answer(connection: RespConnection, question: Question): Promise<A
     drop(connection);
     throw reader.endedBecause;
   }
-  // After nothing but a gap, the position with which the client came may be that of another cell.
+  // After nothing but a gap, the position with which the client came may be that of another cluster.
   const position = events.findLast(({ resumeAt }) => resumeAt)?.resumeAt ?? reader.position;
   kept.position = position;
   return { position, events };

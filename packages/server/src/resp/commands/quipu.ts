@@ -1,4 +1,4 @@
-/** Quipu's own commands about a connection and its cell: read mode, sessions, addresses. */
+/** Quipu's own commands about a connection and its cluster: read mode, sessions, addresses. */
 import { type Lsn, lsn } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
@@ -55,7 +55,7 @@ function openSession({ door, client }: RespConnection, args: CommandArguments, r
   reply.integer(expiresAtMs);
 }
 
-/** `Q.CELL`: name, host and port of each node that accepts commands. */
+/** `Q.CLUSTER`: name, host and port of each node that accepts commands. */
 function listDoors({ door }: RespConnection, _args: CommandArguments, reply: RespWriter): void {
   const doors = door.doors();
   reply.arrayHeader(doors.length);
@@ -98,12 +98,12 @@ export const quipuCommands: readonly CommandEntry[] = [
     },
   },
   {
-    name: "q.cell",
+    name: "q.cluster",
     arity: 1,
     flags: ["loading", "stale", "fast"],
     group: "quipu",
     since: "0.1.0",
-    summary: "List the nodes of the cell that accept commands",
+    summary: "List the nodes of the cluster that accept commands",
     complexity: "O(N) of the nodes",
     action: { type: "local", run: listDoors },
   },

@@ -1,0 +1,389 @@
+/**
+ * Follows another cluster (decision 0048): reads the logs of its shards over and over, applies them, and stores them like an archive.
+ *
+ * Clients read through {@link ClusterFollower.clientsDoor}. Its shards are those of the other cluster, and are split when that one splits them.
+ */
+import { fromStoredMap } from "@quipu/cluster";
+import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
+import { type BackupMutation, type CounterDoor, Recurring, Router, type ShardSet } from "@quipu/shard";
+import { isRead } from "@quipu/state";
+import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
+import type { Chunks, FollowedCluster, StoredBackup } from "../format/backup.ts";
+import { lastPositionOf } from "../format/content.ts";
+import { withSplit } from "../restore/more-shards.ts";
+import { type Born, divided, replayed } from "../restore/restored-machine.ts";
+import { FetchedLogs } from "./fetched-logs.ts";
+import { FollowedShard } from "./followed-shard.ts";
+
+/** Between two requests for the log of a shard. Doubles while nothing happens. */
+const pauseMsMin = 20;
+const pauseMsMax = 250;
+/** A node that is cut off from its cluster has no new records either, so one request in this time goes through a quorum. */
+const confirmMs = 400;
+const awayPauseMs = 1_000;
+/** Records are stored at least so often. */
+const storeMs = 1_000;
+/** More are stored at once, when much was missed. */
+const fetchedBytesMax = 8 * 1024 * 1024;
+
+/** CONFLICT: another cluster has the address now, or a shard was split while its state was copied. */
+const awayCodes: ReadonlySet<ErrorCode> = new Set([
+  "CONFLICT",
+  "CONNECTION_LOST",
+  "NOQUORUM",
+  "NOT_READY",
+  "OVERLOADED",
+  "SHUTTING_DOWN",
+  "NOT_PERMITTED",
+  "UNAUTHENTICATED",
+]);
+
+export interface ClusterFollowerOptions {
+  readonly source: FollowedCluster;
+  readonly sink: ArchiveSink;
+  readonly clock: Clock;
+  readonly random: Random;
+  /** What clients are told that want to change something. */
+  readonly readOnly: () => QuipuError;
+  /** A shard was split: clients use another door. */
+  readonly onDoor: (door: CounterDoor) => void;
+  /** The other cluster cannot be reached. Called again and again; `undefined`: it is back. */
+  readonly onAway: (error: QuipuError | undefined) => void;
+  /** Nothing more can be applied or stored: the log was trimmed too early, or the disk is full. The follower stands still. */
+  readonly onStopped: (error: unknown) => void;
+  /** Tests only. */
+  readonly mutation?: BackupMutation;
+}
+
+export class ClusterFollower implements ShardSet {
+  readonly #options: ClusterFollowerOptions;
+  readonly #shards = new Map<number, FollowedShard>();
+  readonly #fetched: FetchedLogs;
+  /** Of each shard, the request in progress: one at a time. */
+  readonly #fetching = new Map<number, Promise<void>>();
+  /** Of each shard: everything that the other cluster had acknowledged then is applied, by our clock. */
+  readonly #upToDateMs = new Map<number, number>();
+  /** Of each shard: what was acknowledged at `atMs` ends at `position`. Infinity: the answer has not come yet. */
+  readonly #confirmations = new Map<number, { readonly atMs: number; readonly position: number }>();
+  readonly #cancels = new Set<() => void>();
+  #map: ShardMap;
+  #router: Router | undefined;
+  /** Since the start. */
+  #storing: Recurring | undefined;
+  /** All shards have everything up to this log time. */
+  #completeMs: number;
+  #isStopped = false;
+
+  private constructor(options: ClusterFollowerOptions, { description }: StoredBackup) {
+    this.#options = options;
+    this.#fetched = new FetchedLogs(options.sink);
+    this.#map = fromStoredMap(description.map);
+    this.#completeMs = description.cutMs;
+  }
+
+  /** From what is stored here. Rejects with BACKUP_CORRUPT. */
+  static async load(backup: StoredBackup, options: ClusterFollowerOptions): Promise<ClusterFollower> {
+    const { clock } = options;
+    const follower = new ClusterFollower(options, backup);
+    // The other cluster has gone on while this process did not run.
+    const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
+    for (const shard of backup.description.shards) {
+      for await (const born of replayed({ backup, shard, clock }, Infinity)) follower.#add(born, upToDateMs);
+    }
+    return follower;
+  }
+
+  /** Begins to ask the other cluster. */
+  start(): void {
+    const { clock, random } = this.#options;
+    for (const shard of this.shards) this.#poll(shard, pauseMsMin);
+    this.#storing = new Recurring({ clock, random, everyMs: storeMs, run: () => this.#storeChanges() });
+  }
+
+  /** Ends the following, and stores what has come. The state can still be read, but it gets old. */
+  async stop(): Promise<void> {
+    this.#stop();
+    await Promise.allSettled(this.#fetching.values());
+    await this.#storing?.close();
+    await this.#store();
+  }
+
+  /** The same. Reads are refused with `error`. */
+  async close(error: QuipuError): Promise<void> {
+    await this.stop().finally(() => {
+      for (const shard of this.#shards.values()) shard.close(error);
+    });
+  }
+
+  /**
+   * Applies and stores everything that was acknowledged before the call, on all shards. Rejects with CONNECTION_LOST and other errors of the
+   * source.
+   */
+  async finish(): Promise<void> {
+    let known: number;
+    do {
+      known = this.#shards.size;
+      // The moment that becomes complete is that of the latest record here, so the records come first.
+      if (known > 1 && this.#options.mutation !== "replica-finishes-behind") await this.#catchUpAll(0);
+      await this.#complete();
+    } while (this.#shards.size > known);
+    await this.#store();
+  }
+
+  get shards(): readonly FollowedShard[] {
+    return [...this.#shards.values()];
+  }
+
+  /** All shards have everything up to this log time. A takeover goes back to this moment. It is stored when `finish` or `stop` has resolved. */
+  get completeMs(): number {
+    return this.#completeMs;
+  }
+
+  /** Nothing here is newer than that. */
+  get hasOnlyComplete(): boolean {
+    return this.shards.every(({ changedMs }) => changedMs <= this.#completeMs);
+  }
+
+  /** Size of the records that were stored since the start. */
+  get storedBytes(): number {
+    return this.#fetched.storedBytes;
+  }
+
+  /** How old the oldest state of a shard can be. */
+  get lagMs(): number {
+    return this.#options.clock.monotonicMs() - Math.min(...this.#upToDateMs.values());
+  }
+
+  /** The present one: see {@link ClusterFollowerOptions.onDoor}. */
+  get clientsDoor(): CounterDoor {
+    const [only] = this.#shards.values();
+    return this.#shards.size === 1 && only !== undefined ? only : this.#routerNow();
+  }
+
+  #routerNow(): Router {
+    const { clock, readOnly } = this.#options;
+    this.#router ??= new Router({
+      shards: this,
+      clock,
+      transactions: {
+        run: (command, _answer, fail) =>
+          queueMicrotask(() => fail("database" in command && isRead(command) ? notOneMoment() : readOnly())),
+      },
+    });
+    return this.#router;
+  }
+
+  // ShardSet
+
+  get map(): ShardMap {
+    return this.#map;
+  }
+
+  door(shard: number): FollowedShard {
+    const found = this.#shards.get(shard);
+    invariant(found !== undefined, `there is no shard ${shard}`);
+    return found;
+  }
+
+  // Reading
+
+  #add({ shard, machine, split }: Born, upToDateMs: number): void {
+    const { clock, readOnly } = this.#options;
+    const catchUp = (): Promise<void> =>
+      this.#catchUp(followed, 0).catch((error: unknown) => {
+        throw mayAnswerLater(error) ? notTheLatest(error) : error;
+      });
+    const followed = new FollowedShard({ shard, machine, clock, catchUp, readOnly });
+    this.#shards.set(shard, followed);
+    this.#upToDateMs.set(shard, upToDateMs);
+    if (split !== undefined) this.#map = withSplit(this.#map, split, { map: this.#map, splits: [] });
+  }
+
+  #poll(shard: FollowedShard, pauseMs: number): void {
+    this.#after(pauseMs, () => {
+      const { onAway } = this.#options;
+      const before = shard.machine.appliedLsn;
+      this.#fetchNew(shard, pauseMs >= pauseMsMax).then(
+        () => {
+          onAway(undefined);
+          this.#poll(shard, shard.machine.appliedLsn > before ? pauseMsMin : Math.min(2 * pauseMs, pauseMsMax));
+        },
+        (error: unknown) => {
+          if (this.#isStopped) return;
+          if (!mayAnswerLater(error)) return this.#fail(error);
+          onAway(error);
+          this.#poll(shard, awayPauseMs);
+        },
+      );
+    });
+  }
+
+  /** `isQuiet`: no record has come for a while. */
+  async #fetchNew(shard: FollowedShard, isQuiet: boolean): Promise<void> {
+    const { source, clock } = this.#options;
+    await this.#fetch(shard, (after) => source.readApplied(shard.shard, after));
+    const confirmed = this.#confirmations.get(shard.shard);
+    if (confirmed !== undefined && confirmed.position <= shard.machine.appliedLsn) {
+      this.#confirmations.delete(shard.shard);
+      this.#upToDateMs.set(shard.shard, Math.max(confirmed.atMs, this.#upToDateOf(shard)));
+    }
+    if (clock.monotonicMs() - this.#upToDateOf(shard) < confirmMs) return;
+    if (isQuiet) await this.#catchUp(shard, 0);
+    else if (!this.#confirmations.has(shard.shard)) void this.#confirm(shard);
+  }
+
+  /** Finds out how far the log is acknowledged. Under load that takes a while, so new records do not wait for it. */
+  async #confirm({ shard, machine }: FollowedShard): Promise<void> {
+    const { source, clock } = this.#options;
+    const atMs = clock.monotonicMs();
+    this.#confirmations.set(shard, { atMs, position: Infinity });
+    try {
+      let position: number = machine.appliedLsn;
+      for await (const chunk of source.readLog(shard, position, 0)) position = lastPositionOf(chunk);
+      this.#confirmations.set(shard, { atMs, position });
+    } catch {
+      // The lag grows. If the cause lasts, records stop coming, and the next request reports it.
+      this.#confirmations.delete(shard);
+    }
+  }
+
+  #upToDateOf({ shard }: FollowedShard): number {
+    return this.#upToDateMs.get(shard) ?? -Infinity;
+  }
+
+  /** Applies everything that was acknowledged before the call, and up to where the shard has passed the log time `pastMs`. */
+  #catchUp(shard: FollowedShard, pastMs: number): Promise<void> {
+    const { source, clock } = this.#options;
+    const beganMs = clock.monotonicMs();
+    return this.#fetch(shard, (after) => source.readLog(shard.shard, after, pastMs)).then(
+      () => void this.#upToDateMs.set(shard.shard, beganMs),
+    );
+  }
+
+  /** Applies what `read` returns, when earlier requests for the shard are done. */
+  #fetch(shard: FollowedShard, read: (after: number) => Chunks): Promise<void> {
+    const before = this.#fetching.get(shard.shard) ?? Promise.resolve();
+    const fetch = async (): Promise<void> => {
+      if (this.#isStopped) throw stopped();
+      while (await this.#applyUpToSplit(shard, read(shard.machine.appliedLsn)));
+    };
+    const fetching = before.then(fetch, fetch);
+    this.#fetching.set(shard.shard, fetching);
+    return fetching;
+  }
+
+  /** True: the shard was split, and there may be more. */
+  async #applyUpToSplit(shard: FollowedShard, chunks: Chunks): Promise<boolean> {
+    for await (const chunk of chunks) {
+      if (this.#isStopped) throw stopped();
+      this.#fetched.add(shard.shard, shard.machine.appliedLsn, chunk);
+      shard.apply(chunk);
+      if (shard.machine.division !== undefined) {
+        await this.#divide(shard);
+        return true;
+      }
+      if (this.#fetched.bytes > fetchedBytesMax) await this.#store();
+    }
+    return false;
+  }
+
+  async #divide(shard: FollowedShard): Promise<void> {
+    const { clock, onDoor } = this.#options;
+    const slots = this.#map.slotsOf(shard.shard);
+    shard.beginDivision();
+    const born = await divided(shard.shard, shard.machine, clock);
+    this.#add(born, this.#upToDateOf(shard));
+    // Later records of both shards may have the same log time as this one.
+    this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
+    const router = this.#routerNow();
+    onDoor(router);
+    router.sendAgain(shard.endDivision(), slots);
+    if (this.#storing !== undefined) this.#poll(this.door(born.shard), pauseMsMin);
+  }
+
+  // Storing
+
+  async #storeChanges(): Promise<void> {
+    try {
+      // Transactions over several shards are whole up to a log time that all shards have passed.
+      if (this.shards.length > 1 && !this.hasOnlyComplete) await this.#complete();
+    } catch (error) {
+      // What has come is stored all the same.
+      if (!mayAnswerLater(error)) return this.#fail(error);
+    }
+    await this.#store().catch((error: unknown) => this.#fail(error));
+  }
+
+  async #complete(): Promise<void> {
+    const { mutation } = this.#options;
+    const shards = this.shards;
+    const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
+    const pastMs = shards.length === 1 || mutation === "replica-complete-too-early" ? 0 : timeMs;
+    await this.#catchUpAll(pastMs);
+    // An anchor may have forgotten a decision before that time, whose finish came to another shard after it was read (decision 0045).
+    if (shards.length > 1) await this.#catchUpAll(0);
+    // Split meanwhile: the next time.
+    if (this.#shards.size === shards.length) this.#completeMs = timeMs;
+  }
+
+  async #catchUpAll(pastMs: number): Promise<void> {
+    await Promise.all(this.shards.map((shard) => this.#catchUp(shard, pastMs)));
+  }
+
+  #store(): Promise<void> {
+    return this.#fetched.store(() => this.#reaches());
+  }
+
+  #reaches(): readonly ArchiveReach[] {
+    const [only, another] = this.shards;
+    // Nothing elsewhere belongs to its records.
+    if (only !== undefined && another === undefined) this.#completeMs = only.machine.logTimeMs;
+    const untilMs = this.#completeMs;
+    return this.shards.map(({ shard, machine }): ArchiveReach => ({
+      shard,
+      position: machine.appliedLsn,
+      untilMs,
+      isPassed: true,
+    }));
+  }
+
+  #after(delayMs: number, callback: () => void): void {
+    if (this.#isStopped) return;
+    const cancel = this.#options.clock.setTimer(delayMs, () => {
+      this.#cancels.delete(cancel);
+      callback();
+    });
+    this.#cancels.add(cancel);
+  }
+
+  #fail(error: unknown): void {
+    if (this.#isStopped) return;
+    this.#stop();
+    this.#options.onStopped(error);
+  }
+
+  #stop(): void {
+    this.#isStopped = true;
+    for (const cancel of this.#cancels) cancel();
+  }
+}
+
+function notOneMoment(): QuipuError {
+  const text = "a cluster that follows another one cannot read several keys as of one moment: read them one by one";
+  return new QuipuError("READ_ONLY", `${text}, or with Q.READMODE session or stale`);
+}
+
+function notTheLatest(cause: QuipuError): QuipuError {
+  const text = "only the cluster that this one follows knows the latest value, and it does not answer";
+  return new QuipuError("NOT_READY", `${text}; Q.READMODE stale reads what is known here`, { cause });
+}
+
+function stopped(): QuipuError {
+  return new QuipuError("NOT_READY", "the other cluster is not followed at present; retry");
+}
+
+/** The other cluster may answer later. */
+export function mayAnswerLater(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && awayCodes.has(error.code);
+}

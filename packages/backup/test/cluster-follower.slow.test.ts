@@ -1,0 +1,438 @@
+/** Another cluster follows, answers reads, and takes over from what it has stored. */
+import { ClusterDoor, requestSplit } from "@quipu/cluster";
+import { lsn, QuipuError, SeededRandom } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
+import type { CounterDoor } from "@quipu/shard";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
+import type { Operation, ReadOperation } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+import { recordsOf } from "../src/format/content.ts";
+import {
+  type ArchivedPiece,
+  type ArchiveReach,
+  type ArchiveSink,
+  type BackupDescription,
+  ClusterFollower,
+  type Chunks,
+  type FollowedCluster,
+  type StoredBackup,
+} from "../src/mod.ts";
+import { backUp, during, type MemoryBackup, restoreInto, sourceOf } from "./memory-backup.ts";
+
+const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
+const accounts = ["a", "b", "c", "d", "e", "f", "g", "h"];
+
+/** What the replica cluster has on its disk: a backup, and the logs since. */
+class Stored implements ArchiveSink, StoredBackup {
+  readonly #backup: MemoryBackup;
+  readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly chunks: readonly Uint8Array[] })[] = [];
+  readonly #beginnings = new Map<number, number>();
+  #reaches: readonly ArchiveReach[] = [];
+  /** A write takes effect when this has resolved. */
+  disk: () => Promise<void> = () => Promise.resolve();
+
+  constructor(backup: MemoryBackup) {
+    this.#backup = backup;
+  }
+
+  async write(shard: number, piece: ArchivedPiece, chunks: readonly Uint8Array[]): Promise<void> {
+    if (!this.#beginnings.has(shard)) this.#beginnings.set(shard, piece.after);
+    await this.disk();
+    const positions = chunks.flatMap((chunk) => [...recordsOf(chunk)].map(([position]): number => position));
+    expect(positions[0]).toBeGreaterThan(piece.after);
+    expect(positions.at(-1)).toBe(piece.end);
+    this.#pieces.push({ shard, ...piece, chunks });
+  }
+
+  reaches(reaches: readonly ArchiveReach[]): Promise<void> {
+    this.#reaches = reaches;
+    return Promise.resolve();
+  }
+
+  /** Of the shard, the last position that is stored without a gap. */
+  endOf(shard: number): Promise<number | undefined> {
+    let end = this.#beginnings.get(shard);
+    for (const piece of this.#pieces) if (piece.shard === shard && piece.after === end) end = piece.end;
+    return Promise.resolve(end);
+  }
+
+  get description(): BackupDescription {
+    const { description } = this.#backup;
+    return { ...description, cutMs: Math.max(description.cutMs, ...this.#reaches.map(({ untilMs }) => untilMs)) };
+  }
+
+  async *read(name: string): Chunks {
+    yield* this.#backup.read(name);
+    for (const { shard, chunks } of this.#pieces) if (name === `shard-${shard}/log-1`) yield* chunks;
+  }
+
+  /** With the log time of the last record of each. */
+  readonly required = new Map<number, number>();
+
+  requireArchived(shard: number, timeMs: number): void {
+    this.required.set(shard, timeMs);
+  }
+
+  beginsAfter(shard: number): number | undefined {
+    return this.#pieces.find((piece) => piece.shard === shard)?.after;
+  }
+}
+
+/** The connection to the other cluster. */
+class Link implements FollowedCluster {
+  readonly #cluster: PlacedCluster;
+  readonly #source: FollowedCluster;
+  isAway = false;
+  /** The node that is asked has no contact with its cluster: it has no new records, and no quorum. */
+  isNodeCutOff = false;
+  /** After the last record of an answer to `readLog`. */
+  endsAfterMs = 0;
+  /** Before a request that waits for a log time is answered. While it is set, other requests get no records. */
+  beforePassing: ((shard: number) => Promise<void>) | undefined;
+
+  constructor(cluster: PlacedCluster) {
+    this.#cluster = cluster;
+    this.#source = sourceOf(cluster, 2);
+  }
+
+  cluster(): ReturnType<FollowedCluster["cluster"]> {
+    return this.#source.cluster();
+  }
+
+  openState(shard: number): ReturnType<FollowedCluster["openState"]> {
+    return this.#source.openState(shard);
+  }
+
+  async *readLog(shard: number, after: number, pastMs: number): Chunks {
+    this.#check();
+    if (this.isNodeCutOff) throw new QuipuError("NOQUORUM", "no leader is known");
+    if (pastMs === 0 && this.beforePassing !== undefined) return;
+    await this.beforePassing?.(shard);
+    yield* this.#source.readLog(shard, after, pastMs);
+    if (this.endsAfterMs > 0)
+      await new Promise<void>((end) => void this.#cluster.clock.setTimer(this.endsAfterMs, end));
+  }
+
+  async *readApplied(shard: number, after: number): Chunks {
+    this.#check();
+    if (!this.isNodeCutOff && this.beforePassing === undefined) yield* this.#source.readApplied(shard, after);
+  }
+
+  #check(): void {
+    if (this.isAway) throw new QuipuError("CONNECTION_LOST", "the other cluster is away", { outcome: "definite" });
+  }
+}
+
+class Replica {
+  readonly link: Link;
+  readonly stored: Stored;
+  readonly follower: ClusterFollower;
+  readonly #cluster: PlacedCluster;
+  door: CounterDoor;
+
+  private constructor(cluster: PlacedCluster, link: Link, stored: Stored, follower: ClusterFollower) {
+    this.link = link;
+    this.#cluster = cluster;
+    this.stored = stored;
+    this.follower = follower;
+    this.door = follower.clientsDoor;
+  }
+
+  static async of(cluster: PlacedCluster): Promise<Replica> {
+    return await Replica.on(new Stored(await backUp(cluster, 2)), cluster);
+  }
+
+  static async on(stored: Stored, cluster: PlacedCluster): Promise<Replica> {
+    const link = new Link(cluster);
+    const follower: ClusterFollower = await during(
+      cluster,
+      ClusterFollower.load(stored, {
+        source: link,
+        sink: stored,
+        clock: cluster.clock,
+        random: new SeededRandom(5),
+        readOnly: () => new QuipuError("READ_ONLY", "this cluster follows another one"),
+        onDoor: (door) => void (replica.door = door),
+        onAway: () => undefined,
+        onStopped: (error) => {
+          throw error;
+        },
+      }),
+    );
+    const replica = new Replica(cluster, link, stored, follower);
+    follower.start();
+    return replica;
+  }
+
+  async ask(type: "read" | "write" | "readAfter", command: Operation): Promise<string> {
+    const caller = new RecordingCaller();
+    const operation = command as ReadOperation;
+    if (type === "write") this.door.submit(caller, 1, { type, command });
+    else if (type === "read") this.door.submit(caller, 1, { type, operation });
+    else this.door.submit(caller, 1, { type, operation, position: lsn(0) });
+    await this.#cluster.until(() => caller.replies.length > 0);
+    return (caller.replies[0] as string).slice(2);
+  }
+}
+
+const get = (key: string): Operation => ({ type: "get", database: 0, key: bytes(key) });
+/** `reply`: numbers in brackets. */
+function sumOf(reply: string): number {
+  expect(reply).toMatch(/^\[(-?\d+ ?)+\]$/);
+  return reply
+    .slice(1, -1)
+    .split(" ")
+    .reduce((sum, balance) => sum + Number(balance), 0);
+}
+const getAll: Operation = { type: "getMany", database: 0, keys: accounts.map(bytes) };
+
+/** Transfers between accounts at node 1, until it is stopped. */
+class Bank {
+  readonly #cluster: PlacedCluster;
+  readonly #random = new SeededRandom(7);
+  #door: CounterDoor;
+  isStopped = false;
+
+  constructor(cluster: PlacedCluster) {
+    this.#cluster = cluster;
+    const { clock } = cluster;
+    const onDoor = (door: CounterDoor): void => void (this.#door = door);
+    const node = cluster.host(1).up;
+    this.#door = new ClusterDoor({ node, clock, random: new SeededRandom(3), protocol: "two", onDoor }).door;
+  }
+
+  next(): void {
+    if (this.isStopped) return;
+    const add = (delta: number): Operation => {
+      const key = bytes(accounts[this.#random.below(accounts.length)] as string);
+      return { type: "add", database: 0, key, delta };
+    };
+    const caller = new RecordingCaller();
+    caller.flush = (): void => void this.#cluster.clock.setTimer(1, () => this.next());
+    const command = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
+    this.#door.submit(caller, 1, { type: "write", command: { ...command, operations: [add(-1), add(1)] } });
+  }
+}
+
+describe("a replica cluster", () => {
+  test("answers reads a moment later, and refuses changes", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    await cluster.add(1, "stock");
+    const replica = await Replica.of(cluster);
+    await cluster.add(1, "stock");
+    expect(await replica.ask("read", get("stock"))).toBe("2");
+    expect(await replica.ask("write", { type: "add", database: 0, key: bytes("stock"), delta: 1 })).toBe(
+      "!READ_ONLY/definite",
+    );
+    await cluster.add(1, "stock");
+    await cluster.run(400);
+    expect(replica.follower.lagMs).toBeLessThan(700);
+    replica.link.isAway = true;
+    expect(await replica.ask("readAfter", get("stock"))).toBe("3");
+    expect(await replica.ask("read", get("stock"))).toBe("!NOT_READY/definite");
+    await cluster.run(5_000);
+    expect(replica.follower.lagMs).toBeGreaterThan(5_000);
+    replica.link.isAway = false;
+    await cluster.add(1, "stock");
+    expect(await replica.ask("read", get("stock"))).toBe("4");
+  });
+
+  test("counts as behind while its node is cut off, and after a restart", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    await cluster.add(1, "stock");
+    const replica = await Replica.of(cluster);
+    await cluster.run(2_000);
+    replica.link.isNodeCutOff = true;
+    await cluster.run(5_000);
+    expect(replica.follower.lagMs).toBeGreaterThanOrEqual(5_000);
+    await during(cluster, replica.follower.stop());
+    const again = await Replica.on(replica.stored, cluster);
+    expect(again.follower.lagMs).toBeGreaterThan(5_000);
+    await cluster.run(300);
+    expect(again.follower.lagMs).toBeLessThan(400);
+  });
+
+  test("gets new records while a quorum is slow to confirm", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    const replica = await Replica.of(cluster);
+    const bank = new Bank(cluster);
+    for (let client = 0; client < 5; client++) bank.next();
+    await cluster.run(600);
+    replica.link.endsAfterMs = 500;
+    for (let round = 0; round < 10; round++) {
+      const { appliedLsn } = cluster.host(2).up.machine;
+      await cluster.run(150);
+      expect(replica.follower.door(0).machine.appliedLsn).toBeGreaterThanOrEqual(appliedLsn);
+    }
+    expect(replica.follower.lagMs).toBeLessThan(1_200);
+    bank.isStopped = true;
+  });
+
+  test("follows a split, and takes over without half of a transaction", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    const replica = await Replica.of(cluster);
+    const bank = new Bank(cluster);
+    for (let client = 0; client < 5; client++) bank.next();
+    await cluster.run(300);
+    void requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]]));
+    await cluster.until(() => replica.follower.shards.length === 2);
+    expect(await replica.ask("read", getAll)).toBe("!READ_ONLY/definite");
+    expect(await replica.ask("read", get("a"))).toMatch(/^"?-?\d+/);
+    await cluster.run(3_500);
+
+    // All nodes of the first cluster are lost.
+    const other = new TestCluster(1, {
+      settings: { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } },
+    });
+    other.clock.nowMs = cluster.clock.nowMs;
+    other.isAlone = true;
+    await restoreInto(other, replica.stored);
+    expect([...replica.stored.required.keys()]).toEqual([1]);
+    const { clock } = other;
+    const node = other.host(1).up;
+    const { door } = new ClusterDoor({ node, clock, random: new SeededRandom(4), protocol: "two" });
+    const caller = new RecordingCaller();
+    door.submit(caller, 1, { type: "read", operation: getAll as ReadOperation });
+    await other.until(() => caller.replies.length > 0);
+    expect(sumOf((caller.replies[0] as string).slice(2))).toBe(0);
+    expect(caller.replies[0]).toMatch(/[1-9]/);
+
+    // A planned change loses nothing.
+    bank.isStopped = true;
+    await cluster.run(500);
+    await during(cluster, replica.follower.finish());
+    expect(replica.stored.description.cutMs).toBeGreaterThanOrEqual(
+      Math.max(...replica.follower.shards.map(({ changedMs }) => changedMs)),
+    );
+  });
+});
+
+describe("what a replica cluster has stored", () => {
+  async function clusterOf(shards: number): Promise<PlacedCluster> {
+    const cluster = new PlacedCluster(3, { shards });
+    await cluster.startAll();
+    return cluster;
+  }
+
+  async function addToAll(cluster: PlacedCluster): Promise<void> {
+    for (const account of accounts) await cluster.add(1, account);
+  }
+
+  /** Every record is stored, and a takeover leaves out no change. */
+  async function expectAll({ stored, follower }: Replica): Promise<void> {
+    expect(stored.description.cutMs).toBe(follower.completeMs);
+    for (const { shard, machine, changedMs } of follower.shards) {
+      expect(await stored.endOf(shard)).toBe(machine.appliedLsn);
+      expect(stored.description.cutMs).toBeGreaterThanOrEqual(changedMs);
+    }
+  }
+
+  test("has the complete moment, also if no record came with it", async () => {
+    const cluster = await clusterOf(3);
+    await addToAll(cluster);
+    const replica = await Replica.of(cluster);
+    await cluster.run(3_000);
+    // The records are stored while the follower waits for the ends of the answers.
+    replica.link.endsAfterMs = 1_500;
+    await during(cluster, replica.follower.finish());
+    await expectAll(replica);
+  });
+
+  test("reads each log once more when all have passed the moment, for late finishes of its transactions", async () => {
+    const cluster = await clusterOf(2);
+    const replica = await Replica.of(cluster);
+    await cluster.run(3_000);
+    let pass = (): void => undefined;
+    const passed = new Promise<void>((resolve) => (pass = resolve));
+    replica.link.beforePassing = (shard) => (shard === 1 ? passed : Promise.resolve());
+    const countKeys = (): number =>
+      replica.follower.shards.reduce((sum, { machine }) => sum + machine.statistics.keys, 0);
+    const keys = replica.follower.finish().then(countKeys);
+    await cluster.run(300);
+    expect(replica.follower.door(0).machine.logTimeMs).toBeGreaterThan(replica.follower.completeMs);
+    await addToAll(cluster);
+    expect(countKeys()).toBe(0);
+    replica.link.beforePassing = undefined;
+    pass();
+    expect(await during(cluster, keys)).toBe(accounts.length);
+  });
+
+  test("has all acknowledged changes after finish(), also if the replica was behind", async () => {
+    const cluster = await clusterOf(3);
+    const replica = await Replica.of(cluster);
+    replica.link.isAway = true;
+    await cluster.run(500);
+    await addToAll(cluster);
+    replica.link.isAway = false;
+    await during(cluster, replica.follower.finish());
+    await expectAll(replica);
+  });
+
+  test("has all acknowledged changes after finish(), also if a shard was split meanwhile", async () => {
+    const cluster = await clusterOf(1);
+    const replica = await Replica.of(cluster);
+    replica.link.isAway = true;
+    await during(cluster, requestSplit(cluster.host(1).up, 0, SlotSet.of([[0, 8_191]])));
+    await addToAll(cluster);
+    replica.link.isAway = false;
+    await during(cluster, replica.follower.finish());
+    replica.link.isAway = true;
+    for (const account of accounts) expect(await replica.ask("readAfter", get(account))).toBe("1");
+    expect(replica.stored.description.cutMs).toBeGreaterThanOrEqual(
+      Math.max(...replica.follower.shards.map(({ changedMs }) => changedMs)),
+    );
+  });
+
+  test("keeps its moment if the other cluster is lost right after a restart", async () => {
+    const cluster = await clusterOf(3);
+    const first = await Replica.of(cluster);
+    await addToAll(cluster);
+    await cluster.run(3_000);
+    await during(cluster, first.follower.stop());
+    const { cutMs } = first.stored.description;
+
+    await addToAll(cluster);
+    const second = await Replica.on(first.stored, cluster);
+    await cluster.run(100);
+    second.link.isAway = true;
+    await cluster.run(3_000);
+    await during(cluster, second.follower.stop());
+    expect(second.stored.description.cutMs).toBe(cutMs);
+    expect(second.follower.completeMs).toBe(cutMs);
+  });
+
+  test("is whole after finish(), also if an earlier write is slow", async () => {
+    const cluster = await clusterOf(1);
+    const replica = await Replica.of(cluster);
+    let isWriting = false;
+    replica.stored.disk = () => {
+      replica.stored.disk = () => Promise.resolve();
+      isWriting = true;
+      return new Promise((resolve) => void cluster.clock.setTimer(2_000, resolve));
+    };
+    await addToAll(cluster);
+    await cluster.until(() => isWriting);
+    await addToAll(cluster);
+    await during(cluster, replica.follower.finish());
+    await expectAll(replica);
+    // The earlier write does not bring back its older moment.
+    await cluster.run(2_000);
+    await expectAll(replica);
+  });
+
+  test("has no gap after a write has failed", async () => {
+    const cluster = await clusterOf(1);
+    const replica = await Replica.of(cluster);
+    await addToAll(cluster);
+    replica.stored.disk = () => Promise.reject(new Error("the disk is full"));
+    await expect(during(cluster, replica.follower.finish())).rejects.toThrow("the disk is full");
+    replica.stored.disk = () => Promise.resolve();
+    await during(cluster, replica.follower.finish());
+    await expectAll(replica);
+  });
+});

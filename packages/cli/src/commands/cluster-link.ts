@@ -1,0 +1,68 @@
+/** Reaches a cluster through any of its nodes, for commands that run for long: the node that they were told may be gone one day. */
+import { nodesIn, urlOf } from "@quipu/connectors/gateway/discovery";
+import { QuipuError } from "@quipu/core";
+import type { ClusterAnswer, ClusterRequest } from "quipudb/api/cluster-requests";
+import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb/api/endpoint";
+import type { ClusterStatus, NodeStatus } from "quipudb/status/node-status";
+
+export class ClusterLink {
+  readonly #told: readonly string[];
+  readonly #environment: ClientEnvironment;
+  /** HTTP addresses; the one that answered last comes first. */
+  #known: readonly string[];
+
+  /** `endpoints`: HTTP addresses of one or more nodes, separated by commas. */
+  constructor(endpoints: string, environment: ClientEnvironment) {
+    this.#told = endpoints.split(",").map((each) => each.trim());
+    this.#known = this.#told;
+    this.#environment = environment;
+  }
+
+  /** From a node that is ready, if there is one: others, for example removed ones, may know an old state of the cluster only. */
+  async status(): Promise<NodeStatus> {
+    let unready: NodeStatus | undefined;
+    let failure: unknown;
+    for (const endpoint of this.#known) {
+      try {
+        const status = await fetchStatus(endpoint, this.#environment);
+        if (status.ready) {
+          const found = nodesIn(status, endpoint).map(urlOf);
+          this.#known = [...new Set([endpoint, ...found, ...this.#told])];
+          return status;
+        }
+        unready ??= status;
+      } catch (error) {
+        if (!isUnanswered(error)) throw error;
+        failure ??= error;
+      }
+    }
+    if (unready === undefined) throw failure;
+    return unready;
+  }
+
+  async ask(request: ClusterRequest): Promise<ClusterAnswer> {
+    let failure: unknown;
+    for (const endpoint of this.#known) {
+      try {
+        return await askCluster(endpoint, request, this.#environment);
+      } catch (error) {
+        // The caller decides whether to repeat it. Then another node gets it.
+        this.#known = [...this.#known.filter((each) => each !== endpoint), endpoint];
+        if (!isUnanswered(error)) throw error;
+        failure ??= error;
+      }
+    }
+    throw failure;
+  }
+}
+
+/** The request reached no node. */
+function isUnanswered(error: unknown): boolean {
+  return error instanceof QuipuError && error.code === "CONNECTION_LOST";
+}
+
+export async function clusterOf(link: ClusterLink): Promise<ClusterStatus> {
+  const { cluster } = await link.status();
+  if (cluster !== null) return cluster;
+  throw new QuipuError("INVALID_ARGUMENT", "this server belongs to no cluster: it is in front of a service");
+}

@@ -1,0 +1,469 @@
+/**
+ * The logs of a cluster's node, above its write-ahead log: the groups it has a part of, the metadata store on one of them, and
+ * of each shard a virtual log whose chain is kept there.
+ *
+ *   write-ahead log → groups ─┬→ metadata group → ClusterMetadata: shard map, chains, numbers of groups
+ *                             └→ log groups ─┐
+ *                  etcd, ZooKeeper, … ───────┴→ a virtual log for each shard
+ */
+import {
+  type Configuration,
+  type CoreView,
+  emptyConfiguration,
+  isJoint,
+  type MemberId,
+  memberOf,
+  membersOf,
+  nodeOf,
+  type MultiPaxosMutation,
+  type RaftMutation,
+} from "@quipu/consensus";
+import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core";
+import {
+  type Chain,
+  type ConsensusGroup,
+  decodeChain,
+  encodeChain,
+  encodeGroupParameters,
+  foundedChain,
+  isNamed,
+  groupEngines,
+  type GroupEngines,
+  type GroupMutation,
+  type GroupSettings,
+  type LogletEngine,
+  type MetadataStore,
+  type PeerHub,
+  type VirtualLog,
+  type VirtualLogMutation,
+} from "@quipu/log";
+import { ShardMap } from "@quipu/routing";
+import { type ClusterMutation, isTemporary, ShardLinks, type SnapshotLink } from "@quipu/shard";
+import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
+import { GroupFloors, metadataGroup, shardOfGroup, takeGroupNumber } from "../metadata/group-numbers.ts";
+import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
+import { chainKey, metadataKey } from "../metadata/register-names.ts";
+import { knownMap, openShardMap } from "../metadata/shard-map-register.ts";
+import { fromStoredMap } from "../metadata/stored-map.ts";
+import { replicaNodes } from "../placement/placement.ts";
+import { Placements } from "../placement/placements.ts";
+import { Company } from "./company.ts";
+import { localInCluster } from "./local-in-cluster.ts";
+import type { OpenWal } from "./node-wal.ts";
+import { OneWriter } from "./one-writer.ts";
+import type { OnlyVoterRegister } from "./only-voter.ts";
+import { nextFounders } from "./placed-members.ts";
+import { ShardChain } from "./shard-chain.ts";
+
+export interface ClusterChainOptions {
+  /** Whether the archive can do without a sealed segment that ends at `upTo`. Absent: there is no archive. */
+  readonly mayDrop?: (shard: number, upTo: number) => boolean;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly settings?: Partial<GroupSettings>;
+  /** Of a cluster that is founded here: what keeps its log at first. Its nodes agree, or the first one decides. */
+  readonly initialEngine?: string;
+  /** Of a cluster that is founded here: into how many shards its slots are divided; of any other: how many it has to have. */
+  readonly shards?: number;
+  /** Of a cluster that is founded here: how many replicas a shard has that nobody places by hand. */
+  readonly replicas?: number;
+  /** Further engines, by name. */
+  readonly engines?: Readonly<Record<string, LogletEngine>>;
+  readonly onFatal: (error: unknown) => void;
+  /** For people: a service that keeps a log is away, and is waited for. */
+  readonly onWaiting?: (cause: QuipuError) => void;
+  /** True: what is waited for is given up. */
+  readonly isStopped?: () => boolean;
+  readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
+  /** Tests only. */
+  readonly mutations?: {
+    readonly engine?: GroupMutation;
+    readonly core?: RaftMutation;
+    readonly multiPaxos?: MultiPaxosMutation;
+    readonly chain?: VirtualLogMutation;
+    readonly cluster?: ClusterMutation;
+  };
+}
+
+export interface ChainFiles {
+  readonly wal: OpenWal;
+  /** This node's own metadata file. */
+  readonly file: MetadataStore;
+  readonly identity: IdentityRegister;
+  readonly onlyVoter: OnlyVoterRegister;
+}
+
+/** The shards of a cluster with their logs open. */
+export interface ShardLogs {
+  readonly map: ShardMap;
+  /** By the number of the shard. */
+  readonly logs: ReadonlyMap<number, VirtualLog>;
+}
+
+/** What stands before the virtual logs are open, which may take a quorum. */
+export interface OpeningChain {
+  readonly engines: GroupEngines;
+  readonly metadata: ClusterMetadata;
+  readonly linkOf: (shard: number) => SnapshotLink;
+  readonly company: Company;
+  readonly placements: Placements;
+  /** The log of an open shard, as this node has it. */
+  readonly chainOf: (shard: number) => ShardChain;
+  /** The virtual logs. Rejects with SHUTTING_DOWN where they are closed before. */
+  readonly opened: Promise<ShardLogs>;
+  /** Creates the log of a new shard, which begins at position `base`. Nothing to do if it exists. */
+  found(shard: number, engine: string, base: number): Promise<Chain>;
+  /** Opens the log of a shard that has come since. Undefined: it has none yet. */
+  openShard(shard: number): Promise<VirtualLog> | undefined;
+  /** This node knows every chain, and needs nobody to open them. */
+  readonly isKnown: boolean;
+  /** What a service said of the logs that it keeps: nothing is wrong with this node. */
+  isOfService(error: unknown): boolean;
+  close(): Promise<void>;
+}
+
+/** Wait before a metadata group without a quorum is asked again. */
+const retryMs = 100;
+
+/** Rejects with LOG_CORRUPT where write-ahead log or file do not hold what they should. */
+export async function openClusterChain(
+  options: ClusterChainOptions,
+  hub: PeerHub,
+  files: ChainFiles,
+): Promise<OpeningChain> {
+  const { clock, random, onFatal } = options;
+  const { identity, file } = files;
+  const { generation, attempt } = identity.present;
+  const floors = new GroupFloors(file, `group-floor/${generation}.${attempt}`);
+  const givenUp = new GroupFloors(file, `group-given-up/${generation}.${attempt}`);
+  for (const register of [floors, givenUp]) await register.load();
+  const links = new ShardLinks(hub);
+  const chain = new ClusterChain(options, hub, files, { floors, givenUp }, links);
+  const { engines } = chain;
+  try {
+    const first = encodeGroupParameters({ group: metadataGroup, members: foundersOf(identity.present) });
+    const log = await engines.raft.open(first);
+    invariant(log !== undefined, "every member has a part of the metadata group");
+    const key = metadataKey(identity.present);
+    const link = links.of(metadataShard);
+    const metadata = await ClusterMetadata.open({ log, file, key, link, clock, random, onFatal });
+    chain.metadata = metadata;
+    const placements = new Placements({ metadata });
+    chain.placements = placements;
+    const map = knownMap(metadata);
+    return {
+      engines,
+      metadata,
+      linkOf: (shard) => chain.linkOf(shard),
+      company: chain.company,
+      placements,
+      chainOf: (shard) => chain.chainOf(shard),
+      isKnown: map?.shards.every((shard) => metadata.known(chainKey(shard)) !== undefined) === true,
+      opened: chain.open(),
+      found: (shard, engine, base) => chain.found(shard, engine, base),
+      openShard: (shard) => chain.openShard(shard),
+      isOfService: (error) => chain.isOfService(error),
+      close: () => chain.close(),
+    };
+  } catch (error) {
+    await chain.close();
+    throw error;
+  }
+}
+
+/** Of the founding: a founder's later disks join. Only the founder of a recovered cluster has another generation than 0. */
+function foundersOf({ founders, node, generation }: ClusterIdentity): readonly MemberId[] {
+  return founders
+    .map((founder) => memberOf(founder, founder === node ? generation : 0))
+    .sort((left, right) => left - right);
+}
+
+/** Of the state that a founder brings; undefined: it brings none. */
+function givenMap({ shards, startsAfter }: ClusterIdentity): ShardMap | undefined {
+  if (shards !== undefined) return fromStoredMap(shards.map);
+  return startsAfter > 0 ? ShardMap.even(1) : undefined;
+}
+
+/** What this node remembers of the groups that it has given back. */
+interface GroupNumbers {
+  readonly floors: GroupFloors;
+  readonly givenUp: GroupFloors;
+}
+
+interface NewGroup {
+  readonly group: number;
+  readonly members: readonly MemberId[];
+  readonly learners?: readonly MemberId[];
+}
+
+class ClusterChain {
+  readonly engines: GroupEngines;
+  readonly company: Company;
+  readonly #options: ClusterChainOptions;
+  readonly #files: ChainFiles;
+  readonly #numbers: GroupNumbers;
+  readonly #links: ShardLinks;
+  readonly #local: LogletEngine;
+  /** Further engines: each log of theirs has one writer. */
+  readonly #services: Readonly<Record<string, LogletEngine>>;
+  metadata: ClusterMetadata | undefined;
+  placements: Placements | undefined;
+  readonly #shards: Map<number, ShardChain> = new Map();
+  #lastView: CoreView | undefined;
+  /** The last configuration of the cluster that was found committed. */
+  #settled: { readonly configuration: Configuration; readonly members: ReadonlySet<MemberId> } | undefined;
+  readonly #fromServices: WeakSet<QuipuError> = new WeakSet();
+  #isClosed = false;
+
+  constructor(options: ClusterChainOptions, hub: PeerHub, files: ChainFiles, numbers: GroupNumbers, links: ShardLinks) {
+    this.#options = options;
+    this.#files = files;
+    this.#numbers = numbers;
+    this.#links = links;
+    const { clock, random, settings, onFatal, mutations, observeGroup } = options;
+    const { identity, onlyVoter, wal } = files;
+    this.company = new Company(hub.member);
+    this.engines = groupEngines({
+      wal: wal.wal,
+      hub,
+      clock,
+      random,
+      plan: (engine, shard) => this.#plan(engine, shard),
+      mayMake: (group) => this.#mayMake(group),
+      beforeForgotten: async (group) => {
+        await numbers.floors.raise(group);
+        onlyVoter.onConfiguration(identity.present, emptyConfiguration, group);
+      },
+      // Before the first word of a group leaves this node, its identity says that it may have spoken.
+      beforeDriven: async () => {
+        if (identity.present.state === "new") await identity.store({ ...identity.present, state: "member" });
+      },
+      onFatal,
+      onConfiguration: (configuration, group) => {
+        this.company.onConfiguration(configuration);
+        onlyVoter.onConfiguration(identity.present, configuration, group);
+      },
+      settings: { ...settings, ...this.#membership(settings) },
+      ...(mutations?.engine === undefined ? {} : { mutation: mutations.engine }),
+      ...(mutations?.core === undefined ? {} : { coreMutation: mutations.core }),
+      ...(mutations?.multiPaxos === undefined ? {} : { multiPaxosMutation: mutations.multiPaxos }),
+      ...(observeGroup === undefined ? {} : { observe: observeGroup }),
+    });
+    const writer = new OneWriter({ hub, clock, random, leader: () => this.#metadataView().leader });
+    this.#services = Object.fromEntries(
+      Object.entries(options.engines ?? {}).map(([name, engine]) => [name, writer.over(this.#outside(engine))]),
+    );
+    wal.onSegmentBegun = (): void => this.engines.rewritePinned();
+    this.#local = localInCluster({ wal: wal.wal, member: hub.member, plan: (shard) => this.#plan("local", shard) });
+  }
+
+  get configuration(): Configuration {
+    return this.#metadataView().configuration;
+  }
+
+  /** As it was last, once the group is closed: timers of others may still come by. */
+  #metadataView(): CoreView {
+    this.#lastView = this.engines.group(metadataGroup)?.inspect() ?? this.#lastView;
+    invariant(this.#lastView !== undefined, "the metadata group was never open");
+    return this.#lastView;
+  }
+
+  /** Who is in the metadata group belongs to the cluster; the groups of the logs follow it, and the placements of the shards. */
+  #membership(
+    settings: Partial<GroupSettings> | undefined,
+  ): Pick<GroupSettings, "admits" | "expels" | "yields" | "belongs" | "placementOf"> {
+    const admits = settings?.admits ?? ((): boolean => true);
+    const isInCluster = (node: number): boolean =>
+      membersOf(this.configuration).some((member) => nodeOf(member) === node);
+    return {
+      admits: (node, group) => {
+        if (group === metadataGroup) return admits(node, group);
+        const placement = this.placements?.of(shardOfGroup(group));
+        if (!isInCluster(node) || placement === undefined) return isInCluster(node);
+        // One that has just joined may wait for the data of a shard that was placed elsewhere since: it gets them, and leaves later.
+        return placement.nodes.includes(node) || (!placement.isCopied && placement.leaving.includes(node));
+      },
+      yields: (member) => this.placements?.draining.includes(nodeOf(member)) === true,
+      placementOf: (group) =>
+        group === metadataGroup ? undefined : this.#shards.get(shardOfGroup(group))?.groupPlacement(),
+      // A new node may have copied the state of a leader that was replaced before it had admitted the node. One that was removed has been in.
+      belongs: (group, wasMember) =>
+        group === metadataGroup ? !wasMember : this.#settledMembers().has(this.#files.identity.member),
+      expels: (expelled, group) => {
+        if (group === metadataGroup) return false;
+        const members = this.#settledMembers();
+        return members.size > 0 && !members.has(expelled);
+      },
+    };
+  }
+
+  /** Of the cluster; empty while they change. Hundreds of groups ask for them again and again. */
+  #settledMembers(): ReadonlySet<MemberId> {
+    const present = this.engines.group(metadataGroup)?.configuration;
+    if (present !== undefined && present === this.#settled?.configuration) return this.#settled.members;
+    const { configuration, configurationIndex, committed } = this.#metadataView();
+    if (isJoint(configuration) || configurationIndex > committed) return new Set();
+    this.#settled = { configuration, members: new Set(membersOf(configuration)) };
+    return this.#settled.members;
+  }
+
+  async open(): Promise<ShardLogs> {
+    const { metadata } = this;
+    invariant(metadata !== undefined, "no metadata store");
+    const { present } = this.#files.identity;
+    const founders = foundersOf(present);
+    const { shards } = this.#options;
+    const mayFound = founders.length > 0;
+    const given = givenMap(present);
+    const map = await this.#untilAnswered(() => openShardMap({ metadata, shards, mayFound, given }));
+    const { replicas } = this.#options;
+    if (mayFound && replicas !== undefined) await this.#untilAnswered(async () => this.placements?.found(replicas));
+    const opening = map.shards.map(async (shard) => {
+      const chain = this.#chainOf(shard, metadata);
+      return [shard, await this.#untilAnswered(() => chain.open(founders))] as const;
+    });
+    return { map, logs: new Map(await Promise.all(opening)) };
+  }
+
+  async found(shard: number, engine: string, base: number): Promise<Chain> {
+    const { metadata } = this;
+    invariant(metadata !== undefined, "no metadata store");
+    const key = chainKey(shard);
+    const stored = await metadata.get(key);
+    if (stored !== undefined) return decodeChain(key, stored.version, stored.value);
+    const chain = this.#shards.get(shard) ?? this.#chainOf(shard, metadata);
+    const loglet = await chain.prepare(engine);
+    const first = foundedChain(lsn(base), loglet);
+    if (await metadata.compareAndSet(key, 0, encodeChain(first))) return first;
+    // Another node was faster, or this one does not know that it was not.
+    const present = await metadata.get(key);
+    if (present === undefined) throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not founded; retry`);
+    const found = decodeChain(key, present.version, present.value);
+    if (!isNamed(found, loglet)) await chain.discard(loglet);
+    return found;
+  }
+
+  openShard(shard: number): Promise<VirtualLog> | undefined {
+    const { metadata } = this;
+    invariant(metadata !== undefined, "no metadata store");
+    if (metadata.known(chainKey(shard)) === undefined) return undefined;
+    const chain = this.#shards.get(shard) ?? this.#chainOf(shard, metadata);
+    return this.#untilAnswered(() => chain.open([]));
+  }
+
+  /** Of a shard that is open. */
+  chainOf(shard: number): ShardChain {
+    const chain = this.#shards.get(shard);
+    invariant(chain !== undefined, `the log of shard ${shard} is not open`);
+    return chain;
+  }
+
+  /** To the nodes that have a replica of the shard. */
+  linkOf(shard: number): SnapshotLink {
+    const link = this.#links.of(shard);
+    const hasReplica = (member: MemberId): boolean => {
+      const placement = this.placements?.of(shard);
+      return placement === undefined || replicaNodes(placement).includes(nodeOf(member));
+    };
+    const peers = (): readonly MemberId[] => link.peers().filter(hasReplica);
+    // A shard that has a placement has few replicas. All nodes have the others.
+    const near = (): readonly MemberId[] => (this.placements?.of(shard) === undefined ? link.near() : peers());
+    return { ...link, peers, near };
+  }
+
+  #chainOf(shard: number, metadata: ClusterMetadata): ShardChain {
+    const { clock, initialEngine = "raft", mutations, onFatal } = this.#options;
+    const { identity, onlyVoter } = this.#files;
+    const chain = new ShardChain({
+      shard,
+      metadata,
+      link: this.linkOf(shard),
+      clock,
+      groups: this.engines,
+      engines: { raft: this.engines.raft, "multi-paxos": this.engines.multiPaxos, local: this.#local },
+      services: this.#services,
+      ...this.#numbers,
+      identity,
+      onlyVoter,
+      configuration: () => this.configuration,
+      placement: () => this.placements?.of(shard),
+      mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
+      initialEngine,
+      onFatal,
+      mutation: mutations?.chain,
+      clusterMutation: mutations?.cluster,
+    });
+    this.#shards.set(shard, chain);
+    return chain;
+  }
+
+  isOfService(error: unknown): boolean {
+    return error instanceof QuipuError && this.#fromServices.has(error);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    for (const chain of this.#shards.values()) chain.stop();
+    await this.metadata?.close();
+    await this.engines.close();
+    for (const chain of this.#shards.values()) await chain.close();
+  }
+
+  async #untilAnswered<Result>(action: () => Promise<Result>): Promise<Result> {
+    for (;;) {
+      const isStopped = this.#isClosed || this.#options.isStopped?.() === true;
+      if (isStopped) throw new QuipuError("SHUTTING_DOWN", "the log is closed");
+      try {
+        return await action();
+      } catch (error) {
+        if (!isTemporary(error)) throw error;
+        if (this.isOfService(error)) this.#options.onWaiting?.(error as QuipuError);
+      }
+      await new Promise<void>((resolve) => void this.#options.clock.setTimer(retryMs, resolve));
+    }
+  }
+
+  async #plan(engine: string, shard: string | undefined): Promise<NewGroup> {
+    invariant(this.metadata !== undefined && shard !== undefined, "a group for no shard, or no metadata store");
+    const group = await takeGroupNumber(this.metadata, Number(shard));
+    const members = this.#founders(engine, Number(shard));
+    // Other nodes join a Raft group by themselves.
+    const isFixed = engine === "multi-paxos" && this.placements?.of(Number(shard)) === undefined;
+    return isFixed ? { group, members, learners: this.configuration.learners } : { group, members };
+  }
+
+  /** Of the next group that keeps the log of a shard. */
+  #founders(engine: string, shard: number): readonly MemberId[] {
+    const placement = this.placements?.of(shard);
+    if (placement === undefined) return this.configuration.voters;
+    const chain = this.chainOf(shard);
+    const keepers = chain.view?.keepers;
+    return nextFounders({
+      cluster: this.configuration,
+      placement,
+      keepers: typeof keepers === "object" ? keepers : undefined,
+      serves: (member) => chain.serves(member),
+      areFixed: engine === "multi-paxos",
+    });
+  }
+
+  /** Whether a group of which others speak is one that is still to come, or in a chain. */
+  #mayMake(group: number): boolean {
+    if (group === metadataGroup) return false;
+    const shard = shardOfGroup(group);
+    return this.#shards.get(shard)?.mayMake(group) ?? group > this.#numbers.floors.of(shard);
+  }
+
+  /** A service that has lost a log says the same as a disk that has: who said it is remembered. */
+  #outside(engine: LogletEngine): LogletEngine {
+    return {
+      prepare: (request) => engine.prepare(request),
+      open: (parameters) =>
+        engine.open(parameters).catch((error: unknown) => {
+          if (error instanceof QuipuError) this.#fromServices.add(error);
+          throw error;
+        }),
+      discard: (parameters) => engine.discard(parameters),
+    };
+  }
+}

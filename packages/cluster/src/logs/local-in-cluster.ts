@@ -1,0 +1,43 @@
+/**
+ * The engine `local` in a cluster: the log on the disk of one node, for as long as the cluster has only that one. To others that
+ * come later its segments are not here; they get a state snapshot and go on behind them.
+ */
+import type { MemberId } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
+import {
+  decodeGroupParameters,
+  encodeGroupParameters,
+  localEngine,
+  type LogletEngine,
+  type WriteAheadLog,
+} from "@quipu/log";
+
+export interface LocalInClusterOptions {
+  readonly wal: WriteAheadLog;
+  readonly member: MemberId;
+  /** Number and members of a new group; `request` is that of {@link LogletEngine.prepare}. */
+  readonly plan: (
+    request: string | undefined,
+  ) => Promise<{ readonly group: number; readonly members: readonly MemberId[] }>;
+}
+
+export function localInCluster({ wal, member, plan }: LocalInClusterOptions): LogletEngine {
+  const inner = localEngine(wal);
+  const numberOf = (parameters: string): string => String(decodeGroupParameters(parameters).group);
+  return {
+    async prepare(request): Promise<string> {
+      const { group, members } = await plan(request);
+      if (members.length !== 1 || members[0] !== member) {
+        const what = `the engine local keeps the log on one node; this cluster has ${members.length} that vote`;
+        throw new QuipuError("INVALID_ARGUMENT", `${what}: choose raft or multi-paxos, or remove nodes first`);
+      }
+      return encodeGroupParameters({ group, members });
+    },
+    async open(parameters: string) {
+      if (!decodeGroupParameters(parameters).members.includes(member)) return undefined;
+      await inner.make(numberOf(parameters));
+      return await inner.open(numberOf(parameters));
+    },
+    discard: (parameters) => inner.discard(numberOf(parameters)),
+  };
+}

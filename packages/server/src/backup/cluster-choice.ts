@@ -1,0 +1,74 @@
+/**
+ * Chooses the cluster whose backups a command reads. A place may have several: a restored cluster and its predecessor, a drill, an empty server that a
+ * supervisor started after a disk was lost, another application. Dates cannot tell which one is meant, so the operator has to (decision 0072).
+ */
+import { QuipuError } from "@quipu/core";
+import { archivedShards, ArchiveFiles } from "./archive-files.ts";
+import { BackupFiles, type BackupFilesOptions, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
+import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
+
+export interface ClusterWish {
+  /** The place, as the operator names it. */
+  readonly from: string;
+  /** Id. */
+  readonly cluster?: string | undefined;
+}
+
+/**
+ * The backups of the cluster that is named, or of the only one; at least one, the oldest first. Rejects with INVALID_CONFIGURATION and a list of the
+ * clusters, or of the histories of the cluster, if there are several, and with NOT_FOUND if there is no backup.
+ */
+export async function backupsOfCluster(
+  place: BackupFilesOptions,
+  catalog: Catalog,
+  { from, cluster }: ClusterWish,
+): Promise<readonly ListedBackup[]> {
+  const named = cluster === undefined ? undefined : catalog.clusters.get(cluster);
+  if (named !== undefined) return ofOneHistory(named, from);
+  const [first] = catalog.clusters.values();
+  if (first === undefined) {
+    throw (
+      [...catalog.unreadable.values()].at(-1) ?? new QuipuError("NOT_FOUND", `there is no complete backup in ${from}`)
+    );
+  }
+  // The backups of a cluster may be lost, or have another key.
+  const clusters = new Set([...catalog.clusters.keys(), ...(await archivedShards(place.blobs)).keys()]);
+  if (cluster === undefined && clusters.size === 1) return ofOneHistory(first, from);
+  const lines: string[] = [];
+  for (const each of clusters)
+    lines.push(`--cluster ${each}: ${await describeCluster(place, catalog.clusters.get(each) ?? [])}`);
+  const hint = "The latest cluster may be an empty server that was started after the disk was lost";
+  const what =
+    cluster === undefined
+      ? `${from} has data of several clusters, and only you know which one is meant`
+      : `${from} has no backup of cluster ${cluster} that can be read`;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`,
+  );
+}
+
+/** Log time grows with the log position, unless the cluster was set back to an older copy of its data. Then no backup is the newest. */
+function ofOneHistory(backups: readonly ListedBackup[], from: string): readonly ListedBackup[] {
+  const furthest = backups.at(-1) as ListedBackup;
+  const latest = inLogTime(backups).at(-1) as ListedBackup;
+  if (latest.description.cutMs - furthest.description.cutMs <= clockDifferenceMsMax) return backups;
+  throw new QuipuError(
+    "INVALID_CONFIGURATION",
+    `cluster ${latest.description.cluster} was set back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Name one:\n` +
+      `  --backup ${furthest.id}: of ${momentOf(furthest)}, before it was set back\n  --backup ${latest.id}: of ${momentOf(latest)}, after that`,
+  );
+}
+
+async function describeCluster(place: BackupFilesOptions, backups: readonly ListedBackup[]): Promise<string> {
+  const [oldest, newest] = [backups[0], backups.at(-1)];
+  if (oldest === undefined || newest === undefined)
+    return "an archive, but no backup that can be read; check --key-file";
+  const { cluster, ancestors = [], shards } = newest.description;
+  const backup = await new BackupFiles(place).open(newest.id);
+  const { later } = await new ArchiveFiles({ ...place, cluster }).since(backup, Infinity);
+  const until = later === undefined ? momentOf(newest) : new Date(later.description.cutMs).toISOString();
+  const keys = shards.reduce((sum, shard) => sum + (shard.keys ?? 0), 0);
+  const origin = ancestors.length === 0 ? "not restored from another cluster" : `restored from ${ancestors.at(-1)}`;
+  return `from ${momentOf(oldest)} to ${until}, ${origin}; keys in its newest backup: ${keys}`;
+}

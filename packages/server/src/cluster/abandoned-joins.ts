@@ -1,0 +1,58 @@
+/**
+ * Nodes that were let into the cluster and never served: their start was interrupted, or failed. The leader takes such a node out again when it has
+ * not been reachable for a while. Otherwise it would count as a lost node for ever.
+ */
+import type { Clock } from "@quipu/core";
+import type { Log } from "@quipu/platform/process/log";
+import type { ClusterAnswer, LeaderRequest } from "../api/cluster-requests.ts";
+import type { Roster } from "../api/roster.ts";
+
+export interface AbandonedJoinsOptions {
+  readonly clock: Pick<Clock, "monotonicMs">;
+  readonly log: Log;
+  /** On this node, which leads the cluster. */
+  readonly operate: (request: LeaderRequest) => Promise<ClusterAnswer>;
+}
+
+/** Longer than a supervisor, or a person, takes to start a process again. */
+export const abandonedMs = 120_000;
+
+export class AbandonedJoins {
+  readonly #options: AbandonedJoinsOptions;
+  /** By name: since when a node that never served cannot be reached. */
+  readonly #awayMs: Map<string, number> = new Map();
+  #isBusy = false;
+
+  constructor(options: AbandonedJoinsOptions) {
+    this.#options = options;
+  }
+
+  /** To be called some times a second. `roster` is undefined on nodes that do not lead the cluster. */
+  look(roster: Roster | undefined, isReachable: (name: string) => boolean): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    const away = (roster?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
+    for (const name of this.#awayMs.keys()) if (!away.some((node) => node.name === name)) this.#awayMs.delete(name);
+    for (const { name } of away) {
+      const sinceMs = this.#awayMs.get(name);
+      if (sinceMs === undefined) this.#awayMs.set(name, nowMs);
+      else if (nowMs - sinceMs >= abandonedMs && !this.#isBusy) void this.#takeOut(name);
+    }
+  }
+
+  async #takeOut(name: string): Promise<void> {
+    const { operate, log, clock } = this.#options;
+    this.#isBusy = true;
+    try {
+      await operate({ type: "drain", name, isCancelled: false });
+      await operate({ type: "remove", name });
+      const advice = "to let it join again, start it with an empty data directory";
+      log.warn({ node: name }, `${name} joined and never served; it was removed from the cluster; ${advice}`);
+    } catch (error) {
+      log.info({ node: name, error: String(error) }, `${name} joined and never served; it is removed later`);
+    } finally {
+      // The roster here may still have it.
+      this.#awayMs.set(name, clock.monotonicMs());
+      this.#isBusy = false;
+    }
+  }
+}

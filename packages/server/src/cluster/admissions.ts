@@ -1,0 +1,88 @@
+/**
+ * Lets new nodes into the cluster that have asked this node (quipu start --join). It first connects to the new node, as all others will have
+ * to, so that a wrong address or a closed port shows at once. Then the leader adds the node to the roster.
+ */
+import type { JoinReply, JoinRequest } from "@quipu/cluster";
+import { type Clock, QuipuError } from "@quipu/core";
+import type { PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import type { AdmitRequest, ClusterAnswer } from "../api/cluster-requests.ts";
+import { formatAddress } from "../config/cluster-settings.ts";
+import { isLoopback } from "../config/loopback.ts";
+import type { CoreSettings } from "../core/core-start.ts";
+import type { RosterKeeper } from "./roster-keeper.ts";
+
+export interface AdmissionsOptions {
+  readonly cluster: number;
+  readonly roster: RosterKeeper;
+  readonly transport: PeerTransport;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly settings: CoreSettings | undefined;
+  /** Has the leader carry it out. */
+  readonly ask: (request: AdmitRequest) => Promise<ClusterAnswer>;
+}
+
+/** Longer than an attempt that gets no answer (`handshakeMs`); after another failure, the next attempt follows within a second. */
+const reachMsMax = 4_000;
+/** What an address answers that is not that of the new node. Other failures may only mean that a machine is busy. */
+const isWrong = /ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|connected to itself|answers at the address/;
+const pollMs = 25;
+
+export class Admissions {
+  readonly #options: AdmissionsOptions;
+
+  constructor(options: AdmissionsOptions) {
+    this.#options = options;
+  }
+
+  /** `from`: the name under which the node has connected. Never rejects. */
+  async join(from: string, request: JoinRequest): Promise<JoinReply> {
+    const { cluster, ask, roster, settings } = this.#options;
+    try {
+      if (request.settings !== undefined) settings?.requireFitting(request.settings);
+      roster.wasReachedAt(request.dialled);
+      const address = this.#addressOf(from, request);
+      const problem = await this.#unreachable(from, address);
+      if (problem !== undefined) {
+        const advice =
+          "Open that port, or start the node with --advertise HOST:PORT, the address at which others reach it";
+        const isFinal = isWrong.test(problem);
+        const verb = isFinal ? "cannot" : "to";
+        const text = `${roster.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
+        return { type: "notJoined", text, isFinal };
+      }
+      const { name, labels, featureLevelMax, shards } = request;
+      const { admitted } = await ask({ type: "admit", name, address, labels, featureLevelMax, shards });
+      if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader runs a version that lets no nodes in");
+      return { type: "joined", cluster, ...admitted };
+    } catch (error) {
+      const isFinal = error instanceof QuipuError && error.code === "INVALID_ARGUMENT";
+      const text = error instanceof Error ? error.message : String(error);
+      return { type: "notJoined", text: isFinal ? text : `the cluster to let this node in: ${text}`, isFinal };
+    }
+  }
+
+  /** A node on this machine connects from 127.0.0.1, but others reach it as they reach this one. */
+  #addressOf(from: string, { host, port }: JoinRequest): PeerAddress {
+    const { roster, transport } = this.#options;
+    const seen = host ?? transport.hostOf(from);
+    if (seen === undefined) throw new QuipuError("OVERLOADED", "the connection to the new node is gone");
+    return { host: host === null && isLoopback(seen) ? roster.address.host : seen, port };
+  }
+
+  /** Undefined: it is reached. */
+  async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
+    const { roster, transport, clock } = this.#options;
+    const endMs = clock.monotonicMs() + reachMsMax;
+    roster.tryOut(name, address, transport);
+    try {
+      for (;;) {
+        const peer = transport.peers().find((each) => each.name === name);
+        if (peer?.reachable === true) return undefined;
+        if (clock.monotonicMs() >= endMs) return (peer?.problem ?? "no answer").replaceAll(name, "this node");
+        await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
+      }
+    } finally {
+      roster.tryOut(name, undefined, transport);
+    }
+  }
+}

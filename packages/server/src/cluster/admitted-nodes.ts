@@ -1,0 +1,22 @@
+/** Which nodes the leader of a cluster lets in: those in the roster, as it is now. */
+import { AdmittedNodes, type ClusterNode } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
+import { rosterName, rosterOf } from "../api/roster.ts";
+import { readNow } from "../common/promise-caller.ts";
+
+/** `node`: undefined until there is one. */
+export function admittedNodes(node: () => ClusterNode | undefined): AdmittedNodes {
+  return new AdmittedNodes({
+    group: () => node()?.metadataGroup,
+    isListed: (number) => {
+      const machine = node()?.openShard?.machine;
+      const roster = machine === undefined ? undefined : rosterOf(machine);
+      return roster?.nodes.some((each) => each.node === number) ?? false;
+    },
+    readList: async () => {
+      const door = node()?.openShard?.door;
+      if (door === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+      await readNow(door, { type: "get", ...rosterName });
+    },
+  });
+}

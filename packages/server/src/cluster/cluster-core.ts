@@ -1,0 +1,518 @@
+/**
+ * The core of a node: what `ClusterNode` needs of the world, and what operators want to know of it.
+ *   data directory ─┬→ in a cluster: neighbours → prepareCluster (found, join, or what the disk says) ─┬→ ClusterNode → door
+ *                   ├→ alone: prepareAlone ──────────────────────────────────────────────────────┤
+ *                   └→ in front of a service: FrontHome ─────────────────────────────────────────┘
+ */
+import {
+  ClusterDoor,
+  type ClusterMember,
+  type ClusterMembership,
+  ClusterNode,
+  type NodeOptions,
+  type ServiceMember,
+} from "@quipu/cluster";
+import { membersOf } from "@quipu/consensus";
+import { type Disk, DiskError, QuipuError } from "@quipu/core";
+import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { slotCount } from "@quipu/routing";
+import type { CounterDoor } from "@quipu/shard";
+import type { ClusterAnswer, ClusterRequest, LeaderRequest } from "../api/cluster-requests.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import { clockLimitsOf, type CoreOptions, CoreStart, loadingText, sharedLimitsOf } from "../core/core-start.ts";
+import type { CoreStatus, NodeCore } from "../core/node-core.ts";
+import {
+  type DataDirectory,
+  isStoreReplaceable,
+  takeDataDirectory,
+  tellDamagedStore,
+  withAdvice,
+} from "../data-directory/data-directory.ts";
+import { isOfMissingFile } from "../data-directory/directory-watch.ts";
+import { type FrontHome, frontHomeOf } from "../engines/front-home.ts";
+import { ServiceEngines } from "../engines/service-engines.ts";
+import type { RedisClusterView } from "../resp/base/cluster-view.ts";
+import type { DoorAddress } from "../resp/base/connection-face.ts";
+import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
+import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
+import { admittedNodes } from "./admitted-nodes.ts";
+import { backupSourceOf, isLedBy, watchedOf } from "./backup-source.ts";
+import { redisClusterOf } from "./redis-cluster.ts";
+import { ClusterOperations, operateAlone } from "./cluster-operations.ts";
+import { leadershipOf } from "./cluster-shards.ts";
+import { clusterStatus } from "./cluster-status.ts";
+import { redisClusterDoor } from "./redis-cluster-door.ts";
+import { leaderlessText } from "./log-texts.ts";
+import type { Neighbours } from "./neighbours.ts";
+import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
+import { ownReport } from "./own-report.ts";
+import { RemovalWatch } from "./removal-watch.ts";
+import { ShardLoads } from "./shard-loads.ts";
+import { stoppedReplicas, voidCommandInService } from "./stopped-replicas.ts";
+import { WayIn } from "./way-in.ts";
+
+/** Reports go out so often; a status page is as fresh as that. */
+const reportMs = 500;
+/** Longer than an election takes. */
+const leaderlessMsMax = 3_000;
+
+export async function openClusterCore(options: CoreOptions): Promise<NodeCore> {
+  const core = new ClusterCore(options);
+  await core.open();
+  return core;
+}
+
+class ClusterCore implements NodeCore {
+  dataDirectory = "";
+  readonly #options: CoreOptions;
+  readonly #start: CoreStart;
+  readonly #way: WayIn;
+  /** Undefined: this node has a log of its own. */
+  readonly #front: FrontHome | undefined;
+  #membership: ClusterMembership | undefined;
+  #node: ClusterNode | undefined;
+  #services: ServiceEngines | undefined;
+  /** Since the first request of an operator. */
+  #operations: ClusterOperations | undefined;
+  #opened: ClusterDoor | undefined;
+  #endpoints: NodeEndpoints | undefined;
+  #isReady = false;
+  readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cluster, shard);
+  readonly #loads = new ShardLoads();
+  readonly #admitted = admittedNodes(() => this.#node);
+  readonly #removal: RemovalWatch;
+  /** When a leader was last known, monotonic ms. */
+  #leaderKnownMs = Number.NEGATIVE_INFINITY;
+  /** It reads the directory, which is not to be closed meanwhile. */
+  #preparing: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
+
+  constructor(options: CoreOptions) {
+    this.#options = options;
+    const { configuration, ports, log } = options;
+    const { cluster } = configuration;
+    this.#removal = new RemovalWatch(options.gate, ports.clock);
+    this.#front = frontHomeOf(configuration);
+    this.#start = new CoreStart(this.#front?.place ?? (cluster === undefined ? "its log" : "the start"));
+    this.#way = new WayIn({
+      ...{ cluster, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, settings: options.settings },
+      shards: configuration.shards,
+      onWaiting: (text) => this.#wait(text),
+      ownReport: () => this.#ownReport(),
+      operate: (request) => this.#operateHere(request),
+      askLeader: (request) => this.#askLeader(request),
+    });
+  }
+
+  /** Undefined: this node is alone, or has not joined its cluster yet. */
+  get #neighbours(): Neighbours | undefined {
+    return this.#way.neighbours;
+  }
+
+  get #name(): string {
+    return this.#way.name;
+  }
+
+  /** For as long as the node runs. The router itself, if it is there already: one step less for each command. */
+  get door(): CounterDoor {
+    const { door } = this.#start;
+    return this.transactions === undefined ? door : (door.target ?? door);
+  }
+
+  get transactions(): ClusterDoor["transactions"] {
+    return this.#opened?.transactions;
+  }
+
+  get peers(): readonly PeerStatus[] {
+    return this.#neighbours?.peers ?? [];
+  }
+
+  get serving(): Promise<void> {
+    return this.#start.serving;
+  }
+
+  /** Resolves when the node can be asked for its status; it goes on to `serving` by itself. */
+  async open(): Promise<void> {
+    const { configuration, ports, log, closers, watch } = this.#options;
+    // First: LevelDB's lock keeps a second process away from everything else in the directory.
+    const isReplaceable = (directory: string): Promise<boolean> => isStoreReplaceable(ports.openDisk(directory));
+    const damaged = tellDamagedStore(log, isReplaceable, this.#front === undefined ? "log and peers" : "the service");
+    const taken = await takeDataDirectory(configuration.dataDirectory);
+    this.dataDirectory = taken.path;
+    closers.add("the data directory", () => taken.release());
+    closers.add("the watch over the data directory", () => watch.stop());
+    if (this.#front === undefined) await this.#way.begin(ports.openDisk(taken.path));
+    closers.add("the links to other nodes", () => this.#neighbours?.closeLinks());
+    closers.add("the node", () => this.#close());
+    // After it served, a failure is the node's own affair, which it reports as fatal.
+    this.#run(taken.open(damaged)).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
+    this.#report();
+  }
+
+  /** A node without a leader for a while, or in no configuration, takes nothing: balancers should go elsewhere. */
+  get isServing(): boolean {
+    if (this.#node?.isServing !== true || this.#node.logProblem !== undefined) return false;
+    if (this.#options.watch.lost !== undefined) return false;
+    const { view } = this.#node;
+    if (view === undefined) return this.#front !== undefined;
+    const nowMs = this.#options.ports.clock.monotonicMs();
+    if (this.#node.knowsLeaders) this.#leaderKnownMs = nowMs;
+    return nowMs - this.#leaderKnownMs < leaderlessMsMax && membersOf(view.configuration).includes(view.member);
+  }
+
+  /** For people; undefined: it serves. */
+  get #obstacle(): string | undefined {
+    if (this.isServing) return undefined;
+    const { lost } = this.#options.watch;
+    if (lost !== undefined) return `its files: ${lost.message}`;
+    const view = this.#node?.view;
+    const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
+    if (view === undefined) return away === undefined ? this.#loadingOrWaiting : awayText(away);
+    const removal = this.#removal.text;
+    if (removal !== undefined)
+      return `nothing any more: ${removal}. To join again start it with an empty data directory`;
+    const problem = this.#node?.logProblem;
+    if (problem !== undefined) return awayText(problem);
+    if (this.#node?.isServing !== true) return this.#loadingOrWaiting;
+    return leaderlessText(this.#node);
+  }
+
+  get #loadingOrWaiting(): string {
+    const all = this.#node?.openShards?.all().map((shard) => shard.status) ?? [];
+    if (all.some(({ phase }) => phase === "failed")) return "a way past a record that it cannot apply";
+    if (!all.some(({ phase }) => phase === "loading")) return this.#start.waitingFor ?? "its state";
+    return loadingText(all.reduce((sum, { entriesLoaded }) => sum + entriesLoaded, 0));
+  }
+
+  announce(endpoints: NodeEndpoints, isReady: boolean): void {
+    this.#endpoints = endpoints;
+    this.#isReady = isReady;
+    this.#neighbours?.tell(true);
+  }
+
+  status(isHashed: boolean = false): CoreStatus {
+    const node = this.#node;
+    const shard = node?.openShard;
+    const engine = node === undefined || shard === undefined ? "none" : presentEngine(node.log);
+    return {
+      node: this.#membership?.node ?? shard?.status.identity?.node ?? 0,
+      incarnation: shard?.status.identity?.incarnation ?? 0,
+      overloaded: node !== undefined && this.isServing && this.door.overloaded,
+      ...{ engine, chain: node === undefined || shard === undefined ? [] : chainOf(node.log) },
+      shards: [...(node?.openShards?.entries() ?? [])].map(([number, { machine, parts, failure, status }]) => {
+        const failures = { isStopped: failure !== undefined, applyFailures: status.applyFailures };
+        const { log } = (node as ClusterNode).logOf(number);
+        return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);
+      }),
+      ...this.#stoppedReplicas(),
+      ...(this.#front === undefined
+        ? { cluster: this.#clusterStatus() }
+        : { cluster: null, waitingFor: this.#obstacle ?? null }),
+      ...this.#services?.noticeOf(engine),
+    };
+  }
+
+  #stoppedReplicas(): Pick<CoreStatus, "stoppedReplicas"> {
+    const others = (this.#neighbours?.peers ?? []).flatMap(({ name, reachable }) => {
+      const stopped = reachable ? this.#neighbours?.reports.get(name)?.stopped : undefined;
+      return (stopped ?? []).map((each) => ({ ...each, node: name }));
+    });
+    const all = [...stoppedReplicas(this.#node).map((each) => ({ ...each, node: this.#name })), ...others];
+    return all.length === 0 ? {} : { stoppedReplicas: all };
+  }
+
+  #clusterStatus(): ClusterStatus {
+    const node = this.#node;
+    return clusterStatus({
+      name: this.#name,
+      cluster: this.#membership?.cluster ?? 0,
+      listed: this.#way.listed,
+      peers: this.#neighbours?.peers ?? [],
+      node: node?.openShard === undefined ? undefined : node,
+      view: node?.view,
+      own: this.#ownReport(),
+      reports: this.#neighbours?.reports ?? new Map(),
+      waitingFor: this.#obstacle,
+      removal: this.#removal.text,
+    });
+  }
+
+  doors(): readonly DoorAddress[] | undefined {
+    if (this.#neighbours === undefined) return undefined;
+    const own = this.isServing ? this.#ownReport() : undefined;
+    return [...(own === undefined ? [] : [{ name: this.#name, ...own.resp }]), ...this.#neighbours.doors];
+  }
+
+  redisCluster(): RedisClusterView | undefined {
+    if (this.#neighbours === undefined) return undefined;
+    const node = this.#node;
+    const map = node?.openShards?.map;
+    return redisClusterOf({
+      name: this.#name,
+      cluster: this.#membership?.cluster ?? 0,
+      own: this.#ownReport(),
+      peers: this.#neighbours.peers,
+      reports: this.#neighbours.reports,
+      shards:
+        node === undefined || map === undefined
+          ? [{ shard: 0, ranges: [{ first: 0, last: slotCount - 1 }], leader: undefined, term: 0 }]
+          : map.shards.map((shard) => ({
+              shard,
+              ranges: map.rangesOf(shard),
+              isForwarded: node.openShards?.hasReplica(shard) !== true,
+              ...this.#leadershipOf(node, shard),
+            })),
+    });
+  }
+
+  #leadershipOf(node: ClusterNode, shard: number): ReturnType<typeof leadershipOf> {
+    return leadershipOf(node, shard, this.#neighbours?.reports.values() ?? []);
+  }
+
+  redisClusterDoor(): CounterDoor {
+    const node = this.#node;
+    if (node === undefined || this.#neighbours === undefined) return this.door;
+    return redisClusterDoor(this.#start, node, () => this.redisCluster() as RedisClusterView);
+  }
+
+  get backup(): NodeCore["backup"] {
+    return backupSourceOf(this.#node, this.#membership?.cluster, this.#options.ports.clock);
+  }
+
+  get watched(): NodeCore["watched"] {
+    return watchedOf(this.isServing ? this.#node : undefined, this.#membership?.cluster);
+  }
+
+  async operate(request: ClusterRequest): Promise<ClusterAnswer> {
+    if (this.#front !== undefined) {
+      this.#options.log.info({ request }, "an operator asks");
+      if (request.type === "voidCommand") return await voidCommandInService(this.#node, request);
+      if (this.#node?.isServing !== true) throw this.#start.refusal();
+      return await this.#front.operate(this.#node, this.#options.ports.clock, request);
+    }
+    return await this.#askLeader(request);
+  }
+
+  async #askLeader(request: LeaderRequest): Promise<ClusterAnswer> {
+    const view = this.#node?.view;
+    if (view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    const removal = this.#removal.text;
+    if (removal !== undefined) throw new QuipuError("INVALID_ARGUMENT", `${removal}. Ask another node of the cluster`);
+    if (view.clusterLeader === undefined)
+      throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
+    if (this.#neighbours === undefined || view.clusterLeader === view.member) return this.#operateHere(request);
+    return await this.#neighbours.ask(view.clusterLeader, request);
+  }
+
+  #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
+    if (this.#node === undefined) return Promise.reject(new QuipuError("OVERLOADED", "the node is starting"));
+    this.#options.log.info({ request }, "an operator asks");
+    this.#operations ??= new ClusterOperations({
+      node: this.#node,
+      clock: this.#options.ports.clock,
+      reports: () => this.#neighbours?.reports.values() ?? [],
+      askLeader: (each) => this.#askLeader(each),
+      members: {
+        nameOf: (member) => (member === this.#node?.member ? this.#name : this.#neighbours?.nameOf(member)),
+        ask: (member, each) => this.#neighbours?.ask(member, each),
+      },
+    });
+    return this.#neighbours === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
+  }
+
+  // From a data directory to a node that serves
+
+  /** `opening`: takes some seconds after a large checkpoint, in which probes want an answer. */
+  async #run(opening: Promise<DataDirectory>): Promise<void> {
+    const { ports, configuration, watch } = this.#options;
+    const data = await opening;
+    if (this.#isClosed) return;
+    const disk = ports.openDisk(data.path);
+    watch.start({ data, disk, onChange: (lost) => this.#onDirectory(lost) });
+    const home = await (this.#front === undefined
+      ? this.#joinCluster(data, disk)
+      : this.#openFront(this.#front, data, disk));
+    if (home === undefined || this.#isClosed) return;
+    const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
+    const node = new ClusterNode({ ...this.#nodeOptions(data), ...home, isArchived });
+    this.#node = node;
+    await node.start();
+    const protocol = configuration.commitProtocol;
+    const onDoor = (door: CounterDoor): void => this.#start.serve(door);
+    const { gate } = this.#options;
+    this.#opened = new ClusterDoor({
+      ...{ node, clock: ports.clock, random: new CryptoRandom(), protocol, onDoor },
+      ...(gate === undefined ? {} : { gate }),
+    });
+    onDoor(this.#opened.door);
+    tellIgnoredSettings(this.#options.log, node, configuration);
+  }
+
+  async #openFront(front: FrontHome, { store }: DataDirectory, disk: Disk): Promise<ServiceMember> {
+    const opening = front.open(disk, store, this.#openServices("nodes without a cluster"), this.#options.onFatal);
+    this.#preparing = opening;
+    return await opening;
+  }
+
+  #openServices(owner: string): ServiceEngines {
+    const { configuration, ports, log, settings: shared } = this.#options;
+    const { service: settings, engine } = configuration;
+    const own = { owner, etcd: () => shared?.etcd, directory: this.dataDirectory, random: new CryptoRandom() };
+    return (this.#services = new ServiceEngines({ settings, engine, clock: ports.clock, log, ...own }));
+  }
+
+  async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
+    const preparing = this.#way.enter(disk, data.store);
+    this.#preparing = preparing;
+    const membership = await preparing;
+    if (this.#isClosed) return undefined;
+    this.#membership = membership;
+    this.#neighbours?.belongTo(membership);
+    const { cluster, node, origin, bootstrap } = membership;
+    this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
+    if (this.#neighbours !== undefined) this.#wait("a majority of the cluster");
+    this.#openServices(`cluster ${cluster.toString(16).padStart(12, "0")}`);
+    return {
+      disk,
+      cluster,
+      node,
+      bootstrap,
+      ...(this.#neighbours === undefined ? {} : { network: this.#neighbours.network }),
+    };
+  }
+
+  #nodeOptions({ store }: DataDirectory): NodeOptions {
+    const { configuration, ports, log, watch, writeTimes, gate } = this.#options;
+    const { engine, shards, replicas, checkpointSeconds } = configuration;
+    const isAlone = this.#front === undefined && !this.#way.foundsWithOthers;
+    const services = this.#services;
+    const initialEngine = engine ?? (isAlone ? "local" : undefined);
+    return {
+      store,
+      clock: ports.clock,
+      random: new CryptoRandom(),
+      ...(services === undefined ? {} : { engines: services.engines, serviceOf: (name) => services.serviceOf(name) }),
+      ...(initialEngine === undefined ? {} : { initialEngine }),
+      ...(shards === undefined ? {} : { shards }),
+      ...(replicas === undefined ? {} : { replicas }),
+      ...(writeTimes === undefined ? {} : { writeTimes }),
+      ...(gate === undefined ? {} : { gate }),
+      settings: {
+        ...(ports.failpoint === undefined ? {} : { machine: { failpoint: ports.failpoint } }),
+        checkpoints: { intervalMs: checkpointSeconds * 1000 },
+        replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
+        raft: { admits: (number) => this.#admitted.admits(number) },
+      },
+      isStoreMissing: () => watch.lost !== undefined,
+      onWaiting: ({ message }) => this.#wait(this.#front === undefined ? message : `${this.#front.place}: ${message}`),
+      onFatal: (error) => this.#fatal(error),
+      onDamage: (damage) => this.#tellDamage(damage),
+      ...nodeWarnings(log),
+    };
+  }
+
+  /** What is wrong with the files of a node that has not served yet ends its start, which says what to do. */
+  #fatal(error: unknown): void {
+    const isOfStart = this.#node?.isServing !== true && error instanceof QuipuError && !(error instanceof DiskError);
+    if (isOfStart && !this.#start.hasServed) return this.#start.fail(this.#withAdvice(error));
+    const { watch, onFatal } = this.#options;
+    if (!isOfMissingFile(error)) return onFatal(error);
+    // If the whole directory is gone, the watch says so, and decides whether this node ends.
+    void watch.look().then(() => {
+      if (watch.lost === undefined) onFatal(error);
+    });
+  }
+
+  /** No other node can ever have a part of the data. */
+  get #isPrivate(): boolean {
+    return this.#options.configuration.cluster === undefined && this.#front === undefined;
+  }
+
+  #withAdvice(error: unknown): unknown {
+    return this.#isPrivate ? withAdvice(error) : error;
+  }
+
+  /**
+   * In a cluster the others go on without this node; started again, it comes back as one that has lost its disk. The memory of a node
+   * that is alone may be the only place that still has the numbers, so it does not end: it refuses changes and answers reads. A
+   * supervisor would start it again on an empty directory.
+   */
+  #onDirectory(lost: QuipuError | undefined): void {
+    const { log, onFatal } = this.#options;
+    const node = this.#node;
+    const isMoved = node?.openShard !== undefined && presentEngine(node.log) !== "local";
+    const isLogElsewhere = !(node?.isAlone ?? this.#isPrivate) || isMoved;
+    if (lost === undefined) {
+      log.warn({}, "the data directory is back in its place: changes are taken again");
+    } else if (isLogElsewhere) {
+      // Nothing is lost; but only this directory says where the log is.
+      onFatal(lost);
+    } else {
+      const advice = "put the directory back, or read out the values before you stop this process";
+      log.error({ error: lost.message }, `changes are refused and reads go on, from memory: ${advice}`);
+    }
+    node?.suspend(lost);
+  }
+
+  readonly #stopSignal: { readonly isStopped: boolean } = Object.defineProperty({ isStopped: false }, "isStopped", {
+    get: () => this.#isClosed,
+  });
+
+  #wait(text: string): void {
+    if (text === this.#start.waitingFor) return;
+    this.#start.waitingFor = text;
+    this.#options.log.info({}, `waiting for ${text}`);
+  }
+
+  async #close(): Promise<void> {
+    this.#isClosed = true;
+    this.#neighbours?.close();
+    this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
+    await this.#preparing.catch(() => undefined);
+    this.#opened?.transactions?.close();
+    await this.#options.watch.look();
+    this.#removal.close();
+    await this.#node?.stop();
+    await this.#services?.close();
+    await this.#front?.close();
+  }
+
+  // What the nodes tell each other
+
+  /** Some times a second: tells the others how this node is, and takes over what the roster says. */
+  #report(): void {
+    if (this.#isClosed) return;
+    const { clock } = this.#options.ports;
+    clock.setTimer(reportMs, () => this.#report());
+    this.#loads.measure(clock.monotonicMs(), this.#node?.openShards?.commandsAnswered ?? new Map());
+    this.#admitted.follow();
+    const reports = this.#neighbours?.reports.values() ?? [];
+    this.#removal.look(this.#name, this.#node, this.isServing, reports);
+    this.#neighbours?.tell();
+    this.#neighbours?.follow(this.#node?.openShard === undefined ? undefined : this.#node);
+  }
+
+  #ownReport(): NodeReport | undefined {
+    if (this.#node === undefined || this.#endpoints === undefined) return undefined;
+    return ownReport({
+      node: this.#node,
+      isReady: this.#isReady,
+      isServing: this.isServing,
+      endpoints: this.#endpoints,
+      peer: this.#neighbours?.address,
+      loads: this.#loads.perSecond,
+      links: this.#neighbours?.linked ?? [],
+      differing: this.#options.settings?.differing ?? [],
+      labels: this.#options.configuration.cluster?.labels ?? [],
+      work: this.#neighbours?.work,
+    });
+  }
+
+  /** Before a quorum is waited for: who waits wants to know. */
+  #tellDamage(damage: string): void {
+    const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
+    this.#options.log.warn({ damage }, text);
+    this.#wait(`its cluster to let it in anew: its log was put aside (wal.damaged-*), because ${damage}`);
+  }
+}

@@ -1,0 +1,394 @@
+/**
+ * Carries out what operators ask of a cluster, on the node that leads. Everything is checked before the first change, and each
+ * step is of the kind that may be repeated: an operator who got no answer asks again.
+ */
+import { type ClusterNode, Departures, MemberChanges, nodesToldMax, ShardMoves } from "@quipu/cluster";
+import { type Configuration, isVoter, type MemberId, nodeNumberMax, nodeOf } from "@quipu/consensus";
+import { type Clock, type ErrorCode, QuipuError, unreachable } from "@quipu/core";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type {
+  AdmitRequest,
+  ClusterAnswer,
+  ClusterRequest,
+  LeaderRequest,
+  RemoveRequest,
+} from "../api/cluster-requests.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import { changeRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "../api/roster.ts";
+import { clusterNodesMax, formatAddress } from "../config/cluster-settings.ts";
+import { switchEngine, switchShards } from "../engines/switch-engine.ts";
+import { unknownNodeText } from "../status/node-status.ts";
+import { type Admission, admit, requireSameShards } from "./admission.ts";
+import { isSameAddress } from "./peer-addresses.ts";
+import { type DrainRequest, PlacementOperations } from "./placement-operations.ts";
+import { operatePlanning } from "./planning/planning-operations.ts";
+import { type Members, replicaProgress, voidCommand } from "./stopped-replicas.ts";
+
+/** A transfer takes a round trip and an election; the core gives up after an election timeout. */
+const transferMsMax = 5_000;
+const transferPollMs = 5;
+/** A change of members waits for the logs at most this long. An operator who asked through another node hears nothing after 25 s. */
+const followMsMax = 20_000;
+/** A node that was let in takes part in the cluster within this time. */
+const startMsMax = 10_000;
+/** A request waits at most this long for another one to end. */
+const turnMsMax = 5_000;
+/** An election takes less, if there is a majority. */
+const electionMsMax = 2_000;
+
+/** Requests that wait for the cluster, and go on where they were if another leader gets them. */
+const lengthy: ReadonlySet<LeaderRequest["type"]> = new Set(["drain", "remove", "promote", "replace", "moveShard"]);
+const ofLostLead: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
+
+function refuse(message: string): QuipuError {
+  return new QuipuError("INVALID_ARGUMENT", message);
+}
+
+/** A node that was started without others: nothing that concerns them can be done before it is started with them. */
+export function operateAlone(operations: ClusterOperations, request: LeaderRequest): Promise<ClusterAnswer> {
+  const how = "start this server again with --cluster-secret-file, and others with --join";
+  if (["splitShard", "promoteReplica", "voidCommand"].includes(request.type)) return operations.run(request);
+  if (request.type !== "switchEngine") {
+    return Promise.reject(refuse(`this server was started alone, without others to belong to its cluster: ${how}`));
+  }
+  if (request.engine !== "raft" && request.engine !== "multi-paxos") return operations.run(request);
+  return Promise.reject(
+    refuse(`${request.engine} is of several nodes, and this one is alone: ${how}; its log follows by itself`),
+  );
+}
+
+export interface ClusterOperationsOptions {
+  readonly node: ClusterNode;
+  readonly clock: Clock;
+  /** What other nodes said last. */
+  readonly reports: () => Iterable<NodeReport>;
+  /** Has the node carry it out that leads now. */
+  readonly askLeader: (request: LeaderRequest) => Promise<ClusterAnswer>;
+  readonly members: Members;
+}
+
+export class ClusterOperations {
+  readonly #node: ClusterNode;
+  readonly #clock: Clock;
+  readonly #askLeader: ClusterOperationsOptions["askLeader"];
+  readonly #reached: Members;
+  readonly #members: MemberChanges;
+  readonly #departures: Departures;
+  readonly #placement: PlacementOperations;
+  /** By number: nodes that were let in and may still be starting, with the time. */
+  readonly #admittedMs: Map<number, number> = new Map();
+  /** Numbers of the nodes that this one was asked to remove, by name. */
+  readonly #leaving: Map<string, number> = new Map();
+  /** A change of members or of the engine is under way. */
+  #isChanging = false;
+
+  constructor({ node, clock, reports, askLeader, members }: ClusterOperationsOptions) {
+    this.#node = node;
+    this.#clock = clock;
+    this.#askLeader = askLeader;
+    this.#reached = members;
+    const nameOf = (number: number): string =>
+      rosterOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
+    this.#members = new MemberChanges({
+      node,
+      clock,
+      reachedBy: (member) => reachedBy([...reports()].find((report) => report.member === member)),
+      nameOf,
+    });
+    const moves = new ShardMoves({ node, clock, nameOf, behind: (number) => this.#members.behind(number) });
+    const strikeOff = (number: number): Promise<void> => this.#strikeOff(number);
+    this.#departures = new Departures({ node, clock, nameOf, members: this.#members, moves, strikeOff });
+    this.#placement = new PlacementOperations({ node, clock, moves, numberOf: (name) => this.#known(name).node });
+  }
+
+  /** Rejects with OVERLOADED (definite) where this node does not lead. */
+  async run(request: LeaderRequest): Promise<ClusterAnswer> {
+    try {
+      return await this.#carryOut(request);
+    } catch (error) {
+      // The cluster changes its leader by itself, for example after a switch of the engine. The operator need not ask again for that.
+      const mayGoOn = lengthy.has(request.type) && error instanceof QuipuError && ofLostLead.has(error.code);
+      if (!mayGoOn || !(await this.#hasSuccessor())) throw error;
+      return await this.#askLeader(request);
+    }
+  }
+
+  /** Whether another node leads the cluster now, or after an election. */
+  async #hasSuccessor(): Promise<boolean> {
+    const startMs = this.#clock.monotonicMs();
+    do {
+      // Also before the first look: two nodes may take each other for the leader for a moment.
+      await this.#pause();
+      const { role, leader } = this.#node.metadataGroup?.leadership ?? {};
+      if (leader !== undefined) return role !== "leader";
+    } while (this.#clock.monotonicMs() - startMs < electionMsMax);
+    return false;
+  }
+
+  #carryOut(request: LeaderRequest): Promise<ClusterAnswer> {
+    switch (request.type) {
+      case "admit":
+        return this.#admit(request);
+      case "add":
+        return this.#add(request.name, request.address);
+      case "move":
+        return this.#move(request.name, request.address);
+      case "remove":
+        return this.#letGo(request);
+      case "promote":
+        return this.#inTurn((untilMs) => this.#promote(request.name, untilMs));
+      case "replace":
+        return this.#inTurn((untilMs) => this.#replace(request, untilMs));
+      case "transferLeadership":
+        return this.#transfer(request.to);
+      case "switchEngine":
+        return this.#inTurn(() => this.#switchEngine(request));
+      case "moveShard":
+        return this.#placement.moveShard(request, this.#clock.monotonicMs() + followMsMax);
+      case "splitShard":
+        return this.#placement.splitShard(request, this.#clock.monotonicMs() + followMsMax);
+      case "drain":
+        return request.isCancelled ? this.#placement.cancelDrain(request.name) : this.#letGo(request);
+      case "voidCommand":
+        return this.#inTurn(() => voidCommand(this.#node, request, this.#reached));
+      case "replicaProgress":
+        return Promise.resolve({ text: "", progress: replicaProgress(this.#node, request.shard) });
+      case "retire":
+      case "promoteReplica":
+        return Promise.reject(refuse("this cluster follows no other one: it accepts changes already"));
+      case "planner":
+      case "autoscale":
+      case "machine":
+      case "order":
+      case "replicas":
+        this.#members.leading();
+        return operatePlanning(this.#node, request, this.#clock);
+      default:
+        return unreachable(request);
+    }
+  }
+
+  async #add(name: string, address: PeerAddress): Promise<ClusterAnswer> {
+    this.#members.leading();
+    const roster = await changeRoster(this.#node.door, (present) => {
+      const known = nodeNamed(present, name);
+      if (known !== undefined && !isSameAddress(known.address, address)) {
+        throw refuse(
+          `${name} is in the cluster already, at ${formatAddress(known.address)}; to move it: quipu cluster move`,
+        );
+      }
+      if (known !== undefined) return present;
+      requireFree(present, name, address);
+      if (present.nodes.length >= clusterNodesMax) throw refuse(`a cluster has at most ${clusterNodesMax} nodes`);
+      const node = present.nextNode;
+      if (node > nodeNumberMax) {
+        throw refuse(
+          `the cluster has given out all ${nodeNumberMax} numbers; a node that was removed leaves its own unused`,
+        );
+      }
+      return { nodes: [...present.nodes, { name, node, address }], nextNode: node + 1 };
+    });
+    const { node } = nodeNamed(roster, name) as { readonly node: number };
+    return {
+      text: `${name} may join as node ${node}: start it with an empty data directory; it becomes a voter by itself`,
+    };
+  }
+
+  /** A node that another one has asked to let it in. Idempotent: a repeated request gets the same answer. */
+  async #admit(request: AdmitRequest): Promise<ClusterAnswer> {
+    const { view } = this.#members.leading();
+    const { featureLevel } = this.#node.machine;
+    if (request.featureLevelMax < featureLevel) {
+      throw refuse(
+        "this node runs an older version of Quipu than the cluster. Install the version that quipu status shows",
+      );
+    }
+    requireSameShards(request, this.#node.shards.map);
+    const nowMs = this.#clock.monotonicMs();
+    const isActive = (node: number): boolean =>
+      node === nodeOf(view.member) || view.progress.some(({ member, active }) => active && nodeOf(member) === node);
+    const isRunning = ({ node }: RosterNode): boolean =>
+      isActive(node) || nowMs - (this.#admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
+    let admission: Admission | undefined;
+    const roster = await changeRoster(this.#node.door, (present) => {
+      admission = admit(present, request, isRunning);
+      return admission.roster;
+    });
+    const { name, node } = (admission as Admission).node;
+    this.#admittedMs.set(node, nowMs);
+    const nodes = roster.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
+    // The new node itself, this one, which leads, and some others.
+    const isFirst = (each: { readonly node: number }): boolean =>
+      each.node === node || each.node === nodeOf(view.member);
+    const told = [...nodes.filter(isFirst), ...nodes.filter((each) => !isFirst(each))].slice(0, nodesToldMax);
+    return { text: `${name} joins as node ${node}`, admitted: { name, node, nodes: told } };
+  }
+
+  /** One change of members or of the engine after another: each would look at what the other one is about to change. */
+  async #inTurn<Result>(change: (untilMs: number) => Promise<Result>): Promise<Result> {
+    const startMs = this.#clock.monotonicMs();
+    while (this.#isChanging) {
+      if (this.#clock.monotonicMs() - startMs > turnMsMax) {
+        throw new QuipuError("OVERLOADED", "another change of the cluster is still under way; retry when it has ended");
+      }
+      await this.#pause();
+    }
+    this.#isChanging = true;
+    try {
+      return await change(startMs + followMsMax);
+    } finally {
+      this.#isChanging = false;
+    }
+  }
+
+  /** Empties a node, or takes it out of the cluster. If it leads the cluster, another voter takes over and goes on with the request. */
+  async #letGo(request: DrainRequest | RemoveRequest): Promise<ClusterAnswer> {
+    const { name, type } = request;
+    // Its name is struck off before the last steps are done, or the answer may be lost. The operator asks again.
+    const node = this.#leavingNode(name) ?? this.#known(name).node;
+    if (type === "remove") this.#leaving.set(name, node);
+    const isDone = await this.#inTurn((untilMs) => this.#departures[type](node, untilMs));
+    if (!isDone) return await this.#askLeader(request);
+    if (type === "remove") {
+      return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
+    }
+    const isNeeded = this.#members.votes(node);
+    const how = `quipu cluster remove ${name}`;
+    const text = isNeeded
+      ? `${name} has no shard of its own any more, but it still votes, since no other node can take its place. Before you switch it off: ${how}`
+      : `${name} is empty: the cluster does not need it any more. You can switch it off. To remove it for good: ${how}`;
+    return { text };
+  }
+
+  /** Of a node that is not listed any more. */
+  #leavingNode(name: string): number | undefined {
+    return nodeNamed(rosterOf(this.#node.machine), name) === undefined ? this.#leaving.get(name) : undefined;
+  }
+
+  async #strikeOff(node: number): Promise<void> {
+    const nodes = (present: Roster): readonly RosterNode[] => present.nodes.filter((each) => each.node !== node);
+    await changeRoster(this.#node.door, (present) => ({ ...present, nodes: nodes(present) }));
+  }
+
+  #pause(): Promise<void> {
+    return new Promise((resolve) => void this.#clock.setTimer(transferPollMs, resolve));
+  }
+
+  async #move(name: string, address: PeerAddress): Promise<ClusterAnswer> {
+    this.#members.leading();
+    await changeRoster(this.#node.door, (present) => {
+      if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
+      return moved(present, name, address);
+    });
+    return { text: `${name} is looked for at ${formatAddress(address)}; its data and its vote stay` };
+  }
+
+  async #promote(name: string, untilMs: number): Promise<ClusterAnswer> {
+    const { node } = this.#known(name);
+    const { view } = this.#members.leading();
+    const { voters, learners } = view.configuration;
+    const voter = voters.find((each) => nodeOf(each) === node);
+    const member = voter ?? learners.find((each) => nodeOf(each) === node);
+    if (member === undefined) throw refuse(`${name} has not joined yet; start it, and see quipu status`);
+    const progress = view.progress.find((each) => each.member === member);
+    if (voter === undefined && voters.length % 2 === 1) {
+      const why = `${voters.length + 1} voters survive no more failures than ${voters.length}`;
+      throw refuse(`${name} follows the cluster, and votes as soon as there is one more node: ${why}`);
+    }
+    if (voter === undefined && (progress?.state !== "replicate" || !progress.active)) {
+      throw refuse(`${name} is behind (${progress?.state ?? "unknown"}); as a voter now it would hold everybody up`);
+    }
+    await this.#members.promote(member, untilMs);
+    return { text: voter === undefined ? `${name} is a voter` : `${name} is a voter already` };
+  }
+
+  async #replace(
+    { name, address, force }: Extract<ClusterRequest, { readonly type: "replace" }>,
+    untilMs: number,
+  ): Promise<ClusterAnswer> {
+    const { node } = this.#known(name);
+    const { view } = this.#members.leading();
+    if (nodeOf(view.member) === node) throw refuse(`${name} leads, so it is alive; it need not be replaced`);
+    const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
+    if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or say --force`);
+    this.#departures.requireOthers(node);
+    const roster = rosterOf(this.#node.machine);
+    if (address !== undefined && roster !== undefined) requireFree(roster, name, address);
+    await this.#members.takeOut(node, untilMs);
+    // Only now, as in `remove`.
+    if (address !== undefined) await changeRoster(this.#node.door, (present) => moved(present, name, address));
+    const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
+    return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
+  }
+
+  async #transfer(name: string): Promise<ClusterAnswer> {
+    const { node } = this.#known(name);
+    const { group: cluster } = this.#members.leading();
+    // Where a service keeps the log, only the cluster itself is led. Whoever leads the only log leads the cluster soon after; of
+    // several, each node leads some, and gives them away by itself when it leaves.
+    const isOneLog = this.#node.shards.map.shards.length === 1;
+    const group = (isOneLog ? this.#node.logGroup : undefined) ?? cluster;
+    const { configuration, role, member: self } = group.inspect();
+    if (role !== "leader") throw new QuipuError("OVERLOADED", "the log has just got another leader; retry");
+    const target = configuration.voters.find((member) => nodeOf(member) === node);
+    if (target === undefined) throw refuse(`${name} is not a voter`);
+    if (target === self) return { text: `${name} leads already` };
+    group.transferLeadership(target);
+    const startMs = this.#clock.monotonicMs();
+    while (group.inspect().leader !== target) {
+      const elapsedMs = this.#clock.monotonicMs() - startMs;
+      if (elapsedMs > transferMsMax) {
+        throw new QuipuError("OVERLOADED", `${name} did not take over within ${transferMsMax} ms; is it behind?`);
+      }
+      await this.#pause();
+    }
+    return { text: `${name} leads (after ${Math.round(this.#clock.monotonicMs() - startMs)} ms)` };
+  }
+
+  async #switchEngine(request: Extract<ClusterRequest, { readonly type: "switchEngine" }>): Promise<ClusterAnswer> {
+    this.#members.leading();
+    const { shards } = this.#node;
+    const [split] = shards.map.splits;
+    if (split !== undefined) {
+      throw new QuipuError("OVERLOADED", `shard ${split.shard} is being split; switch the engine when that is done`);
+    }
+    const logs = shards.map.shards.map((shard) => ({ log: this.#node.logOf(shard).log, door: shards.door(shard) }));
+    const [first] = logs;
+    return logs.length === 1 && first !== undefined
+      ? await switchEngine({ ...first, clock: this.#clock }, request)
+      : await switchShards(logs, this.#clock, request);
+  }
+
+  #known(name: string): { readonly node: number } {
+    const roster = rosterOf(this.#node.machine);
+    const found = nodeNamed(roster, name);
+    if (found !== undefined) return found;
+    if (roster === undefined)
+      throw new QuipuError("OVERLOADED", "the cluster is new, and has not listed its nodes; retry");
+    throw refuse(`${unknownNodeText(name)}; there are: ${roster.nodes.map((each) => each.name).join(", ")}`);
+  }
+}
+
+/** Older versions do not say it, but which shards they do not serve. */
+function reachedBy(report: NodeReport | undefined): number | undefined {
+  if (report === undefined) return undefined;
+  const servesAll = report.ready && report.phase === "serving" && (report.unserved ?? []).length === 0;
+  return report.chainVersionsReached ?? (servesAll ? Number.POSITIVE_INFINITY : 0);
+}
+
+function moved(roster: Roster, name: string, address: PeerAddress): Roster {
+  requireFree(roster, name, address);
+  return { ...roster, nodes: roster.nodes.map((each) => (each.name === name ? { ...each, address } : each)) };
+}
+
+function requireFree(roster: Roster, name: string, address: PeerAddress): void {
+  const owner = roster.nodes.find((node) => node.name !== name && isSameAddress(node.address, address));
+  if (owner !== undefined) throw refuse(`${formatAddress(address)} is the address of ${owner.name}`);
+}
+
+/** In the words of `quipu status`. */
+export function standingOf(configuration: Configuration, member: MemberId | undefined): "voter" | "learner" | "none" {
+  if (member === undefined) return "none";
+  if (isVoter(configuration, member)) return "voter";
+  return configuration.learners.includes(member) ? "learner" : "none";
+}

@@ -1,0 +1,119 @@
+/** The cluster as one node sees it: its own log and configuration, the links it has, what the others report of themselves. */
+import type { ClusterNode } from "@quipu/cluster";
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { clusterText } from "@quipu/platform/peers/handshake";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import type { NodeReport } from "../api/node-report.ts";
+import { type RosterNode, rosterOf } from "../api/roster.ts";
+import { formatAddress } from "../config/cluster-settings.ts";
+import type { ClusterNodeStatus, ClusterStatus } from "../status/node-status.ts";
+import { standingOf } from "./cluster-operations.ts";
+import { clusterShards } from "./cluster-shards.ts";
+import type { ReachedPeer } from "./control-channel.ts";
+import { planningStatus } from "./planning/planning-status.ts";
+
+type View = NonNullable<ClusterNode["view"]>;
+
+export interface ClusterStatusParts {
+  readonly name: string;
+  readonly cluster: number;
+  /** Peer addresses that this process was started with; a node that is alone has none. */
+  readonly listed: ReadonlyMap<string, PeerAddress | undefined>;
+  readonly peers: readonly ReachedPeer[];
+  readonly node: ClusterNode | undefined;
+  readonly view: View | undefined;
+  readonly own: NodeReport | undefined;
+  readonly reports: ReadonlyMap<string, NodeReport>;
+  readonly waitingFor: string | undefined;
+  readonly removal: string | undefined;
+}
+
+export function clusterStatus(parts: ClusterStatusParts): ClusterStatus {
+  const { name, cluster, view, waitingFor, removal } = parts;
+  const nodes = nodesOf(parts);
+  const agreement = parts.node?.openShard?.status.agreement;
+  return {
+    id: cluster === 0 ? null : clusterText(cluster),
+    name,
+    waitingFor: waitingFor ?? null,
+    ...(removal === undefined ? {} : { removal }),
+    role: view?.role ?? "none",
+    term: view?.term ?? 0,
+    leader: nodes.find(({ isLeader }) => isLeader)?.name ?? null,
+    committedPosition: String(view?.committedPosition ?? 0),
+    featureLevel: agreement?.featureLevel ?? 1,
+    comparedPosition: String(agreement?.comparedUpTo ?? 0),
+    divergences: agreement?.divergences ?? 0,
+    nodes,
+    shards: clusterShards({ node: parts.node, nodes, reports: reportsNow(parts) }),
+    planning: planningStatus(parts.node, nodes, reportsNow(parts)),
+  };
+}
+
+/** This node's, and those of nodes that can be reached. */
+function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeReport[] {
+  const others = peers.flatMap(({ name, reachable }) => (reachable ? (reports.get(name) ?? []) : []));
+  return own === undefined ? others : [own, ...others];
+}
+
+/** By the roster, where there is one; before, by what this node was started with. */
+function nodesOf(parts: ClusterStatusParts): readonly ClusterNodeStatus[] {
+  const { node, listed, peers } = parts;
+  const roster = node === undefined ? undefined : rosterOf(node.machine);
+  const links = new Map(peers.map((peer) => [peer.name, peer]));
+  const known =
+    roster?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
+  return known
+    .map((each) => nodeStatus(parts, each, links.get(each.name)))
+    .toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
+}
+
+function nodeStatus(
+  parts: ClusterStatusParts,
+  known: Pick<RosterNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
+  link: ReachedPeer | undefined,
+): ClusterNodeStatus {
+  const { view, own, reports } = parts;
+  const isOwn = known.name === parts.name;
+  const isReachable = isOwn || link?.reachable === true;
+  const report = isOwn ? own : isReachable ? reports.get(known.name) : undefined;
+  const number = known.node === 0 && isOwn ? numberOf(parts) : known.node;
+  const member = memberOfNode(view, number);
+  const committed = Math.max(
+    view?.committedPosition ?? 0,
+    ...[...reports.values()].map((each) => each.committedPosition),
+  );
+  return {
+    name: known.name,
+    node: number === 0 ? null : number,
+    member: member ?? null,
+    address: known.address === undefined ? null : formatAddress(known.address),
+    ...(known.labels === undefined || known.labels.length === 0 ? {} : { labels: known.labels }),
+    standing: view === undefined ? "none" : standingOf(view.configuration, member),
+    isLeader: member !== undefined && view?.leader === member,
+    isReachable,
+    through: link?.through ?? null,
+    isReady: report?.ready ?? false,
+    phase: report?.phase ?? null,
+    version: report?.version ?? null,
+    appliedPosition: report === undefined ? null : String(report.appliedPosition),
+    lag: report === undefined ? null : Math.max(0, committed - report.committedPosition),
+    roundTripMs: link?.roundTripMs ?? null,
+    resp: report?.resp ?? null,
+    http: report?.http ?? null,
+    ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
+    problem: isOwn ? null : (link?.problem ?? null),
+  };
+}
+
+function numberOf({ node }: ClusterStatusParts): number {
+  return node === undefined ? 0 : nodeOf(node.member);
+}
+
+/** While a member is being replaced there are two of one node: the one that votes, or the last. */
+function memberOfNode(view: View | undefined, node: number): MemberId | undefined {
+  if (view === undefined) return undefined;
+  const { configuration } = view;
+  const own = (member: MemberId): boolean => nodeOf(member) === node;
+  return configuration.voters.find(own) ?? membersOf(configuration).findLast(own);
+}

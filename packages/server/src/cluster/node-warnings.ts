@@ -1,0 +1,47 @@
+/** What a node tells its operator in the log: trouble that it gets over by itself, and settings that do nothing. */
+import type { ClusterNode, NodeOptions } from "@quipu/cluster";
+import type { Log } from "@quipu/platform/process/log";
+import type { Configuration } from "../config/settings.ts";
+import { warnOfTornTail } from "../core/core-start.ts";
+import { divergenceText } from "./log-texts.ts";
+import { keyTextOf } from "./stopped-replicas.ts";
+
+type Warnings = Required<
+  Pick<NodeOptions, "onPublishFailure" | "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">
+>;
+
+export function nodeWarnings(log: Log): Warnings {
+  return {
+    onPublishFailure: (error) => {
+      // Of a service that is away every request tells.
+      if (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN") return;
+      log.warn({ error: error.message }, "no snapshot could be published; until then the log is not trimmed");
+    },
+    onGivenUp: (error) => log.warn({ error: error.message }, "no room for a checkpoint; it is tried again"),
+    onTornTail: (torn) => warnOfTornTail(log, torn),
+    onApplyFailure: (shard, { position, what, key, cause }) =>
+      log.error(
+        { shard, position, what, key: keyTextOf(key), error: cause instanceof Error ? cause.stack : String(cause) },
+        "a bug has stopped the replica of this shard; quipu status says what to do. Please report it",
+      ),
+    onDivergence: ({ whose, ...report }) =>
+      log.error(report, `replicas differ in their state: ${divergenceText[whose]}`),
+  };
+}
+
+/** Settings with which a cluster is created, on a node of one that is there. */
+export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, replicas }: Configuration): void {
+  const { placements } = node;
+  if (placements === undefined) return;
+  const present = node.shards.map.shards.length;
+  if (shards !== undefined && shards !== present) {
+    log.info({ shards: present }, `--shards ${shards} has no effect: it is only for a new cluster`);
+  }
+  if (replicas !== undefined && replicas !== placements.replicas) {
+    const advice = `to change the number: quipu cluster replicas ${replicas}`;
+    log.warn(
+      { replicas: placements.replicas },
+      `--replicas ${replicas} has no effect: it is only for a new cluster; ${advice}`,
+    );
+  }
+}

@@ -1,0 +1,114 @@
+/**
+ * The planner and the autoscaler of a cluster, on each of its nodes: they watch and measure everywhere, and decide on the node that leads the
+ * metadata group.
+ *
+ *   reports of all nodes ─→ ClusterWatch ─┬→ PlannerDriver ─→ placements in the metadata
+ *                                      └→ AutoscaleKeeper ─→ how many nodes are wanted, in the system database
+ */
+import { type ClusterNode, PlannerDriver, requestSplit, usefulNodes } from "@quipu/cluster";
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import type { Log } from "@quipu/platform/process/log";
+import { SlotSet } from "@quipu/routing";
+import type { NodeReport } from "../../api/node-report.ts";
+import { planningOf } from "../../api/planning-entry.ts";
+import { rosterOf } from "../../api/roster.ts";
+import type { WorkReport } from "../../api/work-report.ts";
+import { clusterNodesMax } from "../../config/cluster-settings.ts";
+import { AutoscaleKeeper } from "./autoscale-keeper.ts";
+import { type ClusterSight, ClusterWatch } from "./cluster-watch.ts";
+import { WorkMeter } from "./work-meter.ts";
+
+export interface ClusterPlanningOptions {
+  /** It serves. */
+  readonly node: ClusterNode;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Of this node, and of the others that it reaches; by name. */
+  readonly reports: () => ReadonlyMap<string, NodeReport>;
+  readonly onFatal: (error: unknown) => void;
+}
+
+export class ClusterPlanning {
+  readonly #options: ClusterPlanningOptions;
+  readonly #meter = new WorkMeter();
+  readonly #watch = new ClusterWatch();
+  readonly #driver: PlannerDriver | undefined;
+  readonly #autoscaler: AutoscaleKeeper;
+
+  constructor(options: ClusterPlanningOptions) {
+    this.#options = options;
+    const { node, clock, log, onFatal } = options;
+    const random = new CryptoRandom();
+    const { placements } = node;
+    this.#autoscaler = new AutoscaleKeeper({
+      door: () => node.door,
+      machine: () => node.machine,
+      isInCharge: () => this.#leads,
+      reports: options.reports,
+      usefulNodes: () => this.#usefulNodes,
+      ...{ clock, random, log },
+    });
+    if (placements === undefined) return;
+    this.#driver = new PlannerDriver({
+      placements,
+      map: () => node.shards.map,
+      split: async (shard, slots) => {
+        await requestSplit(node, shard, SlotSet.of(slots.map(({ first, last }) => [first, last])));
+      },
+      isInCharge: () => this.#leads && !planningOf(node.machine).isPaused,
+      isMember: (number) => membersOfCluster(node).some((member) => nodeOf(member) === number),
+      look: () => this.#watch.see(clock.monotonicMs(), this.#sight),
+      onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
+      onFailure: ({ shard, reason }, error) =>
+        log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
+      ...{ clock, random, onFatal },
+    });
+  }
+
+  get #leads(): boolean {
+    const { node } = this.#options;
+    return node.isServing && node.metadataGroup?.inspect().role === "leader";
+  }
+
+  get #usefulNodes(): number {
+    const { placements, shards, machine } = this.#options.node;
+    // Every node is in front of a service, and has the only shard.
+    if (placements === undefined) return 1;
+    // The planner splits shards as long as there are nodes that could take over a part.
+    return planningOf(machine).isPaused ? usefulNodes(shards.map.shards.length, placements.replicas) : clusterNodesMax;
+  }
+
+  /** To be called some times a second. */
+  measure(): void {
+    this.#meter.measure();
+    this.#watch.look(this.#options.clock.monotonicMs(), this.#sight);
+  }
+
+  get report(): WorkReport {
+    return this.#meter.report(this.#options.node, this.#driver?.remarks ?? [], this.#autoscaler.wish);
+  }
+
+  /** A step under way is not waited for: it fails when the node stops. */
+  close(): void {
+    void this.#driver?.close();
+    void this.#autoscaler.close();
+  }
+
+  get #sight(): ClusterSight {
+    const { node, reports } = this.#options;
+    return {
+      roster: rosterOf(node.machine)?.nodes ?? [],
+      reports: reports(),
+      draining: node.placements?.draining ?? [],
+      shards: node.shards.map.shards,
+      epochOf: (shard) => node.shards.map.epochOf(shard),
+      isSwitching: (shard) => node.logOf(shard).log.chain().next !== undefined,
+    };
+  }
+}
+
+function membersOfCluster({ metadataGroup }: ClusterNode): readonly MemberId[] {
+  return metadataGroup === undefined ? [] : membersOf(metadataGroup.configuration);
+}

@@ -1,0 +1,193 @@
+/** `quipu cluster recover`, the running: takes the data directory, recovers it, and says in words what that means. */
+import path from "node:path";
+import { existsSync } from "node:fs";
+import { recoverCluster, type RecoveryReport } from "@quipu/cluster";
+import { nodeOf } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { nodePorts } from "@quipu/platform/ports/node-ports";
+import { rosterOf } from "../api/roster.ts";
+import { holdDataDirectory, metadataDirectory } from "../data-directory/data-directory.ts";
+
+export interface ShardAnswer {
+  readonly shard: number;
+  readonly storedPosition: number;
+  readonly keptRecords: number;
+  readonly position: number;
+  /** The engine that kept what comes above the position, if this node has nothing of that; else null. */
+  readonly missingOn: string | null;
+  /** It comes from a directory that was given with --also. */
+  readonly isFromOther: boolean;
+}
+
+/** A shard that none of the directories has. */
+export interface LackingAnswer {
+  readonly shard: number;
+  /** Names of the nodes that had its replicas. */
+  readonly on: readonly string[];
+}
+
+export interface RecoveryAnswer {
+  readonly outcome: RecoveryReport["outcome"];
+  readonly node: number;
+  /** Of this node, as the cluster's roster has it; null where it has none yet. */
+  readonly name: string | null;
+  readonly fromCluster: string;
+  readonly toCluster: string | null;
+  readonly shards: readonly ShardAnswer[];
+  readonly lacking: readonly LackingAnswer[];
+  /** Names of the other nodes in the roster: they join again, empty. */
+  readonly others: readonly string[];
+  readonly text: string;
+}
+
+/** `also`: data directories of other nodes that remain, or copies of them. They are only read. */
+export async function recoverDirectory(
+  directory: string,
+  isMeant: boolean,
+  also: readonly string[] = [],
+): Promise<RecoveryAnswer> {
+  for (const each of [directory, ...also]) requireDataDirectory(each);
+  const ports = nodePorts(() => undefined);
+  const held: Awaited<ReturnType<typeof holdDataDirectory>>[] = [];
+  try {
+    for (const each of [directory, ...also]) held.push(await holdDataDirectory(each));
+    const [data, ...others] = held as [(typeof held)[number], ...typeof held];
+    let failure: unknown;
+    const report = await recoverCluster({
+      disk: ports.openDisk(data.path),
+      store: data.store,
+      clock: ports.clock,
+      random: new CryptoRandom(),
+      isMeant,
+      others: others.map((other) => ({ disk: ports.openDisk(other.path), store: other.store })),
+      onFatal: (error) => (failure ??= error),
+    });
+    if (failure !== undefined) throw failure as Error;
+    return answerOf(report, data.path);
+  } finally {
+    for (const data of held) await data.release();
+  }
+}
+
+function requireDataDirectory(directory: string): void {
+  // Taking it would make one.
+  if (existsSync(path.join(directory, metadataDirectory))) return;
+  const what = `${path.resolve(directory)} is no data directory: it has no ${metadataDirectory}/`;
+  throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
+}
+
+function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
+  const { outcome, node, shards } = report;
+  const [first] = shards;
+  const roster = (first === undefined ? undefined : rosterOf(first.machine))?.nodes ?? [];
+  const nameOf = (number: number): string => roster.find((each) => each.node === number)?.name ?? `node ${number}`;
+  const answer = {
+    outcome,
+    node,
+    name: roster.find((each) => each.node === node)?.name ?? null,
+    fromCluster: report.fromCluster.toString(16),
+    toCluster: report.toCluster?.toString(16) ?? null,
+    shards: shards.map(({ shard, storedPosition, keptRecords, position, missing, isOwn }) => {
+      const missingOn = missing?.engine ?? null;
+      return { shard, storedPosition, keptRecords, position, missingOn, isFromOther: !isOwn };
+    }),
+    lacking: report.elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
+    others: roster.filter((each) => each.node !== node).map(({ name }) => name),
+  };
+  const lines = [
+    ...headline(
+      answer,
+      directory,
+      report.oldVoters.map((member) => nameOf(nodeOf(member))),
+    ),
+    ...next(answer),
+  ];
+  return { ...answer, text: lines.join("\n") };
+}
+
+type Facts = Omit<RecoveryAnswer, "text">;
+
+function headline(facts: Facts, directory: string, voters: readonly string[]): readonly string[] {
+  const { outcome, node, name, fromCluster, toCluster, shards, lacking } = facts;
+  const who = `node ${node}${name === null ? "" : ` (${name})`}`;
+  const [only] = shards.length === 1 && lacking.length === 0 ? shards : [];
+  const where = only === undefined ? `with ${shards.length} shards` : `at position ${only.position}`;
+  if (outcome === "already") {
+    return [`${directory} was recovered already: it is that of ${who} of the new cluster ${toCluster}, ${where}.`, ""];
+  }
+  const [what, verb] =
+    outcome === "would"
+      ? [
+          `${directory} is that of ${who} of cluster ${fromCluster}, whose voters are ${voters.join(", ")}.`,
+          "It would become",
+        ]
+      : [
+          `${directory} was that of ${who} of cluster ${fromCluster}, whose voters were ${voters.join(", ")}.`,
+          "It is now",
+        ];
+  return [
+    what,
+    `${verb} that of the only voter of a new cluster${toCluster === null ? "" : `, ${toCluster}`}, which goes on ${where}.`,
+    "",
+    ...shards.map((shard) => kept(shard, only !== undefined)),
+    ...lacking.map(({ shard, on }) => `NOT HERE: shard ${shard}. Its replicas are on ${on.join(", ")}.`),
+    ...(lacking.length === 0 ? [] : addOthers),
+    "Some of those records may never have been acknowledged: whoever sent them was told that the outcome is unknown, and may find it",
+    "done.",
+    ...(shards.some(({ missingOn }) => missingOn === null) ? maybeMissing : []),
+    ...(only === undefined ? halfThere : []),
+    ...shards.flatMap((shard) => missingFrom(shard, only !== undefined)),
+    "",
+  ];
+}
+
+const addOthers: readonly string[] = [
+  "The new cluster needs every shard. Copy the data directory of a stopped node that has them to this machine, and add: --also DIR",
+  "",
+];
+
+function kept(answer: ShardAnswer, isOnly: boolean): string {
+  const { shard, storedPosition, keptRecords, position, isFromOther } = answer;
+  const what = `the state at position ${storedPosition}, and ${keptRecords} records of the log above it`;
+  const from = isFromOther ? " (from another node's directory)" : "";
+  return isOnly
+    ? `Kept: ${what}${from}.`
+    : `Kept of shard ${shard}${from}, which goes on at position ${position}: ${what}.`;
+}
+
+const maybeMissing: readonly string[] = [
+  "May be missing: what the other voters had acknowledged without this node, after its last record. Nobody can tell from",
+  "here whether there is such a thing: recover the node whose position is the highest, on the machine that ran last.",
+];
+
+const halfThere: readonly string[] = [
+  "Where one node is ahead in some shards and another in others, none has everything; and of a transaction over several shards that",
+  "was finishing when the others were lost, this node may have the part of one shard and not that of another.",
+];
+
+function missingFrom({ shard, position, missingOn }: ShardAnswer, isOnly: boolean): readonly string[] {
+  if (missingOn === null) return [];
+  const keeper = missingOn === "local" ? "another node alone" : missingOn;
+  return [
+    `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${keeper}, and this command does not`,
+    `read it. If ${keeper} can come back, bring it back instead: nothing is lost then. Else recover the node whose position is the`,
+    "highest; one that still runs writes down all that it has when it is stopped (SIGTERM).",
+  ];
+}
+
+function next({ outcome, name, others }: Facts): readonly string[] {
+  const rest = others.length === 0 ? "the other nodes" : others.join(" and ");
+  const steps = [
+    `1. Be sure that no node of the old cluster runs any more, and none will: ${rest} must not serve beside this one.`,
+    ...(outcome === "would" ? ["2. Say it again with --yes."] : []),
+  ];
+  const number = steps.length + 1;
+  return [
+    "Next:",
+    ...steps,
+    `${number}. Start ${name ?? "this node"} as before, with the same secret. It serves alone.`,
+    `${number + 1}. Start ${rest} with EMPTY data directories under their old names. They fetch the state and vote again.`,
+    `${number + 2}. quipu status: until all are voters, this disk is the only one that has everything.`,
+  ];
+}

@@ -1,0 +1,172 @@
+/** Reports replicas that have stopped on a record, and voids the command if none can apply it (decision 0064). */
+import type { ClusterNode } from "@quipu/cluster";
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { lsn, QuipuError } from "@quipu/core";
+import type { MetadataStore } from "@quipu/log";
+import { storeVoided } from "@quipu/shard";
+import { linePlaceText } from "@quipu/state";
+import type { ClusterAnswer, ProgressRequest, ReplicaProgress, VoidRequest } from "../api/cluster-requests.ts";
+import type { StoppedReplica } from "../status/node-status.ts";
+
+/** The replicas of this node that have stopped, and do not serve again yet. */
+export function stoppedReplicas(node: ClusterNode | undefined): readonly StoppedReplica[] {
+  return [...(node?.openShards?.entries() ?? [])].flatMap(([shard, { failure }]) => {
+    if (failure === undefined) return [];
+    const { position, place, what } = failure;
+    return [{ shard, position: String(position), command: place === undefined ? null : linePlaceText(place), what }];
+  });
+}
+
+/** How far this node's replica of the shard has come. Throws OVERLOADED while the node does not know its shards. */
+export function replicaProgress(node: ClusterNode, shard: number): ReplicaProgress {
+  const shards = node.openShards;
+  if (shards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const replica = shards.find(shard);
+  if (replica === undefined) return { phase: "none", position: 0 };
+  const { phase, appliedLsn: position } = replica.status;
+  const stopped = stoppedReplicas(node).find((each) => each.shard === shard);
+  // While it installs a copy, it still has the phase "failed"; but then the sender has applied the command, and says so.
+  if (phase !== "failed" || stopped === undefined) return { phase, position };
+  return { phase, position, stopped, key: keyTextOf(replica.failure?.key) };
+}
+
+/** For logs and admins. */
+export function keyTextOf(key: Uint8Array | undefined): string | undefined {
+  return key && new TextDecoder().decode(key);
+}
+
+/** The members of the cluster, as its leader reaches them. */
+export interface Members {
+  /** Undefined: its name is not known here. */
+  nameOf(member: MemberId): string | undefined;
+  /** Undefined: there is no way to other nodes. */
+  ask(member: MemberId, request: ProgressRequest): Promise<ClusterAnswer> | undefined;
+}
+
+interface Answer extends ReplicaProgress {
+  readonly name: string;
+}
+
+/**
+ * Voids the command, if every member of the cluster answers that it has not applied it and is not about to.
+ * Rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing, otherwise.
+ */
+export async function voidCommand(node: ClusterNode, request: VoidRequest, members: Members): Promise<ClusterAnswer> {
+  const { shard, command, othersAreLost } = request;
+  if (othersAreLost === true)
+    throw refuse("--others-are-lost is for nodes without a cluster; use quipu cluster replace");
+  const { metadata, view } = node;
+  if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const answers = await answersOf(
+    membersOf(view.configuration).map((member) => ({
+      name: members.nameOf(member) ?? `node ${nodeOf(member)}`,
+      progress:
+        member === view.member
+          ? replicaProgress(node, shard)
+          : members.ask(member, { type: "replicaProgress", shard })?.then(({ progress }) => progress),
+    })),
+  );
+  const failed = answers.find(({ stopped }) => stopped?.command === command);
+  if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
+  for (const answer of answers) requireNotApplied(answer, failed);
+  return await decide(metadata, request, { ...failed, stopped: failed.stopped });
+}
+
+/**
+ * The same for nodes in front of a service: this node has stopped at the command, and every other one has reported the same
+ * or, with `othersAreLost`, is retired.
+ */
+export async function voidCommandInService(
+  node: ClusterNode | undefined,
+  request: VoidRequest,
+): Promise<ClusterAnswer> {
+  const { shard, command, acceptLoss, othersAreLost } = request;
+  const reports = node?.stopReports;
+  if (node === undefined || reports === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const progress = replicaProgress(node, shard);
+  const failure = node.openShards?.find(shard)?.failure;
+  const { stopped } = progress;
+  if (stopped?.command !== command || failure === undefined) throw notStoppedAt(shard, command, [progress]);
+  const silent = await reports.notStoppedAt(failure);
+  if (silent.length > 0 && othersAreLost !== true) {
+    const who = silent.length === 1 ? "1 other data directory" : `${silent.length} other data directories`;
+    const problem = `${who} of this log (node ${silent.slice(0, nodesShownMax).join(", ")}) may have applied the command`;
+    const todo =
+      "Start each node with this version, and repeat when it has stopped too. If one of them serves, it has applied the command: do not void it. If they are lost for good, add --others-are-lost";
+    throw new QuipuError("CONFLICT", `${problem}. ${todo}. Nothing was changed`);
+  }
+  if (!acceptLoss || silent.length === 0) return await decide(reports.registers, request, { ...progress, stopped });
+  try {
+    // In this order: after the decision, a node that has applied the command must never serve again, also if this one crashes now.
+    await reports.retire(silent);
+    return await decide(reports.registers, request, { ...progress, stopped });
+  } catch (cause) {
+    if (!(cause instanceof QuipuError)) throw cause;
+    const retired = `node ${silent.slice(0, nodesShownMax).join(", ")} may be given up already, and can then start only with an empty data directory`;
+    const text = `${cause.message}. The command may not be voided yet, but ${retired}. Repeat this request`;
+    throw new QuipuError(cause.code, text, { cause });
+  }
+}
+
+/** Nodes that start with an empty directory each time leave many numbers behind. */
+const nodesShownMax = 20;
+
+/** Stores the decision, if the operator has accepted the risk. */
+async function decide(
+  metadata: MetadataStore,
+  { shard, command, acceptLoss }: VoidRequest,
+  { position, stopped, key }: ReplicaProgress & { readonly stopped: StoppedReplica },
+): Promise<ClusterAnswer> {
+  const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
+  if (!acceptLoss) {
+    const risk = "A replica may have acknowledged it before a crash, and then its change is lost";
+    throw refuse(`no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-loss`);
+  }
+  const [record = 0, index = 0] = command.split("/").map(Number);
+  await storeVoided(metadata, { shard, position, place: { lsn: lsn(record), command: index } });
+  return { text: `${what} is voided. The replicas go on without it; quipu status shows when they serve again` };
+}
+
+interface Asked {
+  readonly name: string;
+  readonly progress: ReplicaProgress | Promise<ReplicaProgress | undefined> | undefined;
+}
+
+/** Rejects with CONFLICT unless all answer. */
+async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
+  const results = await Promise.allSettled(asked.map(({ progress }) => Promise.resolve(progress)));
+  const answers: Answer[] = [];
+  const silent: string[] = [];
+  for (const [at, { name }] of asked.entries()) {
+    const result = results[at];
+    if (result?.status === "fulfilled" && result.value !== undefined) answers.push({ ...result.value, name });
+    else silent.push(name);
+  }
+  if (silent.length === 0) return answers;
+  const todo = "Start it, or, if it is lost for good, take it out (quipu cluster replace); nothing was changed";
+  throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
+}
+
+function notStoppedAt(shard: number, command: string, answers: readonly ReplicaProgress[]): QuipuError {
+  const other = answers.find(({ stopped }) => stopped !== undefined)?.stopped;
+  if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
+  if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);
+  const why = "Steps of transactions, splits and expiries cannot be voided, because other data relies on them";
+  return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: install a version of Quipu that fixes the bug`);
+}
+
+/** A replica that has stopped earlier, or waits for a copy, will not apply the command before it hears of the decision. */
+function requireNotApplied({ name, phase, position, stopped }: Answer, failed: Answer): void {
+  const isSame = position === failed.position && stopped?.command === failed.stopped?.command;
+  if (phase === "none" || isSame) return;
+  if (position >= failed.position) {
+    const next = stopped === undefined ? "the other replicas copy its state" : `it has stopped at ${stopped.what}`;
+    throw new QuipuError("CONFLICT", `${name} may have applied the command, so it cannot be voided: ${next}`);
+  }
+  if (phase === "failed" || phase === "fetching") return;
+  throw new QuipuError("CONFLICT", `${name} has not come to the command yet, and may be able to apply it; retry`);
+}
+
+function refuse(message: string): QuipuError {
+  return new QuipuError("INVALID_ARGUMENT", message);
+}

@@ -1,0 +1,102 @@
+/** Reads the settings of a cluster. A server without any of them is alone, and no other node can join it. */
+import { QuipuError } from "@quipu/core";
+import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import type { ClientTls } from "@quipu/platform/tls/tls-listener";
+import {
+  type ClusterSettings,
+  parseAdvertised,
+  parseLabels,
+  parseNodeName,
+  parsePeerAddress,
+  parsePeers,
+  readSecret,
+} from "./cluster-settings.ts";
+import { isLoopback } from "./loopback.ts";
+import { peerPortStep, portBeside } from "./ports-beside.ts";
+import type { SettingName } from "./settings.ts";
+
+export interface ClusterSources {
+  /** Undefined: the setting is not given. */
+  readonly read: (name: SettingName) => string | undefined;
+  /** Where a setting comes from, for error messages. */
+  readonly whereOf: (name: SettingName) => string;
+  readonly peerPort: number | undefined;
+  readonly respPort: number;
+  readonly isTlsOptional: boolean;
+  readonly clientTls: ClientTls | undefined;
+}
+
+/** Each of them makes the server a node of a cluster. */
+const decisive: readonly SettingName[] = ["cluster-secret-file", "cluster-secret", "join", "cluster-peers"];
+/** The others, without those that only say where to listen for other nodes: they are harmless without a cluster. */
+const idle: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
+
+/** From port 7379 to 7381, so that a second server on the same machine needs no extra flag. */
+const peerPortDefault = 7381;
+
+function refuse(message: string): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", message);
+}
+
+export function readCluster(sources: ClusterSources): ClusterSettings | undefined {
+  const { read, whereOf } = sources;
+  if (decisive.every((name) => read(name) === undefined)) {
+    const stray = idle.find((name) => read(name) !== undefined);
+    if (stray === undefined) return undefined;
+    throw refuse(`${whereOf(stray)} is a setting of a cluster; also set --cluster-secret-file`);
+  }
+  const nameText = read("name");
+  const name = nameText === undefined ? undefined : parseNodeName(nameText, whereOf("name"));
+  const join = addresses(read("join"), whereOf("join"));
+  const peers = readPeers(sources, name, join.length > 0);
+  const secret = readSecret(
+    read("cluster-secret-file"),
+    read("cluster-secret"),
+    "--cluster-secret-file or QUIPU_CLUSTER_SECRET",
+  );
+  const advertised = read("advertise");
+  const told = advertised === undefined ? undefined : parseAdvertised(advertised, whereOf("advertise"));
+  const own = name === undefined ? undefined : peers.get(name);
+  const port =
+    sources.peerPort ?? own?.port ?? told?.port ?? portBeside(sources.respPort, peerPortStep) ?? peerPortDefault;
+  const advertise = told === undefined ? own : { host: told.host, port: told.port ?? port };
+  const host =
+    read("peer-bind") ?? (advertise !== undefined && isLoopback(advertise.host) ? advertise.host : "0.0.0.0");
+  const labels = parseLabels(read("label"), whereOf("label"));
+  return { name, peers, join, advertise, labels, listen: { host, port }, secret, tls: peerTls(sources) };
+}
+
+/** A node that is not in the list may join the listed ones. */
+function readPeers(
+  { read, whereOf }: ClusterSources,
+  name: string | undefined,
+  mayJoin: boolean,
+): ReadonlyMap<string, PeerAddress> {
+  const text = read("cluster-peers");
+  if (text === undefined) return new Map();
+  const peers = parsePeers(text, whereOf("cluster-peers"));
+  const names = [...peers.keys()].join(", ");
+  if (name === undefined) throw refuse(`--name is required with --cluster-peers: which of ${names}?`);
+  if (peers.has(name)) return peers;
+  if (mayJoin) return new Map();
+  throw refuse(`--name ${name} is not among --cluster-peers: ${names}. To add it to a cluster that runs, use --join`);
+}
+
+function addresses(list: string | undefined, where: string): readonly PeerAddress[] {
+  const parts = list?.split(",").map((part) => part.trim()) ?? [];
+  return parts.filter((part) => part !== "").map((part) => parsePeerAddress(part, where));
+}
+
+/** Nodes check each other's certificates, so they need the authority. */
+function peerTls({ read, isTlsOptional, clientTls }: ClusterSources): CertificateFiles | undefined {
+  const directory = read("peer-tls");
+  const required = { certificate: true, ca: true };
+  if (directory !== undefined) return new CertificateFiles(directory, "--peer-tls", required, isTlsOptional);
+  if (clientTls === undefined) return undefined;
+  if (clientTls.files.ca !== undefined) return clientTls.files;
+  throw refuse(
+    `--tls: ${clientTls.files.directory} has no ca.crt, with which the nodes of a cluster check each other's certificates. ` +
+      "Add it, or give --peer-tls (quipu certificates create makes such a directory)",
+  );
+}

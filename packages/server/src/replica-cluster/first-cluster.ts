@@ -1,0 +1,148 @@
+/** The cluster that a replica follows, as a takeover sees it: whether it is lost, and how it is stopped without a loss (decision 0048). */
+import { type Clock, QuipuError } from "@quipu/core";
+import { askCluster, type ClientEnvironment, fetchStatus } from "../api/endpoint.ts";
+import type { RemoteSource } from "../backup/remote-source.ts";
+
+/** How long the cluster may take to answer, also with an election. */
+const answerMsMax = 5_000;
+const retryMs = 250;
+/** Longer than the follower waits between two requests. */
+const silenceMs = 1_500;
+/** For each of the three steps of a move. The command that asks for it waits 30 seconds. */
+const stepMsMax = 6_000;
+
+/** What a takeover needs of a `ClusterFollower`. */
+interface Follower {
+  readonly shards: readonly { readonly changedMs: number }[];
+  finish(): Promise<void>;
+}
+
+export interface FirstClusterOptions {
+  /** Its HTTP address, for messages. */
+  readonly name: string;
+  readonly source: Pick<RemoteSource, "cluster" | "nodes">;
+  readonly environment: ClientEnvironment;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+}
+
+export class FirstCluster {
+  readonly #options: FirstClusterOptions;
+
+  constructor(options: FirstClusterOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * True: the follower has everything that the cluster had when this was called. False: the cluster is lost. Rejects with CONFLICT if it is neither:
+   * it refuses the token, or changes are still coming.
+   */
+  async serves(follower: Follower): Promise<boolean> {
+    const { name, clock } = this.#options;
+    const deadlineMs = clock.monotonicMs() + answerMsMax;
+    for (let leftMs = answerMsMax; leftMs > 0; leftMs = deadlineMs - clock.monotonicMs()) {
+      const failure = await this.#within(leftMs, follower.finish());
+      if (failure === undefined) return true;
+      if (isRefusal(failure)) {
+        const text = `${name} still runs, and refuses this server: ${reasonOf(failure)}. Give both clusters the same admin secret, or stop that cluster`;
+        throw new QuipuError("CONFLICT", text);
+      }
+      await this.#pause(retryMs);
+    }
+    // The cluster may be well, and the follower too far behind to catch up in that time. Records without commands are the follower's own doing.
+    const lastChanges = (): string => follower.shards.map(({ changedMs }) => changedMs).join();
+    const before = lastChanges();
+    await this.#pause(silenceMs);
+    if (lastChanges() === before) return false;
+    const next =
+      "Run the command again when quipu status shows a small lag. If that cluster has lost some of its shards, stop its nodes first";
+    throw new QuipuError("CONFLICT", `changes are still coming from ${name}. ${next}`);
+  }
+
+  /** Whether any node answers, also without a quorum. */
+  async answers(): Promise<boolean> {
+    const failure = await this.#within(answerMsMax, this.#options.source.cluster());
+    return failure === undefined || isRefusal(failure);
+  }
+
+  /**
+   * Resolves when no node of the cluster acknowledges changes any more, and the follower has stored all of them. Each node has to confirm it:
+   * one that is cut off could still complete a change later. `cluster`: its id. `by`: id of this replica. Rejects with CONFLICT.
+   */
+  async retire(follower: Follower, cluster: string, by: string): Promise<void> {
+    const { name, source, environment } = this.#options;
+    const nodes = await source.nodes();
+    const silent = await this.#atEach(nodes, answerMsMax, (address) => fetchStatus(address, environment));
+    if (silent !== undefined) {
+      const next = "Start that node, or take it out of its cluster (quipu cluster remove), and run the command again";
+      throw new QuipuError(
+        "CONFLICT",
+        `nothing was changed, because a move without a loss needs every node of ${name}: ${silent}. ${next}`,
+      );
+    }
+    const retire = (address: string): Promise<unknown> =>
+      askCluster(address, { type: "retire", cluster, by }, environment);
+    const [first] = nodes.values();
+    // One node writes the notice. Otherwise all would try it at the same time.
+    const refusal = first === undefined ? undefined : await this.#within(stepMsMax, retire(first));
+    if (refusal instanceof QuipuError && refusal.code === "CONFLICT") {
+      throw new QuipuError(
+        "CONFLICT",
+        `this server cannot take over from ${name}: ${refusal.message}. Let it follow the new cluster, with an empty --data directory`,
+      );
+    }
+    const problem =
+      refusal?.message ??
+      (await this.#atEach(nodes, stepMsMax, retire)) ??
+      (await this.#within(stepMsMax, follower.finish()))?.message;
+    if (problem === undefined) return;
+    const back = "quipu cluster promote-replica --force at one of its nodes lets it accept changes again";
+    throw new QuipuError(
+      "CONFLICT",
+      `${name} may refuse changes by now, but this server cannot be sure that it has all of them: ${problem.split(";")[0]}. Run the command again, or: ${back}`,
+    );
+  }
+
+  /** Undefined: all nodes have done it. Otherwise, the first one that has not, and why. */
+  async #atEach(
+    nodes: ReadonlyMap<string, string | undefined>,
+    ms: number,
+    ask: (address: string) => Promise<unknown>,
+  ): Promise<string | undefined> {
+    const problems = [...nodes].map(async ([name, address]) => {
+      const failure =
+        address === undefined
+          ? new Error("the other nodes have no contact with it")
+          : await this.#within(ms, ask(address));
+      return failure === undefined ? undefined : `${name}: ${reasonOf(failure)}`;
+    });
+    return (await Promise.all(problems)).find((problem) => problem !== undefined);
+  }
+
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => void this.#options.clock.setTimer(ms, resolve));
+  }
+
+  /** Undefined: it is done. Otherwise, why it is not. */
+  async #within(ms: number, action: Promise<unknown>): Promise<Error | undefined> {
+    let cancel = (): void => undefined;
+    const late = new Promise<Error>((resolve) => {
+      cancel = this.#options.clock.setTimer(ms, () =>
+        resolve(new Error(`no answer within ${Math.round(ms / 1000)} s`)),
+      );
+    });
+    const done = action.then(
+      () => undefined,
+      (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
+    );
+    return await Promise.race([done, late]).finally(cancel);
+  }
+}
+
+function isRefusal(error: Error): boolean {
+  return error instanceof QuipuError && (error.code === "UNAUTHENTICATED" || error.code === "NOT_PERMITTED");
+}
+
+/** Without the advice for users of the command line. */
+export function reasonOf({ message }: Error): string {
+  return message.split(";")[0] ?? message;
+}

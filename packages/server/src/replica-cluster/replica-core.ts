@@ -1,0 +1,452 @@
+/**
+ * The core of a server that follows another cluster (decision 0048), until it takes over. Then it opens the core of a cluster, on what it has
+ * stored, and passes everything on. Clients stay connected.
+ */
+import { ClusterFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
+import { QuipuError } from "@quipu/core";
+import type { PeerStatus } from "@quipu/platform/peers/peer-status";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import { Closers } from "@quipu/platform/process/closers";
+import { type CounterDoor, Recurring } from "@quipu/shard";
+import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
+import type { ClientEnvironment } from "../api/endpoint.ts";
+import { RemoteSource } from "../backup/remote-source.ts";
+import { restoreInto } from "../backup/restore-into.ts";
+import { serviceIdPrefix } from "../cluster/backup-source.ts";
+import { openClusterCore } from "../cluster/cluster-core.ts";
+import type { Configuration } from "../config/settings.ts";
+import { type CoreOptions, CoreStart } from "../core/core-start.ts";
+import type { CoreStatus, NodeCore } from "../core/node-core.ts";
+import { takeDataDirectory, type TakenDirectory } from "../data-directory/data-directory.ts";
+import type { RedisClusterView } from "../resp/base/cluster-view.ts";
+import type { DoorAddress } from "../resp/base/connection-face.ts";
+import type { NodeEndpoints } from "../status/node-status.ts";
+import { shardStatus } from "../status/shard-status.ts";
+import { FirstCluster, reasonOf } from "./first-cluster.ts";
+import { keepTelling } from "./notice.ts";
+import { ReplicaFiles } from "./replica-files.ts";
+
+/** After a failed attempt to copy the state. */
+const retryMs = 1_000;
+/** The state is copied again when the log since then is larger than it, and than this. */
+const logBytesMin = 64 * 1024 * 1024;
+const lookMs = 10_000;
+/** Numbers that the other cluster has given out last may not be here. */
+const skip = 1_000;
+
+const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
+
+/** `endpoints`: HTTP addresses of the other cluster. */
+export async function openReplicaCore(options: CoreOptions, endpoints: readonly string[]): Promise<NodeCore> {
+  const { configuration, log } = options;
+  const files = new ReplicaFiles(configuration.dataDirectory);
+  const taken = await takeDataDirectory(configuration.dataDirectory, files.isTakingOver);
+  const { owner } = files;
+  if (owner === "replica" || owner === "none") {
+    const core = new ReplicaCore(options, endpoints, taken, files);
+    core.open();
+    return core;
+  }
+  await taken.release();
+  if (owner === "own") {
+    const text = `${taken.path} has counters of its own: to follow ${endpoints[0]}, start with an empty --data directory`;
+    throw new QuipuError("INVALID_CONFIGURATION", text);
+  }
+  log.warn(
+    {},
+    "this cluster has taken over from the one that it followed, so --replica-of has no effect: leave it out",
+  );
+  const core = await openClusterCore(options);
+  await tellReplaced(options, endpoints, files);
+  return core;
+}
+
+/** Throws if a server without --replica-of would begin with no counters on the directory of a replica. */
+export function requireNoReplica(dataDirectory: string): void {
+  const files = new ReplicaFiles(dataDirectory);
+  if (files.owner !== "replica") return;
+  const next = files.isTakingOver
+    ? "It was taking over from that cluster, and goes on with that"
+    : "To let it take over, run quipu cluster promote-replica then";
+  const text = `${files.data} has the copy of another cluster: start the server with --replica-of as before, also if that cluster is gone. ${next}`;
+  throw new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+/** For as long as the other cluster does not know that this one has taken over. */
+async function tellReplaced(
+  { configuration, ports, log, closers }: CoreOptions,
+  endpoints: readonly string[],
+  files: ReplicaFiles,
+): Promise<void> {
+  const { untold: cluster, id: by } = await files.tookOver();
+  // Servers in front of a service are no cluster that could be told.
+  if (cluster === null || cluster.startsWith(serviceIdPrefix)) return;
+  const onTold = (): void => {
+    files.told().catch((error: unknown) => log.warn({ error: String(error) }, "this could not be stored"));
+  };
+  const end = keepTelling({
+    ...{ cluster, by, endpoints, clock: ports.clock, log, onTold },
+    environment: environmentOf(configuration),
+  });
+  closers.add("the notice to the other cluster", end);
+}
+
+/** Both clusters have the same users. */
+function environmentOf({ adminSecrets }: Configuration): ClientEnvironment {
+  return { QUIPU_TOKEN: process.env["QUIPU_TOKEN"] ?? adminSecrets[0] };
+}
+
+class ReplicaCore implements NodeCore {
+  readonly dataDirectory: string;
+  readonly #options: CoreOptions;
+  readonly #endpoints: readonly string[];
+  readonly #files: ReplicaFiles;
+  readonly #source: RemoteSource;
+  readonly #first: FirstCluster;
+  readonly #start: CoreStart;
+  /** Released while another part of the process holds the directory. */
+  #taken: TakenDirectory | undefined;
+  #follower: ClusterFollower | undefined;
+  /** The cluster that it follows. */
+  #followed: string | undefined;
+  /** Since this cluster has taken over. */
+  #successor: NodeCore | undefined;
+  /** Of the successor: the ports for clients close before it, as if it had been there from the start. */
+  readonly #closers = new Closers();
+  #announced: { readonly endpoints: NodeEndpoints; readonly isReady: boolean } | undefined;
+  /** Why the other cluster cannot be followed at present. */
+  #problem: string | undefined;
+  /** Of the stored state. */
+  #stateBytes = 0;
+  /** Of the records that the follower has stored, so many are in the stored state too. */
+  #copiedAtBytes = 0;
+  #renewing: Recurring | undefined;
+  /** While the state is copied because the log of the other cluster begins too late. */
+  #copyingAgain: Promise<void> | undefined;
+  #isClosed = false;
+  /** While a request for a takeover is being answered. */
+  #isPromoting = false;
+  #isTakingOver = false;
+
+  constructor(options: CoreOptions, endpoints: readonly string[], taken: TakenDirectory, files: ReplicaFiles) {
+    this.#options = options;
+    this.#endpoints = endpoints;
+    this.#taken = taken;
+    this.#files = files;
+    this.dataDirectory = taken.path;
+    const environment = environmentOf(options.configuration);
+    this.#source = new RemoteSource(endpoints, environment);
+    this.#first = new FirstCluster({
+      name: endpoints[0] ?? "",
+      source: this.#source,
+      environment,
+      clock: options.ports.clock,
+    });
+    this.#start = new CoreStart(`the state of ${endpoints[0]}`);
+    options.closers.add("the data directory", () => this.#taken?.release());
+    options.closers.add("the replica", () => this.#close());
+  }
+
+  /** Goes on in the background. */
+  open(): void {
+    const run = this.#files.isTakingOver ? this.#takeOver() : this.#follow();
+    run.catch((error: unknown) => this.#fail(error));
+  }
+
+  async #close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#renewing?.close();
+    await this.#follower?.close(stopping());
+    await this.#closers.closeAll();
+  }
+
+  #fail(cause: unknown): void {
+    if (this.#isClosed) return;
+    const next = `${this.#files.afterDamage}. Otherwise, start this server with an empty --data directory`;
+    const isDamage = cause instanceof QuipuError && cause.code === "BACKUP_CORRUPT";
+    const error = isDamage ? new QuipuError("BACKUP_CORRUPT", `${cause.message}. ${next}`, { cause }) : cause;
+    if (this.#start.hasServed) this.#options.onFatal(error);
+    else this.#start.fail(error);
+  }
+
+  // Following
+
+  async #follow(): Promise<void> {
+    const stored = (await this.#files.stored()) ?? (await this.#copy(this.#source));
+    if (stored === undefined) return;
+    const { log, ports } = this.#options;
+    const { cluster } = stored.description;
+    const random = new CryptoRandom();
+    const follower: ClusterFollower = await ClusterFollower.load(stored, {
+      ...{ source: this.#source.ofCluster(cluster), sink: this.#files.sink(cluster), clock: ports.clock, random },
+      readOnly: () => this.#readOnly(),
+      onDoor: (door) => this.#start.serve(door),
+      onAway: (error) => this.#tellAway(error),
+      onStopped: (error) => {
+        this.#copyingAgain = this.#copyAgain(follower, cluster, error)
+          .catch((failure: unknown) => this.#fail(failure))
+          .finally(() => (this.#copyingAgain = undefined));
+      },
+    });
+    if (this.#isClosed || this.#isTakingOver) return;
+    const before = this.#follower;
+    this.#follower = follower;
+    this.#followed = cluster ?? undefined;
+    this.#start.serve(follower.clientsDoor);
+    follower.start();
+    await before?.close(this.#start.refusal());
+    this.#copiedAtBytes = 0;
+    const run = (): Promise<void> => this.#renew(follower, cluster);
+    this.#renewing = new Recurring({ clock: ports.clock, random, everyMs: lookMs, run });
+    log.info({ cluster, endpoints: this.#endpoints }, "this server follows another cluster");
+  }
+
+  /** A start would have to replay a log that is longer than the state. If it fails, the old copy and the log since go on to count. */
+  async #renew(follower: ClusterFollower, cluster: string): Promise<void> {
+    if (follower.storedBytes - this.#copiedAtBytes < Math.max(logBytesMin, this.#stateBytes)) return;
+    try {
+      this.#stateBytes = await this.#files.copy(this.#source.ofCluster(cluster));
+      this.#copiedAtBytes = follower.storedBytes;
+    } catch (error) {
+      this.#options.log.warn({ error: String(error) }, "the stored state could not be renewed; this is tried again");
+    }
+  }
+
+  /** Undefined: the server is stopping, or takes over with what it has. */
+  async #copy(source: RemoteSource): Promise<StoredBackup | undefined> {
+    while (!this.#isClosed && !this.#isTakingOver) {
+      try {
+        this.#stateBytes = await this.#files.copy(source);
+        this.#tellAway(undefined);
+        return await this.#files.stored();
+      } catch (error) {
+        if (!mayAnswerLater(error)) throw error;
+        this.#tellAway(error);
+        this.#start.waitingFor = `the state of ${this.#endpoints[0]}: ${error.message}`;
+        await new Promise<void>((resolve) => void this.#options.ports.clock.setTimer(retryMs, resolve));
+      }
+    }
+    return undefined;
+  }
+
+  /** The log of the other cluster begins later than this one has come. Clients go on reading the old state meanwhile. */
+  async #copyAgain(follower: ClusterFollower, cluster: string, error: unknown): Promise<void> {
+    if (!(error instanceof QuipuError) || error.code !== "NOT_FOUND") throw error;
+    this.#options.log.warn(
+      { error: error.message },
+      "this server was away for too long: it copies the whole state again",
+    );
+    await this.#renewing?.close();
+    await follower.stop();
+    if ((await this.#copy(this.#source.ofCluster(cluster))) !== undefined) await this.#follow();
+  }
+
+  #tellAway(error: QuipuError | undefined): void {
+    const { log } = this.#options;
+    if (error !== undefined && this.#problem === undefined) {
+      log.warn({ error: error.message }, "the other cluster cannot be followed at present; this is tried again");
+    } else if (error === undefined && this.#problem !== undefined) log.info({}, "the other cluster is followed again");
+    this.#problem = error && reasonOf(error);
+  }
+
+  #readOnly(): QuipuError {
+    const text = `this cluster follows ${this.#endpoints[0]}: send changes there, or let this one take over (quipu cluster promote-replica)`;
+    return new QuipuError("READ_ONLY", text);
+  }
+
+  // Taking over
+
+  async operate(request: ClusterRequest): Promise<ClusterAnswer> {
+    if (this.#successor !== undefined) return await this.#successor.operate(request);
+    if (request.type !== "promoteReplica") throw this.#readOnly();
+    const follower = this.#follower;
+    if (this.#isPromoting || this.#isTakingOver) {
+      throw new QuipuError(
+        "CONFLICT",
+        "this cluster is taking over already: quipu status says when it accepts changes",
+      );
+    }
+    if (follower === undefined) throw this.#start.refusal();
+    this.#isPromoting = true;
+    try {
+      return await this.#promote(follower, request.force);
+    } finally {
+      this.#isPromoting = false;
+    }
+  }
+
+  async #promote(follower: ClusterFollower, force: boolean): Promise<ClusterAnswer> {
+    const upToDateMs = Date.now() - follower.lagMs;
+    await this.#verifyFiles();
+    const isAnswering = await this.#first.serves(follower);
+    await this.#requireFollowing(follower);
+    if (isAnswering) await this.#moveHere(follower, force);
+    await this.#stopFollowing(follower);
+    this.#takeOver().catch((error: unknown) => this.#fail(error));
+    const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
+    const what = isAnswering
+      ? "every change until now"
+      : `every change until ${timeText(untilMs)}; later ones may be missing`;
+    return { text: `This cluster takes over. It has ${what}. quipu status says when it accepts changes.` };
+  }
+
+  /** A takeover reads the files, and not the memory. If it failed later, no cluster would accept changes. */
+  async #verifyFiles(): Promise<void> {
+    try {
+      await this.#files.verify();
+    } catch (error) {
+      if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+      // A renewal may also have removed a file while it was read.
+      this.#copiedAtBytes = -Infinity;
+      const next =
+        "If the other cluster answers, this server copies its state again: run the command again in a minute";
+      throw new QuipuError("BACKUP_CORRUPT", `${error.message}. ${next}. ${this.#files.afterDamage}`, { cause: error });
+    }
+  }
+
+  /** While the state is copied again, the follower gets nothing, although the other cluster may be well. */
+  async #requireFollowing(follower: ClusterFollower): Promise<void> {
+    const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#first.answers());
+    if (hasAllItCanGet && follower === this.#follower) return;
+    const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cluster";
+    const text = `this server is far behind, and copies the state of ${this.#endpoints[0]} again. ${next}`;
+    throw new QuipuError("CONFLICT", text);
+  }
+
+  /** The other cluster serves. Resolves when it accepts no changes any more, and this one has all of them. */
+  async #moveHere(follower: ClusterFollower, force: boolean): Promise<void> {
+    const cluster = this.#followed;
+    if (force && cluster !== undefined) return await this.#first.retire(follower, cluster, await this.#files.id());
+    const next =
+      cluster === undefined
+        ? "Servers in front of a service cannot be told to refuse changes: stop their clients, wait some seconds, stop the servers, and run the command again"
+        : "With --force, that cluster accepts no changes from then on, and this one has all of them";
+    throw new QuipuError("CONFLICT", `${this.#endpoints[0]} still serves. ${next}`);
+  }
+
+  /** From then on, this cluster takes over, also after a crash. If it rejects, the server follows the other cluster again, or stops. */
+  async #stopFollowing(follower: ClusterFollower): Promise<void> {
+    this.#isTakingOver = true;
+    try {
+      await this.#copyingAgain;
+      await this.#renewing?.close();
+      await follower.stop();
+      const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;
+      if (storedMs < follower.completeMs) {
+        const has = `${this.dataDirectory} has only what came until ${timeText(storedMs)}, and not until ${timeText(follower.completeMs)}`;
+        const text = `${has}: a file is damaged. The server gets the rest again if the other cluster answers. Run the command again`;
+        throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
+      }
+      await this.#files.beginTakeOver();
+    } catch (error) {
+      this.#isTakingOver = false;
+      await this.#follow().catch((failure: unknown) => this.#fail(failure));
+      throw error;
+    }
+  }
+
+  async #takeOver(): Promise<void> {
+    const { log } = this.#options;
+    log.warn({}, "this cluster takes over from the one that it followed");
+    // Reads go on until the new state serves.
+    const backup = await this.#files.stored();
+    if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.dataDirectory} has no state`);
+    await this.#taken?.release();
+    this.#taken = undefined;
+    this.#files.clearData();
+    const { keys, skipped } = await restoreInto({ data: this.dataDirectory, skip }, backup);
+    await this.#files.endTakeOver(backup.description.cluster);
+    if (this.#isClosed) return;
+    const options = { ...this.#options, closers: this.#closers };
+    const core = await openClusterCore(options);
+    this.#successor = core;
+    if (this.#announced !== undefined) core.announce(this.#announced.endpoints, this.#announced.isReady);
+    await core.serving;
+    this.#start.serve(core.door);
+    await this.#follower?.close(stopping());
+    this.#follower = undefined;
+    log.info({ keys, skipped: skipped.length }, "this cluster has taken over, and accepts changes");
+    await tellReplaced(options, this.#endpoints, this.#files);
+  }
+
+  // NodeCore
+
+  get door(): CounterDoor {
+    return this.#start.door;
+  }
+
+  get serving(): Promise<void> {
+    return this.#start.serving;
+  }
+
+  get isServing(): boolean {
+    return this.#successor?.isServing ?? this.#start.hasServed;
+  }
+
+  status(isHashed: boolean = false): CoreStatus {
+    if (this.#successor?.isServing === true) return this.#successor.status(isHashed);
+    const shards = this.#follower?.shards ?? [];
+    return {
+      node: 1,
+      incarnation: 1,
+      overloaded: false,
+      engine: "replica",
+      chain: [],
+      shards: shards.map(({ shard, machine }) =>
+        shardStatus({ shard, machine, log: noLog, replica: undefined, checkpointer: undefined }, isHashed),
+      ),
+      cluster: null,
+      waitingFor: this.#start.hasServed ? null : (this.#start.waitingFor ?? null),
+      follows: {
+        endpoint: this.#endpoints[0] ?? "",
+        lagMs: this.#follower === undefined ? null : Math.round(this.#follower.lagMs),
+        problem: this.#problem ?? null,
+        isTakingOver: this.#isTakingOver,
+      },
+    };
+  }
+
+  announce(endpoints: NodeEndpoints, isReady: boolean): void {
+    this.#announced = { endpoints, isReady };
+    this.#successor?.announce(endpoints, isReady);
+  }
+
+  get peers(): readonly PeerStatus[] {
+    return this.#successor?.peers ?? [];
+  }
+
+  doors(): readonly DoorAddress[] | undefined {
+    return this.#successor?.doors?.();
+  }
+
+  redisCluster(): RedisClusterView | undefined {
+    return this.#successor?.redisCluster?.();
+  }
+
+  get transactions(): NodeCore["transactions"] {
+    return this.#successor?.transactions;
+  }
+
+  get backup(): NodeCore["backup"] {
+    return this.#successor?.backup;
+  }
+
+  /** The cluster that it follows sends its warnings itself. */
+  leads(shard: number): boolean {
+    return this.#successor?.leads(shard) === true;
+  }
+
+  get watched(): NodeCore["watched"] {
+    const follower = this.#follower;
+    if (follower === undefined) return this.#successor?.watched;
+    return { map: follower.map, cluster: this.#followed, machineOf: (shard) => follower.door(shard).machine };
+  }
+}
+
+function timeText(ms: number): string {
+  return new Date(ms).toISOString();
+}
+
+function stopping(): QuipuError {
+  return new QuipuError("SHUTTING_DOWN", "the server is stopping");
+}

@@ -1,0 +1,189 @@
+/**
+ * What a replica cluster has on its disk: a backup of the other cluster, and the logs since, like an archive. It can take over from that alone.
+ *
+ *     replica/backups, replica/parts, replica/log   see backup/
+ *     replica/id                                    tells it from other replicas of the same cluster
+ *     replica/taking-over                           this cluster takes over, or was interrupted when it did
+ *     took-over                                     it has taken over, and is a cluster of its own since
+ */
+import path from "node:path";
+import { randomBytes } from "node:crypto";
+import { existsSync, readdirSync, rmSync } from "node:fs";
+import { readFile, rename, rm } from "node:fs/promises";
+import {
+  type ArchiveSink,
+  type BackupDescription,
+  type BackupSource,
+  createBackup,
+  lastPositionOf,
+  logName,
+  logPieces,
+  stateName,
+  type StoredBackup,
+} from "@quipu/backup";
+import { QuipuError } from "@quipu/core";
+import { archivedShards, ArchiveFiles } from "../backup/archive-files.ts";
+import { BackupFiles } from "../backup/backup-files.ts";
+import { DirectoryStore } from "../backup/directory-store.ts";
+import { metadataDirectory, volumeEntries } from "../data-directory/data-directory.ts";
+import { version } from "../version.ts";
+
+const replicaDirectory = "replica";
+const idFile = "id";
+const markFile = "taking-over";
+const tookOverFile = "took-over";
+
+interface TookOver {
+  /** Id of the cluster from which this one took over, while that does not know it. */
+  readonly untold: string | null;
+  /** The one that it had as a replica. */
+  readonly id?: string;
+}
+
+export class ReplicaFiles {
+  /** The data directory, as an absolute path. */
+  readonly data: string;
+  readonly #root: string;
+  readonly #place: { readonly blobs: DirectoryStore; readonly key: undefined };
+  readonly #files: BackupFiles;
+
+  /** `data`: the data directory. */
+  constructor(data: string) {
+    this.data = path.resolve(data);
+    this.#root = path.join(this.data, replicaDirectory);
+    this.#place = { blobs: new DirectoryStore(this.#root), key: undefined };
+    this.#files = new BackupFiles(this.#place);
+  }
+
+  /** Whose the data directory is. `own`: of a cluster that has never followed another one. */
+  get owner(): "none" | "replica" | "tookOver" | "own" {
+    // First: after a power failure the copy may be back, and the cluster may have accepted changes since.
+    if (existsSync(path.join(this.data, tookOverFile))) return "tookOver";
+    if (existsSync(this.#root)) return "replica";
+    return existsSync(path.join(this.data, metadataDirectory)) ? "own" : "none";
+  }
+
+  /** What can be restored from here. Undefined: nothing yet. */
+  async stored(): Promise<StoredBackup | undefined> {
+    const { clusters, unreadable } = await this.#files.catalog();
+    for (const error of unreadable.values()) throw error;
+    // After a crash, the copy before may still be there. It is of the same cluster.
+    const id = [...clusters.values()].flat().at(-1)?.id;
+    if (id === undefined) return undefined;
+    const backup = await this.#files.open(id);
+    return (await this.#archive(backup.description.cluster).since(backup, Infinity)).later ?? backup;
+  }
+
+  /** Copies the state of the other cluster. What was there before goes when the copy is complete. Returns its size in bytes. */
+  async copy(source: BackupSource): Promise<number> {
+    const writer = this.#files.create(version, new Date());
+    let copied: BackupDescription;
+    try {
+      copied = await createBackup(source, writer);
+      const sink = this.sink(copied.cluster);
+      for (const { shard, position } of copied.shards) await this.#bridge(writer.id, shard, position, sink);
+    } catch (error) {
+      await this.#files.remove(writer.id).catch(() => undefined);
+      throw error;
+    }
+    // From here on the new copy stays, also if this fails: the old one may be gone.
+    for (const id of await this.#files.ids()) if (id !== writer.id) await this.#files.remove(id);
+    await this.#archive(copied.cluster).trim(new Map(copied.shards.map(({ shard, position }) => [shard, position])));
+    return writer.byteLength;
+  }
+
+  /** Reads everything that a takeover reads. Rejects with BACKUP_CORRUPT. */
+  async verify(): Promise<void> {
+    const stored = await this.stored();
+    if (stored === undefined) return;
+    const known = stored.description.shards.map(({ shard }) => shard);
+    const archived = [...(await archivedShards(this.#place.blobs)).values()].flatMap((shards) => [...shards]);
+    const logs = [...new Set([...known, ...archived])].flatMap((shard) =>
+      Array.from({ length: logPieces }, (_, piece) => logName(shard, piece)),
+    );
+    for (const name of [...known.map(stateName), ...logs]) {
+      const chunks = stored.read(name)[Symbol.asyncIterator]();
+      while ((await chunks.next()).done !== true);
+    }
+  }
+
+  /** What an operator can do if a file is damaged. */
+  get afterDamage(): string {
+    return `If the other cluster is lost, quipu restore --from ${this.#root} --data NEW-DIRECTORY says up to when the files can be used`;
+  }
+
+  /** Tells this replica from others of the same cluster. It is made when it is first needed. */
+  async id(): Promise<string> {
+    const stored = await this.#place.blobs.get(idFile);
+    if (stored !== undefined) return Buffer.from(stored).toString();
+    const id = randomBytes(8).toString("hex");
+    await this.#place.blobs.put(idFile, Buffer.from(id));
+    return id;
+  }
+
+  /** The archive begins at the state of a backup, and not where its own logs end. */
+  async #bridge(id: string, shard: number, position: number, sink: ArchiveSink): Promise<void> {
+    const backup = await this.#files.open(id);
+    let after = position;
+    for (let piece = 0; piece < logPieces; piece++) {
+      for await (const chunk of backup.read(logName(shard, piece))) {
+        const end = lastPositionOf(chunk);
+        await sink.write(shard, { after, end }, [chunk]);
+        after = end;
+      }
+    }
+  }
+
+  /** For the logs of this cluster. */
+  sink(cluster: string): ArchiveSink {
+    return this.#archive(cluster).sink(1);
+  }
+
+  #archive(cluster: string): ArchiveFiles {
+    return new ArchiveFiles({ ...this.#place, cluster });
+  }
+
+  get #mark(): string {
+    return path.join(this.#root, markFile);
+  }
+
+  /** True from {@link beginTakeOver} on, also after a crash. */
+  get isTakingOver(): boolean {
+    return existsSync(this.#mark);
+  }
+
+  async beginTakeOver(): Promise<void> {
+    await this.#place.blobs.put(markFile, new Uint8Array(0));
+  }
+
+  /** Removes what an interrupted restore has left beside the copy. */
+  clearData(): void {
+    for (const name of readdirSync(this.data)) {
+      if (name !== replicaDirectory && !volumeEntries.has(name))
+        rmSync(path.join(this.data, name), { recursive: true, force: true });
+    }
+  }
+
+  /** The data directory is that of a cluster of its own from now on. */
+  async endTakeOver(from: string | null): Promise<void> {
+    await this.#writeTookOver({ untold: from, id: await this.id() });
+    const old = `${this.#root}.old`;
+    await rename(this.#root, old).catch((cause: unknown) => {
+      throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `cannot rename ${this.#root}: ${String(cause)}`, { cause });
+    });
+    await rm(old, { recursive: true, force: true });
+  }
+
+  async tookOver(): Promise<TookOver> {
+    return JSON.parse(await readFile(path.join(this.data, tookOverFile), "utf8")) as TookOver;
+  }
+
+  /** The cluster from which this one took over knows it. */
+  async told(): Promise<void> {
+    await this.#writeTookOver({ untold: null });
+  }
+
+  async #writeTookOver(tookOver: TookOver): Promise<void> {
+    await new DirectoryStore(this.data).put(tookOverFile, Buffer.from(JSON.stringify(tookOver)));
+  }
+}

@@ -1,0 +1,125 @@
+/**
+ * A cluster from which another one has taken over accepts no changes any more (decision 0048). The other one says so; then it is in the replicated
+ * state, so that each node knows it, also after a start.
+ */
+import { type Clock, QuipuError } from "@quipu/core";
+import type { Closers } from "@quipu/platform/process/closers";
+import { machinesOf, type WriteGate } from "@quipu/shard";
+import { z } from "zod";
+import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
+import { SystemEntry } from "../common/system-entry.ts";
+import type { NodeCore } from "../core/node-core.ts";
+
+interface Successor {
+  /** The cluster that was replaced. A restored copy of its state has another id, and is not meant. */
+  readonly cluster: string;
+  /** When the other one took over. Null: this one accepts changes again. */
+  readonly sinceMs: number | null;
+  /** Id of the replica that took over. Only one may. */
+  readonly by?: string | undefined;
+}
+
+const entry = new SystemEntry<Successor>(
+  "successor",
+  z.object({ cluster: z.string(), sinceMs: z.number().nullable(), by: z.string().optional() }),
+);
+
+/** How often each node looks whether there is a successor. */
+const lookMs = 100;
+/** Within this time, all nodes that can commit something know it. */
+const knownToAllMs = 1_000;
+/** So long a node waits for the changes that it had accepted before. */
+const drainMsMax = 4_000;
+
+export class SuccessorWatch {
+  readonly #core: NodeCore;
+  readonly #gate: WriteGate;
+  readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  #sinceMs: number | undefined;
+
+  constructor(core: NodeCore, gate: WriteGate, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+    this.#clock = clock;
+    this.#core = core;
+    this.#gate = gate;
+  }
+
+  /** When another cluster took over, by the wall clock. Undefined: none has. */
+  get sinceMs(): number | undefined {
+    return this.#sinceMs;
+  }
+
+  /** Clients have changed nothing after this moment. Infinity: they still can. */
+  get lastChangeMs(): number {
+    return (this.#sinceMs ?? Infinity) + knownToAllMs;
+  }
+
+  /** Begins when the node serves, before its ports are open. */
+  follow(closers: Closers): void {
+    const look = (): void => {
+      cancel = this.#clock.setTimer(lookMs, look);
+      this.#look();
+    };
+    let cancel = (): void => undefined;
+    look();
+    closers.add("the watch for a successor", () => cancel());
+  }
+
+  #look(): void {
+    const [first] = machinesOf(this.#core.door);
+    const successor = first === undefined ? undefined : entry.knownTo(first);
+    const isReplaced = (successor?.sinceMs ?? null) !== null && successor?.cluster === this.#core.backup?.clusterId;
+    if (isReplaced === (this.#gate.replaced !== undefined)) return;
+    this.#sinceMs = isReplaced ? (successor?.sinceMs ?? 0) : undefined;
+    this.#gate.replaced = this.#sinceMs === undefined ? undefined : replaced(this.#sinceMs);
+  }
+
+  /** What concerns the successor. Undefined: the request is for the core. */
+  operate(request: ClusterRequest): Promise<ClusterAnswer> | undefined {
+    if (request.type === "retire") return this.#retire(request.cluster, request.by);
+    if (request.type === "promoteReplica" && this.#gate.replaced !== undefined) return this.#resume(request.force);
+    return undefined;
+  }
+
+  async #retire(cluster: string, by: string | undefined): Promise<ClusterAnswer> {
+    const own = this.#core.backup?.clusterId ?? undefined;
+    if (own === undefined) throw new QuipuError("OVERLOADED", "this node does not serve at present");
+    if (own !== cluster) throw new QuipuError("CONFLICT", `this node belongs to cluster ${own}, not to ${cluster}`);
+    const first = (present: Successor): Successor => {
+      if (present.cluster !== cluster || present.sinceMs === null) return { cluster, sinceMs: Date.now(), by };
+      if (present.by === undefined || present.by === by) return present;
+      const since = new Date(present.sinceMs).toISOString();
+      throw new QuipuError("CONFLICT", `another replica has taken over from it at ${since}`);
+    };
+    await entry.change(this.#core.door, first, { cluster, sinceMs: null });
+    await this.#until(() => this.#gate.replaced !== undefined, "this node has not applied the notice yet");
+    const closedMs = this.#clock.monotonicMs();
+    await this.#until(
+      () => this.#gate.hasAnsweredUntil(closedMs),
+      "this node still works on changes that it had accepted",
+    );
+    return { text: "this cluster accepts no changes any more, because another one has taken over" };
+  }
+
+  /** Rejects with OVERLOADED and `text` if it takes too long. */
+  async #until(holds: () => boolean, text: string): Promise<void> {
+    const deadlineMs = this.#clock.monotonicMs() + drainMsMax;
+    for (this.#look(); !holds(); this.#look()) {
+      if (this.#clock.monotonicMs() > deadlineMs) throw new QuipuError("OVERLOADED", text);
+      await new Promise<void>((resolve) => void this.#clock.setTimer(lookMs / 10, resolve));
+    }
+  }
+
+  async #resume(force: boolean): Promise<ClusterAnswer> {
+    if (!force) throw this.#gate.replaced ?? new QuipuError("OVERLOADED", "retry");
+    const none = { cluster: this.#core.backup?.clusterId ?? "", sinceMs: null };
+    await entry.change(this.#core.door, () => none, none);
+    this.#look();
+    return { text: "this cluster accepts changes again; make sure that the other one does not" };
+  }
+}
+
+function replaced(sinceMs: number): QuipuError {
+  const since = new Date(sinceMs).toISOString();
+  const text = `another cluster has taken over from this one at ${since}: send changes there`;
+  return new QuipuError("READ_ONLY", `${text}. If that was a mistake: quipu cluster promote-replica --force`);
+}

@@ -1,0 +1,68 @@
+/**
+ * Damages the files of a stopped node of a real cluster, one after another. The node must start each time and have every counter
+ * again.
+ */
+import path from "node:path";
+import { readdirSync, rmSync } from "node:fs";
+import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
+import { flipBit, loseLastSector, usedBytes } from "./file-damage.ts";
+
+const directory = temporaryDirectory();
+const keys = Array.from({ length: 200 }, (_, i) => `key:${i}`);
+let cluster: ChaosCluster;
+
+beforeAll(async () => {
+  cluster = await ChaosCluster.start(directory, 3);
+}, 120_000);
+
+afterAll(() => cluster.dispose());
+
+const ask = ({ server }: LocalNode, ...words: readonly string[]): Promise<unknown> =>
+  RawConnection.askOnce(server.respPort, ...words);
+
+/** The last matching file that is not empty. */
+function fileOf(node: LocalNode, pattern: RegExp): string {
+  const names = readdirSync(node.dataDirectory, { recursive: true, encoding: "utf8" }).sort();
+  const files = names.filter((name) => pattern.test(name)).map((name) => path.join(node.dataDirectory, name));
+  const file = files.findLast((each) => usedBytes(each) > 0);
+  if (file === undefined) throw new Error(`no ${pattern.source} in ${names.join(" ")}`);
+  return file;
+}
+
+test.each<[string, RegExp, (file: string) => void]>([
+  ["a flipped bit in CURRENT of the store", /^store\/CURRENT$/u, flipBit],
+  ["CURRENT of the store is missing", /^store\/CURRENT$/u, (file) => rmSync(file)],
+  ["a flipped bit in the manifest of the store", /^store\/MANIFEST/u, flipBit],
+  ["a flipped bit in a table of the store", /^store\/.*ldb$/u, flipBit],
+  ["a flipped bit in the log of the store", /^store\/.*\.log$/u, flipBit],
+  ["a flipped bit in CURRENT of the lock's store", /^guard\/CURRENT$/u, flipBit],
+  ["a flipped bit in the metadata", /^metadata\/metadata$/u, flipBit],
+  ["the last sector of the write-ahead log contains zeroes", /^wal\/wal-\d+$/u, loseLastSector],
+  ["a flipped bit in the recorded end of the write-ahead log", /^wal\/wal-synced$/u, flipBit],
+])("%s", { timeout: 180_000 }, async (_name, pattern, damage) => {
+  const leader = await cluster.leader();
+  const victim = cluster.nodes.find((node) => node !== leader) as LocalNode;
+  // A second start moves the content of the store's log into a table.
+  for (let life = 0; life < 2; life++) {
+    await cluster.until("a change", async () => {
+      const replies = await Promise.all(keys.map((key) => ask(leader, "INCR", key)));
+      return replies.every((reply) => typeof reply === "number") ? true : undefined;
+    });
+    await cluster.whenWhole();
+    await cluster.stop(victim);
+    if (life === 0) await cluster.restart(victim);
+  }
+  damage(fileOf(victim, pattern));
+  await ask(leader, "INCR", "while it was away");
+  await cluster.restart(victim);
+  await cluster.whenWhole();
+  const [first = ""] = keys;
+  const values = await ask(leader, "MGET", ...keys);
+  expect(await ask(leader, "GET", first)).not.toBeNull();
+  expect(await ask(victim, "MGET", ...keys)).toEqual(values);
+  await cluster.whenEqual();
+});

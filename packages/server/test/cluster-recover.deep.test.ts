@@ -1,0 +1,101 @@
+/**
+ * Lost majority, with real processes: two of three machines are lost for good, and the data of the third becomes a new cluster.
+ */
+import path from "node:path";
+import { rmSync } from "node:fs";
+import { RawClient } from "@quipu/testkit/fixtures/resp-client";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { connect } from "quipudb-client";
+import { afterAll, expect, test } from "vitest";
+import { isWhole, LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
+
+const root = temporaryDirectory();
+const clusters: LocalCluster[] = [];
+afterAll(() => {
+  for (const cluster of clusters) cluster.killNow();
+});
+
+const keys = 20;
+
+/** Joining, fetching the state and being promoted take some seconds. */
+const wholeMsMax = 30_000;
+
+async function whole(cluster: LocalCluster): Promise<void> {
+  const deadlineMs = performance.now() + wholeMsMax;
+  for (;;) {
+    const status = (await cluster.status())?.cluster ?? undefined;
+    if (status !== undefined && isWhole(status, 3)) return;
+    if (performance.now() > deadlineMs) throw new Error(`not whole: ${JSON.stringify(status)}`);
+    await new Promise((resolve) => setTimeout(resolve, 50));
+  }
+}
+
+async function answers(node: LocalNode, command: string, reply: string): Promise<void> {
+  const connection = await RawClient.open(node.server.respPort);
+  connection.lines(command);
+  expect(await connection.take(reply)).toBe(reply);
+  connection.socket.destroy();
+}
+
+test.each([1, 4])(
+  "two of three machines are lost, %i shards: the third is recovered, the others rejoin empty, and every count is exact",
+  { timeout: 200_000 },
+  async (shards) => {
+    const extraArguments = ["--shards", String(shards)];
+    const cluster = await LocalCluster.start({
+      directory: path.join(root, `lost ${shards}`),
+      nodes: 3,
+      extraArguments,
+    });
+    clusters.push(cluster);
+    const client = await connect(cluster.url);
+    const add = (rounds: number): Promise<unknown> =>
+      Promise.all(Array.from({ length: rounds * keys }, (_, i) => client.counter(`key ${i % keys}`).add()));
+    await add(10);
+    await answers(cluster.node("n1"), "Q.ONCE order-17 INCRBY stock 5", ":5\r\n");
+    // The client keeps its session, so its later batches continue the numbers.
+    const [n1, n2, n3] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
+    await whole(cluster);
+    // A read at n3 reflects everything that was acknowledged, so n3 has all data.
+    await answers(n3, "GET stock", "$1\r\n5\r\n");
+    for (let i = 0; i < keys; i++)
+      expect(await RawConnection.askOnce(n3.server.respPort, "GET", `key ${i}`)).toBe("10");
+
+    const held = await runCli(["cluster", "recover", "--data", n3.dataDirectory, "--yes"]);
+    expect(held).toMatchObject({ code: 1, stderr: expect.stringContaining("DATA_DIRECTORY_IN_USE") as unknown });
+    await cluster.stop("SIGKILL");
+    for (const { dataDirectory } of [n1, n2]) rmSync(dataDirectory, { recursive: true });
+
+    const would = await runCli(["cluster", "recover", "--data", n3.dataDirectory]);
+    expect(would).toMatchObject({ code: 2, stdout: expect.stringContaining("It would become") as unknown });
+    const done = await runCli(["cluster", "recover", "--data", n3.dataDirectory, "--yes", "--output", "json"]);
+    expect(done.code).toBe(0);
+    const answer = JSON.parse(done.stdout) as Record<string, unknown>;
+    expect(answer).toMatchObject({ outcome: "recovered", node: 3, name: "n3", others: ["n1", "n2"] });
+    expect(answer["shards"]).toHaveLength(shards);
+
+    await n3.server.restart();
+    await Promise.all([n1, n2].map(({ server }) => server.restart()));
+    await whole(cluster);
+    const status = (await cluster.status())?.cluster;
+    expect(status?.nodes.map(({ name, node }) => [name, node])).toEqual([
+      ["n1", 1],
+      ["n2", 2],
+      ["n3", 3],
+    ]);
+    await add(5);
+    for (let i = 0; i < keys; i++) expect(await client.counter(`key ${i}`).get()).toBe(15n);
+    await client.close();
+    await answers(n1, "Q.ONCE order-17 INCRBY stock 5", ":5\r\n");
+    await answers(n2, "GET stock", "$1\r\n5\r\n");
+  },
+);
+
+test("a directory without a cluster is refused with a reason, and no directory is created", async () => {
+  const missing = path.join(root, "missing");
+  const result = await runCli(["cluster", "recover", "--data", missing, "--yes"]);
+  expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("is no data directory") as unknown });
+  expect(await runCli(["cluster", "recover", "--data", missing])).toMatchObject({ code: 2 });
+});

@@ -1,0 +1,56 @@
+/** Real processes. The data directory of one node is replaced by an older copy while another node is away. */
+import path from "node:path";
+import { cpSync, rmSync } from "node:fs";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { expect, test } from "vitest";
+import { ChildServer } from "../src/local-cluster/child-server.ts";
+import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
+
+const timeoutMs = 900_000;
+/** Timeout for the start of one process; on a busy machine, most of it is spent loading modules. */
+const startTimeoutMs = 180_000;
+/** Two nodes with a valid majority would have a leader and serve long before this. */
+const electionsMs = 5_000;
+
+function ask(server: ChildServer, ...words: readonly string[]): Promise<unknown> {
+  return RawConnection.askOnce(server.respPort, ...words);
+}
+
+test.each(["raft", "multi-paxos"])(
+  "on %s, nothing acknowledged is lost if only a node with an old disk and a lagging one are running",
+  { timeout: timeoutMs },
+  async (engine) => {
+    const directory = temporaryDirectory();
+    const extraArguments = ["--engine", engine];
+    const cluster = await LocalCluster.start({ directory, nodes: 3, extraArguments, startTimeoutMs });
+    try {
+      const [first, old, late] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
+      const copy = path.join(directory, "yesterday");
+      await old.server.stop("SIGTERM");
+      cpSync(old.dataDirectory, copy, { recursive: true });
+      await old.server.restart();
+      await late.server.stop("SIGKILL");
+      for (let count = 1; count <= 200; count++) expect(await ask(first.server, "INCR", "orders")).toBe(count);
+
+      await first.server.stop("SIGKILL");
+      await old.server.stop("SIGKILL");
+      rmSync(old.dataDirectory, { recursive: true });
+      cpSync(copy, old.dataDirectory, { recursive: true });
+      const started = Promise.all([old.server.restart(), late.server.restart()]);
+      const isServing = await Promise.race([
+        started.then(() => true),
+        new Promise((resolve) => setTimeout(() => resolve(false), electionsMs)),
+      ]);
+      expect(isServing).toBe(false);
+      await first.server.restart();
+      await started;
+      for (const { server } of cluster.nodes) expect(await ask(server, "GET", "orders")).toBe("200");
+      expect(await ask(old.server, "INCR", "orders")).toBe(201);
+      const { stderr } = await old.server.stop("SIGTERM");
+      expect(stderr).toContain("the disk was set back to an earlier state");
+    } finally {
+      cluster.killNow();
+    }
+  },
+);

@@ -1,0 +1,489 @@
+/**
+ * What is done to a cluster from outside while it works: partitions, slow links, pauses, kills, lost disks, clocks that
+ * jump; and what its operators do: members replaced, leadership transferred, checkpoints, orderly stops. All of it at
+ * random, and more often at the worst moments: during elections, in joint configurations, while a snapshot is under way.
+ */
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import type { Random } from "@quipu/core";
+import { SlotSet } from "@quipu/routing";
+import { strayMs, strayUsMax } from "../clock.ts";
+import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ConsensusBook } from "./book.ts";
+import type { ClusterHost } from "./host.ts";
+import type { SimulatedNetwork } from "./network.ts";
+import type { GroupUnderTest } from "./node-under-test.ts";
+import { type DirectedLink, drawPartition, shuffled } from "./partitions.ts";
+import type { ClusterService } from "./service.ts";
+import type { ClusterSwarm } from "./swarm.ts";
+
+export interface ChaosOptions {
+  readonly random: Random;
+  readonly swarm: ClusterSwarm;
+  readonly scheduler: Scheduler;
+  readonly network: SimulatedNetwork;
+  readonly hosts: readonly ClusterHost[];
+  readonly bookOf: (group: number) => ConsensusBook | undefined;
+  /** The metadata group, and those that take what is appended. */
+  readonly openGroups: () => readonly number[];
+  /** Whether the node is to have a part of the group. */
+  readonly belongs: (group: number, node: number) => boolean;
+  /** The group was made for a switch, and is newer than all in the chain of its shard. */
+  readonly isAhead: (group: number) => boolean;
+  readonly service: ClusterService | undefined;
+  readonly mayDamage: (host: ClusterHost) => boolean;
+  readonly isOn: () => boolean;
+  /** How many shards the cluster has, with those that a split has begun to make. */
+  readonly shards: () => number;
+  /** The share of their requests that clients have made. */
+  readonly progress: () => number;
+  /** The earliest of all logs; 0: one is empty. */
+  readonly logTimeMs: () => number;
+}
+
+const perTenThousand = 10_000;
+const wallJumpsMs = [-3_600_000, -2_500, -40, 40, 2_500, 600_000] as const;
+/** The shortest pause: a long garbage collection. */
+const pauseUsMin = 1_000;
+/** How long a flapping link stays in one state. */
+const flapUsMax = 200_000;
+const slowUsMax = 700_000;
+/** A switch takes some elections' time. */
+const switchUsMax = 1_000_000;
+/** Each leaves a group behind until a later one succeeds, and a simulated node has room for 32 groups, not for 4,096. */
+const failedSwitchesMax = 12;
+const outageUsMax = 5_000_000;
+/**
+ * A run gets one more shard after each of these shares of its requests: so there are requests before and after each
+ * split.
+ */
+const splitsAfter = [0.1, 0.35, 0.6] as const;
+/**
+ * The longest rest after trouble at a bad moment. Every step of an election or a switch is one: without rest the nodes would be
+ * killed faster than they start, and the run would see nothing but starts.
+ */
+const restUsMax = 1_000_000;
+
+type Action =
+  | "partition"
+  | "slowLinks"
+  | "pause"
+  | "kill"
+  | "wipe"
+  | "setBack"
+  | "wallJump"
+  | "transfer"
+  | "memberChange"
+  | "switch"
+  | "place"
+  | "split";
+
+interface Leader {
+  readonly host: ClusterHost;
+  readonly group: GroupUnderTest;
+}
+
+export class Chaos {
+  readonly #options: ChaosOptions;
+  #isPartitioned = false;
+  #sharedAtUs = 0;
+  /** Until then bad moments pass. */
+  #restsUntilUs = 0;
+
+  constructor(options: ChaosOptions) {
+    this.#options = options;
+  }
+
+  start(): void {
+    const { scheduler, swarm, isOn, hosts } = this.#options;
+    scheduler.schedule(swarm.chaosEveryUs, undefined, () => {
+      if (!isOn()) return;
+      // A node that is alone is down for many steps.
+      if (swarm.nodes > 1 || hosts[0]?.life.alive === true) this.#step();
+      this.start();
+    });
+  }
+
+  /** A core has stepped into a state in which trouble hurts most. */
+  badMoment(host: ClusterHost): void {
+    const { random, swarm, scheduler, isOn } = this.#options;
+    if (swarm.opportunism === 0 || !isOn() || scheduler.nowUs < this.#restsUntilUs) return;
+    if (random.below(perTenThousand) >= swarm.opportunism) return;
+    this.#restsUntilUs = scheduler.nowUs + random.below(restUsMax);
+    const actions = this.#actionsOn();
+    const action = actions[random.below(Math.max(1, actions.length))];
+    if (action === undefined) return;
+    // Never inside a step of the code under test.
+    scheduler.schedule(random.below(2_000), undefined, () => {
+      if (isOn()) this.#do(action, random.chance(2, 3) ? host : this.#anyHost());
+    });
+  }
+
+  #actionsOn(): readonly Action[] {
+    const { swarm } = this.#options;
+    const rates: readonly (readonly [Action, number])[] = [
+      ["partition", swarm.partitions],
+      ["slowLinks", swarm.slowLinks],
+      ["pause", swarm.pauses],
+      ["kill", swarm.kills],
+      ["wipe", swarm.wipes],
+      ["setBack", swarm.setBacks],
+      ["transfer", swarm.transfers],
+      ["memberChange", swarm.memberChanges],
+      ["switch", swarm.switches],
+      ["place", swarm.placements],
+      ["split", swarm.splits],
+    ];
+    return rates.filter(([, rate]) => rate > 0).map(([action]) => action);
+  }
+
+  #step(): void {
+    const { random, swarm } = this.#options;
+    const happens = (chance: number): boolean => chance > 0 && random.below(perTenThousand) < chance;
+    if (happens(swarm.partitions)) this.#do("partition", this.#target());
+    if (happens(swarm.slowLinks)) this.#do("slowLinks", this.#target());
+    if (happens(swarm.lateEchoes)) this.#lateEchoes();
+    if (happens(swarm.pauses)) this.#do("pause", this.#target());
+    if (happens(swarm.kills)) this.#do("kill", this.#target());
+    if (happens(swarm.wipes)) this.#do("wipe", this.#target());
+    if (happens(swarm.wallJumps)) this.#do("wallJump", this.#anyHost());
+    if (happens(swarm.transfers)) this.#do("transfer", this.#target());
+    if (happens(swarm.memberChanges)) this.#do("memberChange", this.#target());
+    if (happens(swarm.switches)) this.#do("switch", this.#target());
+    if (happens(swarm.placements)) this.#do("place", this.#target());
+    if (happens(swarm.splits)) this.#do("split", this.#target());
+    if (happens(swarm.setBacks)) this.#do("setBack", this.#target());
+    if (happens(swarm.outages)) this.#outage();
+    if (happens(swarm.checkpoints)) this.#anyHost().checkpoint();
+    if (happens(swarm.orderlyStops)) this.#orderlyStop(this.#anyHost());
+  }
+
+  #do(action: Action, host: ClusterHost): void {
+    switch (action) {
+      case "partition":
+        return this.#partition(host);
+      case "slowLinks":
+        return this.#slowLinks(host);
+      case "pause":
+        return this.#pause(host);
+      case "kill":
+        host.met("killed");
+        return host.crash("by a kill");
+      case "wipe":
+        if (!this.#options.mayDamage(host)) return;
+        host.met("disk lost");
+        return host.wipe();
+      case "setBack":
+        return this.#setBack(host);
+      case "wallJump":
+        return this.#jump(host);
+      case "transfer":
+        return this.#transfer();
+      case "memberChange":
+        return this.#changeMembers();
+      case "switch":
+        return this.#switch(host);
+      case "place":
+        return this.#place(host);
+      case "split":
+        return this.#split(host);
+    }
+  }
+
+  #anyHost(): ClusterHost {
+    const { random, hosts } = this.#options;
+    return hosts[random.below(hosts.length)] as ClusterHost;
+  }
+
+  /** To a copy of its disk that was made before; sometimes another node goes down in the same moment. */
+  #setBack(host: ClusterHost): void {
+    const { hosts, random, mayDamage } = this.#options;
+    const others = hosts.filter((other) => other !== host);
+    if (
+      !mayDamage(host) ||
+      !host.past.isKnownToBePast(
+        host.member,
+        others.map(({ disks }) => disks),
+      )
+    ) {
+      if (random.chance(1, 2)) host.past.keep(host.disks, host.member);
+      return;
+    }
+    host.met("disk set back");
+    host.setBack();
+    const [second] = shuffled(others, random);
+    if (second === undefined || !random.chance(1, 2)) return;
+    second.met("killed beside a disk that was set back");
+    second.crash("beside a disk that was set back");
+  }
+
+  /** Half of the time a leader. */
+  #target(): ClusterHost {
+    const { random } = this.#options;
+    const leader = random.chance(1, 2) ? this.#leader() : undefined;
+    return leader?.host ?? this.#anyHost();
+  }
+
+  #leader(): Leader | undefined {
+    const { random, openGroups } = this.#options;
+    const groups = openGroups();
+    return this.#leaderOf(groups[random.below(groups.length)] as number);
+  }
+
+  /** Of a group whose members can change. */
+  #raftLeader(): Leader | undefined {
+    const { random, openGroups, bookOf } = this.#options;
+    const groups = openGroups().filter((group) => bookOf(group)?.engine === "raft");
+    return this.#leaderOf(groups[random.below(Math.max(1, groups.length))] ?? 0);
+  }
+
+  #leaderOf(number: number, isForRepair = false): Leader | undefined {
+    const { bookOf, hosts } = this.#options;
+    const member = bookOf(number)?.leader()?.member;
+    if (member === undefined) return undefined;
+    const host = hosts.find(({ node }) => node === nodeOf(member));
+    const group = host?.process?.groups.find((other) => other.group === number);
+    const isUp = isForRepair ? host?.life.alive === true : host?.isReachable === true;
+    return host === undefined || group === undefined || !isUp || host.isPaused ? undefined : { host, group };
+  }
+
+  #partition(host: ClusterHost): void {
+    if (this.#isPartitioned) return;
+    const { random, network, hosts, swarm, scheduler, isOn } = this.#options;
+    const nodes = hosts.map(({ node }) => node);
+    const { name, cut } = drawPartition(nodes, host.node, random);
+    const isFlapping = random.chance(1, 4);
+    host.met(isFlapping ? `flapping: ${name}` : name);
+    network.setCut(cut, true);
+    this.#isPartitioned = true;
+    const untilUs = scheduler.nowUs + random.below(swarm.partitionUsMax);
+    if (isFlapping) this.#flap(cut, untilUs, false);
+    scheduler.schedule(untilUs - scheduler.nowUs, undefined, () => {
+      this.#isPartitioned = false;
+      if (isOn()) network.setCut(cut, false);
+    });
+  }
+
+  /** A leader proposes what reaches nobody: it stands in its log until somebody else's entries take its place. */
+  #strand(host: ClusterHost): void {
+    if (this.#isPartitioned) return;
+    const { network, hosts, scheduler, isOn, random, swarm } = this.#options;
+    host.met("stranded with a change");
+    const others = hosts.filter((other) => other !== host);
+    const cut = others.map(({ node }): DirectedLink => [host.node, node]);
+    network.setCut(cut, true);
+    this.#isPartitioned = true;
+    scheduler.schedule(random.below(swarm.partitionUsMax), undefined, () => {
+      this.#isPartitioned = false;
+      if (isOn()) network.setCut(cut, false);
+    });
+  }
+
+  #flap(cut: readonly DirectedLink[], untilUs: number, isCut: boolean): void {
+    const { random, network, scheduler, isOn } = this.#options;
+    scheduler.schedule(random.below(flapUsMax), undefined, () => {
+      if (!isOn() || scheduler.nowUs >= untilUs) return;
+      network.setCut(cut, isCut);
+      this.#flap(cut, untilUs, !isCut);
+    });
+  }
+
+  #slowLinks(host: ClusterHost): void {
+    const { random, network, hosts, swarm, scheduler } = this.#options;
+    host.met("slow links");
+    const others = hosts.filter(({ node }) => node !== host.node).map(({ node }) => node);
+    // One way or both.
+    const ways = random.below(3);
+    const links = [
+      ...(ways === 1 ? [] : others.map((node): DirectedLink => [host.node, node])),
+      ...(ways === 0 ? [] : others.map((node): DirectedLink => [node, host.node])),
+    ].filter(() => random.chance(3, 4));
+    network.setSlow(links, random.below(slowUsMax));
+    scheduler.schedule(random.below(swarm.partitionUsMax), undefined, () => network.setSlow(links, 0));
+  }
+
+  /**
+   * First the leader's peers are slow to reach it, by a little more than an election takes; then nobody hears it. While
+   * the others elect and go on, it takes what they said long ago for their consent.
+   */
+  #lateEchoes(): void {
+    const host = this.#leader()?.host;
+    if (host === undefined || this.#isPartitioned) return;
+    const { random, network, hosts, swarm, scheduler, isOn } = this.#options;
+    const others = hosts.filter((other) => other !== host);
+    const electionUs = swarm.electionTicks * swarm.tickMs * 1000;
+    const slowUs = Math.floor((electionUs * (11 + random.below(7))) / 10);
+    const inward = others.map(({ node }): DirectedLink => [node, host.node]);
+    const outward = others.map(({ node }): DirectedLink => [host.node, node]);
+    host.met("late echoes");
+    this.#isPartitioned = true;
+    network.setSlow(inward, slowUs);
+    scheduler.schedule(slowUs + random.below(electionUs), undefined, () => {
+      if (isOn()) network.setCut(outward, true);
+    });
+    scheduler.schedule(4 * electionUs, undefined, () => {
+      this.#isPartitioned = false;
+      if (!isOn()) return;
+      network.setCut(outward, false);
+      network.setSlow(inward, 0);
+    });
+  }
+
+  #pause(host: ClusterHost): void {
+    const { random, swarm, scheduler } = this.#options;
+    if (!host.life.alive || host.isPaused) return;
+    host.met("paused");
+    const life: ProcessLife = host.life;
+    host.pause();
+    // Short ones are the frequent ones.
+    const longest = random.chance(1, 2) ? swarm.pauseUsMax : Math.max(1, Math.floor(swarm.pauseUsMax / 20));
+    scheduler.schedule(pauseUsMin + random.below(longest), undefined, () => {
+      if (host.life === life) host.resume();
+    });
+  }
+
+  #jump(host: ClusterHost): void {
+    const { random, logTimeMs } = this.#options;
+    // Before each log has a time nothing contradicts a clock.
+    if (random.chance(1, 3) && logTimeMs() > 0) {
+      host.met("wall clock days off for a moment");
+      return host.wall.stray(random.chance(2, 3) ? strayMs : -strayMs, random.below(strayUsMax));
+    }
+    const byMs = wallJumpsMs[random.below(wallJumpsMs.length)] as number;
+    host.met(byMs < 0 ? "wall clock set back" : "wall clock set forward");
+    host.wall.jump(byMs);
+  }
+
+  /** Sometimes two at once; and sometimes the power goes at whoever began it, before long. */
+  #switch(host: ClusterHost): void {
+    const { random, swarm, scheduler, isOn, shards, hosts, isAhead } = this.#options;
+    const groups = new Set(hosts.flatMap(({ process }) => process?.groups.map(({ group }) => group) ?? []));
+    if ([...groups].filter(isAhead).length >= failedSwitchesMax) return;
+    const draw = (): string => swarm.engines[random.below(swarm.engines.length)] as string;
+    const shard = shards() === 1 ? 0 : random.below(shards());
+    host.reconfigure(draw(), shard);
+    if (random.chance(1, 4)) this.#anyHost().reconfigure(draw(), shard);
+    if (!random.chance(1, 4)) return;
+    const { life } = host;
+    scheduler.schedule(random.below(switchUsMax), undefined, () => {
+      if (!isOn() || host.life !== life || !life.alive) return;
+      host.met("killed during a switch");
+      host.crash("during a switch");
+    });
+  }
+
+  /** A shard gets other nodes; sometimes all of them, and sometimes again before it has got there. */
+  #place(host: ClusterHost): void {
+    const { random, swarm, hosts } = this.#options;
+    // Shard 0 is on every node.
+    const shard = 1 + random.below(Math.max(1, this.#options.shards() - 1));
+    const drawn = [1, 2, 3, 3, 3, 5][random.below(6)] as number;
+    // Fewer than three replicas cannot lose a disk, and one that is damaged may not have shown it yet.
+    const count = hosts.some(({ isDamaged }) => isDamaged) ? Math.max(3, drawn) : drawn;
+    const present = hosts.filter(({ isRetired }) => !isRetired);
+    const nodes = shuffled(present, random)
+      .slice(0, count)
+      .map(({ node }) => node);
+    const asked = swarm.grows ? (hosts.find(({ process }) => process?.isLeading === true) ?? host) : host;
+    asked.place(shard, nodes);
+  }
+
+  /** Half of a shard's slots leave it, or one of them, or some in the middle. */
+  #split(host: ClusterHost): void {
+    const { random, swarm, shards, progress } = this.#options;
+    if (progress() < (splitsAfter[shards() - swarm.shards] ?? Infinity)) return;
+    const shard = random.below(shards());
+    const choose = (slots: SlotSet): SlotSet => {
+      const numbers = slots.ranges.flatMap(([first, last]) =>
+        Array.from({ length: last - first + 1 }, (_, i) => first + i),
+      );
+      const from = random.below(Math.max(1, numbers.length));
+      const count = random.chance(1, 4) ? 1 : 1 + random.below(Math.max(1, numbers.length - 1));
+      return SlotSet.of(numbers.slice(from, from + count).map((slot) => [slot, slot] as const));
+    };
+    host.operate("split of a shard", (process) => process.split(shard, choose));
+  }
+
+  #outage(): void {
+    const { service, scheduler, random } = this.#options;
+    if (service === undefined) return;
+    service.isDown = true;
+    scheduler.schedule(random.below(outageUsMax), undefined, () => (service.isDown = false));
+  }
+
+  #orderlyStop(host: ClusterHost): void {
+    if (!host.isReachable || host.isPaused) return;
+    host.met("orderly stop");
+    host.stop();
+  }
+
+  #transfer(): void {
+    const leader = this.#leader();
+    if (leader === undefined) return;
+    const { voters } = leader.group.inspect().configuration;
+    const to = voters[this.#options.random.below(Math.max(1, voters.length))];
+    if (to === undefined) return;
+    leader.host.met("leadership transferred");
+    leader.group.transferLeadership(to);
+  }
+
+  /** Takes a voter out, puts one in, or replaces one, whoever lives on this many nodes. */
+  #changeMembers(): void {
+    const leader = this.#raftLeader();
+    const { random, hosts, swarm } = this.#options;
+    if (leader === undefined || hosts.some((host) => host.isDamaged)) return;
+    const { configuration } = leader.group.inspect();
+    const { voters, learners } = configuration;
+    const living = hosts.map(({ member }) => member).filter((member) => member !== undefined) as MemberId[];
+    const nodesIn = voters.map(nodeOf);
+    const outside = living.filter((member) => !nodesIn.includes(nodeOf(member)));
+    const next = new Set(voters);
+    const [leaving] = shuffled(voters, random);
+    const [coming] = shuffled(outside, random);
+    if (leaving !== undefined && voters.length > 1 && random.chance(2, 3)) next.delete(leaving);
+    if (coming !== undefined && random.chance(2, 3)) next.add(coming);
+    if (next.size < 2) return;
+    const ascending = [...next].sort((left, right) => left - right);
+    leader.host.met("members changed");
+    if (swarm.partitions > 0 && random.chance(1, 3)) this.#strand(leader.host);
+    const remaining = learners.filter((member) => !next.has(member));
+    // Refused, or unknown: the configuration tells.
+    Promise.resolve(leader.group.changeMembers(ascending, remaining)).catch(() => undefined);
+    // As operators do it: in every group, if nothing comes between.
+    for (const group of this.#options.openGroups()) {
+      const other = group === leader.group.group || random.chance(1, 4) ? undefined : this.#leaderOf(group);
+      if (other?.group.engine === "raft")
+        Promise.resolve(other.group.changeMembers(ascending, [])).catch(() => undefined);
+    }
+  }
+
+  /**
+   * Puts right what {@link #changeMembers} did to single groups: whoever was taken out is let in again, first to listen. Also through a
+   * leader that does not serve: it may wait for the very node that was taken out.
+   */
+  letIn(hosts: readonly ClusterHost[]): void {
+    for (const group of this.#options.openGroups()) {
+      const leader = this.#leaderOf(group, true);
+      const placed = hosts.filter(({ node }) => this.#options.belongs(group, node));
+      if (leader?.group.engine === "raft") this.#letInto(leader, placed);
+    }
+  }
+
+  /** The same operator: logs on one node's disk move to all, or the others would never have one to write to. */
+  shareLogs(hosts: readonly ClusterHost[]): void {
+    const { scheduler, shards } = this.#options;
+    if (scheduler.nowUs < this.#sharedAtUs + switchUsMax) return;
+    this.#sharedAtUs = scheduler.nowUs;
+    for (const host of hosts) for (let shard = 0; shard < shards(); shard++) host.reconfigure("raft", shard);
+  }
+
+  #letInto(leader: Leader, hosts: readonly ClusterHost[]): void {
+    const { voters, learners, outgoing } = leader.group.inspect().configuration;
+    const members = hosts.map(({ member }) => member).filter((member) => member !== undefined) as MemberId[];
+    // A new disk asks by itself; and where an old member of its node is still in, that one is replaced.
+    const nodesIn = [...voters, ...learners].map(nodeOf);
+    const missing = members.filter((member) => !nodesIn.includes(nodeOf(member)));
+    if (missing.length === 0 || outgoing.length > 0) return;
+    const listening = [...learners, ...missing].sort((left, right) => left - right);
+    Promise.resolve(leader.group.changeMembers(voters, listening)).catch(() => undefined);
+  }
+}

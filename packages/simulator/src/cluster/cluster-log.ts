@@ -1,0 +1,193 @@
+/**
+ * The virtual log of a shard as a replica sees it: every delivery goes into the history first, one history for all
+ * nodes, so that a position is the same record everywhere (StateMachineSafety); deliveries may lag.
+ */
+import { type Lsn, QuipuError, type Random } from "@quipu/core";
+import type { Appended, Chain, LogDelivery, LogletName, Subscription, Tail, VirtualLog } from "@quipu/log";
+import { check } from "../failure.ts";
+import type { RecordHistory } from "../model/record-history.ts";
+import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import { isSameBytes } from "../text.ts";
+import type { AppendBook } from "./append-book.ts";
+import type { ChainBook } from "./chain-book.ts";
+import type { EngineFaults } from "./engine-faults.ts";
+
+export interface ClusterLogOptions {
+  readonly inner: VirtualLog;
+  readonly history: RecordHistory;
+  readonly scheduler: Scheduler;
+  readonly life: ProcessLife;
+  readonly random: Random;
+  readonly deliveryDelayUsMax: number;
+  /** Undefined: the engine does as it is told. */
+  readonly faults: EngineFaults | undefined;
+  /** What is committed, whoever knows it. */
+  readonly chain: ChainBook;
+  readonly appends: AppendBook;
+  /** The node says that its state up to there is durable. */
+  readonly checkpointed: (upTo: number) => void;
+  /** Up to where the state would be in this node's store after a crash right now. */
+  readonly stateUpTo: () => number;
+  /** Whether a crash right now would lose a shard that has been split off this one: no other node has it either. */
+  readonly wouldLose: (child: number) => boolean;
+  readonly guard: (action: () => void) => void;
+}
+
+/** Positions of a caller's last appends, to compare later ones with. */
+const appendsRemembered = 16;
+
+export class ClusterLog implements VirtualLog {
+  readonly #options: ClusterLogOptions;
+  #calls = 0;
+  readonly #appended = new Map<number, number>();
+
+  constructor(options: ClusterLogOptions) {
+    this.#options = options;
+  }
+
+  /** Acknowledged means committed, and appends of one caller stand in the order of the calls. */
+  append(records: readonly Uint8Array[]): Promise<Appended> {
+    const { inner, life, guard, chain, appends, faults } = this.#options;
+    const call = ++this.#calls;
+    appends.called(records);
+    const appending = faults === undefined ? inner.append(records) : faults.append(inner, records);
+    appending.then(
+      ({ first, last }) => {
+        if (!life.alive) return;
+        guard(() => {
+          for (let position = first as number; position <= last; position++) {
+            const record = chain.recordAt(position);
+            check(
+              record === "unknown" ||
+                (record !== undefined && isSameBytes(record, records[position - first] as Uint8Array)),
+              "acknowledged-lost",
+              () => `an append is acknowledged at ${position}, where ${record?.length} other bytes are committed`,
+            );
+          }
+          this.#checkOrder(call, first);
+        });
+      },
+      (error: unknown) => {
+        const isRefused = error instanceof QuipuError && error.outcome === "definite";
+        if (life.alive && isRefused) guard(() => appends.refused(records));
+      },
+    );
+    return appending;
+  }
+
+  #checkOrder(call: number, first: number): void {
+    for (const [other, at] of this.#appended) {
+      check(
+        other < call === at < first,
+        "log-order",
+        () => `append ${call} of a caller stands at ${first}, append ${other} at ${at}`,
+      );
+    }
+    this.#appended.set(call, first);
+    if (this.#appended.size > appendsRemembered) this.#appended.delete(call - appendsRemembered);
+  }
+
+  tail(): Promise<Tail> {
+    return this.#options.inner.tail();
+  }
+
+  tailNow(): Tail | undefined {
+    return this.#options.inner.tailNow();
+  }
+
+  read(from: Lsn, onDelivery: (delivery: LogDelivery) => void): Subscription {
+    const { inner, scheduler, life, random, deliveryDelayUsMax, guard } = this.#options;
+    let closed = false;
+    let next: number = from;
+    const waiting: LogDelivery[] = [];
+    const subscription = inner.read(from, (delivery) => {
+      if (!life.alive) return;
+      guard(() => (next = this.#delivered(next, delivery)));
+      if (deliveryDelayUsMax === 0) {
+        onDelivery(delivery);
+        return;
+      }
+      waiting.push(delivery);
+      scheduler.schedule(random.below(deliveryDelayUsMax), life, () => {
+        const due = waiting.shift();
+        if (!closed && due !== undefined) onDelivery(due);
+      });
+    });
+    return {
+      close: (): void => {
+        closed = true;
+        subscription.close();
+      },
+    };
+  }
+
+  /** Nothing but what is committed there, and all of it. Returns the position that comes next. */
+  #delivered(next: number, delivery: LogDelivery): number {
+    const { history, chain, appends } = this.#options;
+    if (delivery.type === "gap") return Math.max(next, delivery.trimmedUpTo + 1);
+    const { first, records } = delivery;
+    for (let position = next; position < first; position++) {
+      const left = chain.recordAt(position);
+      check(
+        left === undefined || left === "unknown",
+        "log-order",
+        () => `a reader is not given the record ${position}`,
+      );
+    }
+    check(first >= next, "log-order", () => `a reader is given ${first} after ${next - 1}`);
+    records.forEach((record, i) => {
+      const committed = chain.recordAt(first + i);
+      check(
+        committed === "unknown" || (committed !== undefined && isSameBytes(committed, record)),
+        "record-changed",
+        () => `a reader is given a record at ${first + i} that is not committed there`,
+      );
+      appends.stands(first + i, record);
+      history.observe(first + i, record);
+    });
+    return first + records.length;
+  }
+
+  /** "The state up to here is durable on this node." */
+  trim(upTo: Lsn): Promise<void> {
+    const { inner, life, guard, history, stateUpTo, wouldLose, checkpointed } = this.#options;
+    if (life.alive) {
+      guard(() => {
+        const stored = stateUpTo();
+        check(stored >= upTo, "trimmed-too-far", () => `trimmed to ${upTo}, the state on disk ends at ${stored}`);
+        const lost = history.childrenUpTo(upTo).filter(wouldLose);
+        check(lost.length === 0, "trimmed-too-far", () => `trimmed to ${upTo}, and no store has shard ${lost.join()}`);
+        checkpointed(upTo);
+      });
+    }
+    return inner.trim(upTo);
+  }
+
+  replication(): ReturnType<NonNullable<VirtualLog["replication"]>> {
+    return this.#options.inner.replication?.();
+  }
+
+  chain(): Chain {
+    return this.#options.inner.chain();
+  }
+
+  reconfigure(engine: string, request?: string, instead?: LogletName): Promise<Chain> {
+    return this.#options.inner.reconfigure(engine, request, instead);
+  }
+
+  dropTrimmed(): Promise<void> {
+    return this.#options.inner.dropTrimmed();
+  }
+
+  wearsOut(): boolean {
+    return this.#options.inner.wearsOut();
+  }
+
+  finishSealedChain(): Promise<void> {
+    return this.#options.inner.finishSealedChain();
+  }
+
+  close(): Promise<void> {
+    return this.#options.inner.close();
+  }
+}

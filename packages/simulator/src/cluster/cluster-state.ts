@@ -1,0 +1,77 @@
+/** What a node of a cluster was doing when a fault met it: the columns of the coverage table. */
+import type { CoreView, MemberId } from "@quipu/consensus";
+import { CoverageTable } from "../coverage.ts";
+import type { ConsensusBook } from "./book.ts";
+
+/** A node is in several of these at once. */
+export type ClusterState =
+  | "down"
+  | "starting"
+  | "leader"
+  | "follower"
+  | "candidate"
+  | "learner"
+  | "in a joint configuration"
+  | "between persist and send"
+  | "between persist and send in a joint configuration"
+  | "installing a snapshot"
+  | "checkpointing"
+  | "coordinating transactions"
+  | "stopping"
+  | "healing";
+
+const columns: readonly ClusterState[] = [
+  "down",
+  "starting",
+  "leader",
+  "follower",
+  "candidate",
+  "learner",
+  "in a joint configuration",
+  "between persist and send",
+  "between persist and send in a joint configuration",
+  "installing a snapshot",
+  "checkpointing",
+  "coordinating transactions",
+  "stopping",
+  "healing",
+];
+
+export class ClusterCoverage extends CoverageTable<ClusterState> {
+  constructor() {
+    super(columns);
+  }
+}
+
+export interface SeenGroups {
+  readonly groupsSeen: () => readonly number[];
+  readonly bookOf: (group: number) => ConsensusBook | undefined;
+}
+
+/** Of all groups that the member has open. */
+export function statesInGroups(
+  member: number | undefined,
+  { groupsSeen, bookOf }: SeenGroups,
+): readonly ClusterState[] {
+  if (member === undefined) return [];
+  return groupsSeen().flatMap((group) => {
+    const book = bookOf(group)?.member(member as MemberId);
+    return book?.isAlive === true && book.view !== undefined ? statesOf(book.view, book.isHardStateDurable) : [];
+  });
+}
+
+/** Of one group on one member. */
+function statesOf(view: CoreView, isHardStateDurable: boolean): readonly ClusterState[] {
+  const { role, configuration, member, last, persisted } = view;
+  const states: ClusterState[] = [];
+  const isVoter = configuration.voters.includes(member) || configuration.outgoing.includes(member);
+  if (!isVoter) states.push("learner");
+  else if (role === "preCandidate") states.push("candidate");
+  else states.push(role);
+  const isJoint = configuration.outgoing.length > 0;
+  const isPersisting = persisted < last || !isHardStateDurable;
+  if (isJoint) states.push("in a joint configuration");
+  if (isPersisting) states.push("between persist and send");
+  if (isJoint && isPersisting) states.push("between persist and send in a joint configuration");
+  return states;
+}

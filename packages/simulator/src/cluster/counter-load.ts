@@ -1,0 +1,179 @@
+/**
+ * Clients that count, on a cluster of one shard. Each is connected to one node; when that dies, or answers nothing for longer than the client's
+ * patience, it goes to another and asks again for whatever has a name (idempotency key, session number).
+ */
+import type { CounterMachine } from "@quipu/state";
+import { check } from "../failure.ts";
+import { SimulatedClient } from "../model/client.ts";
+import type { History } from "../model/history.ts";
+import { Ledger } from "../model/ledger.ts";
+import { Workload } from "../model/workload.ts";
+import type { ProcessLife } from "../scheduler.ts";
+import type { ClusterHost } from "./host.ts";
+import type { Load, LoadOptions } from "./load.ts";
+import { Observations } from "./observations.ts";
+import { RemoteDoor } from "./remote-door.ts";
+
+interface Seat {
+  readonly client: SimulatedClient;
+  host: ClusterHost;
+  door: RemoteDoor | undefined;
+}
+
+/** One way from a client to its node. */
+const clientLatencyUs = 300;
+/** How often a client that only resolves looks whether it can go on. */
+const resolveEveryUs = 20_000;
+/** While healing, clients send only a few requests at once, and wait for the slowest disks and links. */
+const resolvedAtOnceMax = 8;
+const healedPatienceUs = 5_000_000;
+
+export class CounterLoad implements Load {
+  readonly #options: LoadOptions;
+  readonly #history: History;
+  readonly #ledger = new Ledger();
+  readonly #observations: Observations;
+  readonly #workload: Workload;
+  readonly #seats: readonly Seat[];
+  #goesLeft: number;
+
+  constructor(options: LoadOptions, history: History) {
+    this.#options = options;
+    this.#history = history;
+    const { seed, split, swarm, hosts, scheduler } = options;
+    this.#observations = new Observations(history, () => scheduler.nowUs, seed);
+    this.#workload = new Workload(split(), swarm, (key) => history.versionOf(key));
+    this.#seats = Array.from({ length: swarm.clients }, (_, i) => {
+      const { trace, guard } = options;
+      const client = new SimulatedClient({
+        name: `c${i}`,
+        random: split(),
+        workload: this.#workload,
+        history,
+        ledger: this.#ledger,
+        trace,
+        pipelineMax: swarm.pipelineMax,
+        guard,
+        nowUs: () => scheduler.nowUs,
+        observer: this.#observations,
+        readsOnly: i >= swarm.clients - swarm.readers,
+      });
+      return { client, host: hosts[i % hosts.length] as ClusterHost, door: undefined };
+    });
+    this.#goesLeft = swarm.goes;
+  }
+
+  get progress(): number {
+    return 1 - this.#goesLeft / this.#options.swarm.goes;
+  }
+
+  afterEvent(): void {
+    const isFlushed = !this.#seats.some(({ client }) => client.hasUnflushed);
+    check(isFlushed, "reply-order", () => "replies were delivered and not flushed");
+  }
+
+  get isResolved(): boolean {
+    return !this.#seats.some(({ client }) => client.unresolvedCount + client.pendingCount > 0);
+  }
+
+  /** Per client where it is, how many requests are under way and how many have an unknown outcome. */
+  get waiting(): string {
+    return this.#seats
+      .map(({ client, host }) => `node ${host.node}: ${client.pendingCount}+${client.unresolvedCount}`)
+      .join(", ");
+  }
+
+  start(): void {
+    for (const seat of this.#seats) this.#schedule(seat);
+  }
+
+  /** Everything is there that was acknowledged before it started, and it is alone: nothing is applied meanwhile. */
+  checkRecovered({ process }: ClusterHost): void {
+    const [machine] = process?.machines ?? [];
+    if (this.#options.hosts.length > 1 || machine === undefined) return;
+    const { acknowledgedLsn } = this.#ledger;
+    check(
+      machine.appliedLsn >= acknowledgedLsn,
+      "acknowledged-lost",
+      () => `recovery ends at ${machine.appliedLsn}, ${acknowledgedLsn} was acknowledged`,
+    );
+    this.#ledger.check(this.#history, machine);
+  }
+
+  /** Each command is one record: what is applied is over. */
+  isQuiet(): boolean {
+    return true;
+  }
+
+  checkStates([machine]: readonly CounterMachine[]): void {
+    if (machine !== undefined) this.#ledger.check(this.#history, machine);
+  }
+
+  checkOrder(): void {
+    this.#observations.check();
+  }
+
+  disconnected(life: ProcessLife): void {
+    for (const seat of this.#seats) if (seat.door?.life === life) this.#leave(seat);
+  }
+
+  #schedule(seat: Seat): void {
+    const { scheduler, random, swarm, wanted } = this.#options;
+    const thinkUs = wanted() === "new" ? random.below(2 * swarm.thinkUs) : resolveEveryUs;
+    scheduler.schedule(thinkUs, undefined, () => {
+      this.#options.guard(() => this.#go(seat));
+      this.#schedule(seat);
+    });
+  }
+
+  #go(seat: Seat): void {
+    const { scheduler, swarm, wanted, random, afterGo } = this.#options;
+    const { client } = seat;
+    // Not for good: where it turns out not to be quiet yet, there may be something to resolve again.
+    if (wanted() === "none") return;
+    const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);
+    if (scheduler.nowUs - client.oldestSentUs > patienceUs) {
+      seat.host.met("client's patience ends");
+      this.#leave(seat);
+      this.#move(seat);
+    } else if (client.pendingCount === 0 && random.chance(1, 30)) this.#move(seat);
+    const { host } = seat;
+    const door = host.isReachable || host.mayBeRead ? this.#doorOf(seat) : undefined;
+    if (door === undefined) {
+      this.#move(seat);
+      return;
+    }
+    const server = { door, isServing: host.isReachable };
+    if (wanted() === "unresolved") {
+      if (client.pendingCount === 0 && server.isServing) client.resolve(server, resolvedAtOnceMax);
+      return;
+    }
+    this.#goesLeft -= 1;
+    if (!this.#workload.isBounded && server.isServing) client.bound(server);
+    client.go(server);
+    afterGo(host);
+  }
+
+  #doorOf(seat: Seat): RemoteDoor | undefined {
+    const { scheduler, random } = this.#options;
+    const { life, process } = seat.host;
+    if (seat.door?.life === life) return seat.door;
+    const door = process?.door;
+    if (door === undefined) return undefined;
+    seat.door = new RemoteDoor({ door, life, scheduler, random, latencyUs: clientLatencyUs });
+    return seat.door;
+  }
+
+  #leave(seat: Seat): void {
+    seat.client.disconnected();
+    seat.door = undefined;
+  }
+
+  /** To another node, if it has nothing under way at this one. */
+  #move(seat: Seat): void {
+    const { hosts, random } = this.#options;
+    if (hosts.length === 1 || seat.client.pendingCount > 0) return;
+    this.#leave(seat);
+    seat.host = hosts[random.below(hosts.length)] as ClusterHost;
+  }
+}

@@ -1,0 +1,91 @@
+/** Draws all settings of a run from its seed: first the features, then the sizes and faults that suit them. */
+import { type Random, SeededRandom } from "@quipu/core";
+import { drawFeatures } from "./features.ts";
+import { drawLoneSwarm } from "./lone-swarm.ts";
+import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
+import { losingSwarm } from "./service-loss.ts";
+import { type ClusterSwarm, drawClusterSwarm, type Features } from "./swarm.ts";
+
+/** Any number. */
+const featureSeed = 0xfea7;
+const laterSeed = 0xa2c1;
+
+/**
+ * `fixed` overrides what is drawn. `split` gives a new source of randomness; how often it is called depends only on the
+ * settings that result, so a seed whose settings are all fixed gives the same run whatever would have been drawn.
+ */
+export function drawSettings(seed: number, split: () => Random, fixed: Partial<ClusterSwarm>): ClusterSwarm {
+  const random = new SeededRandom((seed ^ featureSeed) >>> 0);
+  const others = drawFeatures(random, fixed);
+  // If a service loses batches, the run ends early, and the archive may have records that the log has no more.
+  const mayArchive = others.workloads.length > 0 && !others.losesBatches;
+  // Newer features draw from a source of their own, so that the stored seeds of deliberate bugs keep their runs.
+  const later = new SeededRandom((seed ^ laterSeed) >>> 0);
+  const archives = later.chance(2, 5) && mayArchive;
+  const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
+  const features: Features = {
+    ...others,
+    archives,
+    separatesHashes: later.chance(9, 10),
+    workloads: hasUsers ? [...others.workloads, "users"] : others.workloads,
+  };
+  const isAlone = fixed.nodes === 1;
+  const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
+  const swarm = {
+    ...drawn,
+    ...(features.workloads.length > 0 ? drawMixed(random, drawn, features) : { shards: 1 }),
+    ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
+    ...(features.grows ? drawGrowingSwarm(split()) : {}),
+    ...(features.losesBatches ? losingSwarm : {}),
+    ...features,
+    ...fixed,
+  };
+  // Where only the number of nodes is given, more may have been drawn as founders.
+  return { ...swarm, founders: Math.min(swarm.founders, swarm.nodes) };
+}
+
+/** The settings that a run with this seed has, without running it. */
+export function settingsOfSeed(seed: number, fixed: Partial<ClusterSwarm> = {}): ClusterSwarm {
+  const random = new SeededRandom(seed);
+  return drawSettings(seed, () => new SeededRandom(random.uint32()), fixed);
+}
+
+/** Faults that keep a cluster from serving. Each shard has a log of its own, so they strike more often with several. */
+const stoppingFaults = [
+  "frameLost",
+  "streamDamaged",
+  "crashAtEffect",
+  "crashAtSend",
+  "crashEveryEvents",
+  "writeErrors",
+  "syncErrors",
+  "storeErrors",
+  "diskFull",
+  "slowIo",
+  "partitions",
+  "slowLinks",
+  "lateEchoes",
+  "pauses",
+  "kills",
+  "memberChanges",
+  "switches",
+  "opportunism",
+] as const;
+
+/** Sizes for mixed workloads. Features meet only in a cluster that serves, so most runs keep only some of their faults. */
+function drawMixed(random: Random, drawn: ClusterSwarm, { splits }: Features): Partial<ClusterSwarm> {
+  const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
+  const keptPercent = pick(25, 50, 50, 100);
+  const dropped = stoppingFaults.filter(() => !random.chance(keptPercent, 100));
+  const isAlone = drawn.nodes === 1;
+  return {
+    ...Object.fromEntries(dropped.map((fault) => [fault, 0])),
+    shards: splits > 0 ? pick(1, 1, 2, 3) : pick(1, 2, 2, 3, 4),
+    clients: pick(3, 5, 8),
+    goes: pick(100, 200, 300),
+    thinkUs: pick(5_000, 20_000, 60_000),
+    chaosEveryUs: pick(20_000, 100_000),
+    // Every log of every node ticks, so many nodes and short ticks use up a run's events.
+    ...(isAlone ? { patienceUs: 5_000_000 } : { nodes: pick(3, 3, 3, drawn.nodes), tickMs: 50 }),
+  };
+}

@@ -1,0 +1,128 @@
+/**
+ * The features of a simulated cluster: which of them a seed switches on, and which effects each must have. A series of
+ * runs sums up, for each effect, in how many runs it was possible and in how many it happened.
+ */
+import type { Random } from "@quipu/core";
+import type { Effect, Effects } from "../effects.ts";
+import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
+
+/** All but "users", which is drawn later (draw-settings.ts). */
+export const workloadNames: readonly WorkloadName[] = [
+  "bank",
+  "sale",
+  "registers",
+  "tallies",
+  "locks",
+  "scripts",
+  "hashes",
+  "quotas",
+  "renames",
+  "repeats",
+];
+
+/** Draws the features that `fixed` leaves open, so that they fit those that it sets. */
+export function drawFeatures(
+  random: Random,
+  fixed: Partial<ClusterSwarm>,
+): Omit<Features, "archives" | "separatesHashes"> {
+  const percent = (chance: number): boolean => random.chance(chance, 100);
+  const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
+  const isAlone = fixed.nodes === 1;
+  const needsMix =
+    (fixed.shards ?? 1) > 1 ||
+    (fixed.splits ?? 0) + (fixed.placements ?? 0) > 0 ||
+    [fixed.grows, fixed.backsUp, fixed.archives, fixed.isFollowed].includes(true);
+  const isMixed = fixed.workloads === undefined ? needsMix || percent(isAlone ? 35 : 70) : fixed.workloads.length > 0;
+  const mayMove = isMixed && !isAlone && fixed.shards !== 1 && fixed.losesBatches !== true;
+  // Moves choose their own number of nodes.
+  const grows = fixed.grows ?? (mayMove && (fixed.nodes ?? fixed.placements) === undefined && percent(10));
+  const moves = grows || (mayMove && fixed.nodes === undefined && percent(25));
+  const placements = fixed.placements ?? (moves ? pick(300, 1_000, 3_000) : 0);
+  const backsUp = fixed.backsUp ?? (isMixed && percent(30));
+  const isFollowed = fixed.isFollowed ?? (isMixed && percent(25));
+  const drawn = workloadNames.filter((name) => percent(45) || (name === "bank" && (backsUp || isFollowed)));
+  // Repetitions need requests of another workload.
+  const workloads: readonly WorkloadName[] = drawn.some((name) => name !== "repeats") ? drawn : workloadNames;
+  const mayLose = !isAlone && placements === 0 && (fixed.engines ?? fixed.initialEngine) === undefined;
+  return {
+    ...{ grows, placements, backsUp, isFollowed },
+    workloads: fixed.workloads ?? (isMixed ? workloads : []),
+    splits: fixed.splits ?? (isMixed && percent(50) ? pick(3_000, 6_000) : 0),
+    losesBatches: fixed.losesBatches ?? (mayLose && percent(8)),
+    changesRules: fixed.changesRules ?? (!isMixed && percent(40)),
+    usesHashes: fixed.usesHashes ?? (!isMixed && percent(40)),
+  };
+}
+
+const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.includes(name);
+const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
+
+/** For each effect, the settings under which it can happen. */
+export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolean>> = {
+  "shard split": ({ splits }) => splits > 0,
+  "shard moved": ({ placements }) => placements > 0,
+  "planner changed a placement": ({ plans }) => plans,
+  "node left the cluster": ({ grows }) => grows,
+  // At lower rates, most runs end before anybody asks.
+  "log switched": ({ switches }) => switches >= 500,
+  "backup restored": ({ backsUp }) => backsUp,
+  "archive complete": ({ archives }) => archives,
+  "standby took over": ({ isFollowed }) => isFollowed,
+  "lost batches refused": ({ losesBatches }) => losesBatches,
+  "rules changed": (swarm) => swarm.changesRules || runs("quotas")(swarm),
+  "addition refused by a rule": runs("quotas"),
+  "transaction over shards": hasShards,
+  "transfer made": runs("bank"),
+  "hold settled": runs("sale"),
+  "register written": runs("registers"),
+  "plain read beside transactions": runs("registers"),
+  "tally raised": runs("tallies"),
+  "fenced write": runs("locks"),
+  "fenced write refused": runs("locks"),
+  "read by the next holder": runs("locks"),
+  "script called by its hash": runs("scripts"),
+  "event read": runs("scripts"),
+  "hash changed": (swarm) => swarm.usesHashes || runs("hashes")(swarm),
+  "hash changed over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
+  "script on a hash over shards": (swarm) => runs("hashes")(swarm) && hasShards(swarm),
+  "failed script undone": runs("hashes"),
+  "refused transaction undone": runs("hashes"),
+  "key renamed over shards": (swarm) => runs("renames")(swarm) && hasShards(swarm),
+  "request repeated": runs("repeats"),
+  "request repeated after a split": (swarm) => runs("repeats")(swarm) && swarm.splits > 0,
+  "idempotency key of two users": runs("users"),
+  "user refused at its limit": runs("users"),
+  "ended session refused": runs("users"),
+};
+
+export interface EffectRow {
+  readonly effect: Effect;
+  /** Runs whose settings allow the effect. */
+  possibleRuns: number;
+  /** Those of them in which it happened. */
+  runs: number;
+  total: number;
+}
+
+/** The effects of a series of runs. */
+export class EffectSummary {
+  readonly rows: readonly EffectRow[] = (Object.keys(isPossible) as Effect[]).map((effect) => {
+    return { effect, possibleRuns: 0, runs: 0, total: 0 };
+  });
+
+  add({ swarm, effects }: { readonly swarm: ClusterSwarm; readonly effects: Effects }): void {
+    for (const row of this.rows.filter(({ effect }) => isPossible[effect](swarm))) {
+      const count = effects.get(row.effect);
+      row.possibleRuns += 1;
+      row.runs += Math.min(1, count);
+      row.total += count;
+    }
+  }
+
+  table(): string {
+    const line = (name: string, ...columns: readonly (string | number)[]): string =>
+      name.padEnd(32) + columns.map((each) => String(each).padStart(18)).join("");
+    const lines = this.rows.map((row) => line(row.effect, row.possibleRuns, row.runs, row.total));
+    return [line("effect", "possible in runs", "happened in runs", "times"), ...lines].join("\n");
+  }
+}

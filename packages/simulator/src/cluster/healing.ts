@@ -1,0 +1,248 @@
+/**
+ * The second half of a run, without faults: every request is answered, all nodes come to one state and are voters again; then
+ * all stop, start once more, and have the same state. Each step takes a look now and then until it has what it waits for.
+ */
+import type { Random } from "@quipu/core";
+import { strayUsMax } from "../clock.ts";
+import { check, SimulationFailure } from "../failure.ts";
+import type { RecordHistory } from "../model/record-history.ts";
+import type { Scheduler } from "../scheduler.ts";
+import type { ArchivePlace } from "./archive-place.ts";
+import type { ConsensusBook } from "./book.ts";
+import type { ClusterCoverage } from "./cluster-state.ts";
+import type { ChainBooks } from "./chain-books.ts";
+import type { Chaos } from "./chaos.ts";
+import type { Growth } from "./growth.ts";
+import type { ClusterHost } from "./host.ts";
+import type { Load } from "./load.ts";
+import type { SimulatedNetwork } from "./network.ts";
+import { drawLastingCut } from "./partitions.ts";
+import type { ClusterService } from "./service.ts";
+import type { Standing } from "./standing.ts";
+import type { ClusterSwarm } from "./swarm.ts";
+
+export interface HealingOptions {
+  readonly random: Random;
+  readonly swarm: ClusterSwarm;
+  readonly scheduler: Scheduler;
+  readonly network: SimulatedNetwork;
+  readonly service: ClusterService | undefined;
+  readonly hosts: readonly ClusterHost[];
+  readonly archive: ArchivePlace | undefined;
+  readonly load: Load;
+  readonly chaos: Chaos;
+  readonly standing: Standing;
+  readonly growth: Growth;
+  readonly chains: ChainBooks;
+  readonly bookOf: (group: number) => ConsensusBook | undefined;
+  readonly histories: readonly RecordHistory[];
+  readonly coverage: ClusterCoverage;
+  readonly checkStates: (host: ClusterHost) => void;
+  readonly guard: (action: () => void) => void;
+  readonly note: (text: string) => void;
+}
+
+/** Longest that it may take before something counts as stuck, without the quiet time. */
+const healingMsMax = 57_000;
+/** Nothing may change any more in this time. */
+const quietMs = 3_000;
+/**
+ * The same for a node that is alone. Its wall clock is believed once it has run evenly for a minute. A silent replica looks at it
+ * every five seconds, so it may see both the last jump and the end of that minute five seconds late. A clock that is off for a
+ * moment may be so when the quiet time begins.
+ */
+const quietAloneMs = 75_000 + strayUsMax / 1000;
+/** After that, the replica's own ticks have removed everything that is due. */
+const overdueMsMax = 1_000;
+const lookEveryUs = 50_000;
+
+type Step = "resolving" | "quiet" | "stopping" | "restarting" | "done";
+
+export class Healing {
+  readonly #options: HealingOptions;
+  #step: Step = "resolving";
+  #sinceUs = 0;
+
+  constructor(options: HealingOptions) {
+    this.#options = options;
+  }
+
+  get step(): Step {
+    return this.#step;
+  }
+
+  /** There is nothing more to check. */
+  end(): void {
+    this.#step = "done";
+  }
+
+  get #quietMs(): number {
+    return this.#options.swarm.nodes === 1 ? quietAloneMs : quietMs;
+  }
+
+  begin(): void {
+    const { scheduler, network, service, swarm, hosts, note } = this.#options;
+    note("healing");
+    this.#sinceUs = scheduler.nowUs;
+    network.heal();
+    service?.heal();
+    if (swarm.minorityStaysDead) this.#retireMinority();
+    this.#cutOneLink();
+    for (const host of hosts) host.resume();
+    this.#look();
+  }
+
+  /** Called after each event: a cluster that does not come to rest has failed. */
+  checkTime(): void {
+    const { scheduler, hosts, load, standing, chains, histories, growth } = this.#options;
+    const msMax = healingMsMax + this.#quietMs;
+    if (scheduler.nowUs - this.#sinceUs <= msMax * 1000) return;
+    const nodes = hosts.map((host) => {
+      const positions = host.process?.machines.map((machine) => machine?.appliedLsn ?? "none").join();
+      const at = host.isReachable ? ` at ${positions}` : "";
+      return `node ${host.node} ${host.phase} as ${host.member}${at} ${host.process?.describe() ?? ""}`;
+    });
+    const ends = histories.map(({ lastLsn }) => lastLsn).join();
+    throw new SimulationFailure(
+      "not-live",
+      `${msMax} ms without faults and not done (${this.#step}): ${load.waiting}; ` +
+        `${nodes.join("; ")}; ${standing.text()}; ${chains.text}; placed ${chains.placements.text}; ${growth.text}; the logs end at ${ends}`,
+    );
+  }
+
+  /** Machines that never come back: fewer than half of the voters, none of those that others may need to be whole. */
+  #retireMinority(): void {
+    const { standing, random, note, coverage } = this.#options;
+    for (const host of standing.expendable(random)) {
+      host.isRetired = true;
+      host.crash("for ever");
+      note(`node ${host.node} stays dead`);
+      coverage.count("minority dead for ever", "healing");
+    }
+  }
+
+  /** Where two nodes cannot hear each other and a third hears both, each of them has to serve all the same. */
+  #cutOneLink(): void {
+    const { swarm, random, network, note, coverage } = this.#options;
+    const nodes = this.#living.map(({ node }) => node);
+    const cut = drawLastingCut(nodes, swarm.linkStaysCut, random);
+    if (cut.length === 0) return;
+    network.setCut(cut, true);
+    note(`for ever cut: ${cut.map((ends) => ends.join(" to ")).join(", ")}`);
+    coverage.count("link cut for ever", "healing");
+  }
+
+  get #living(): readonly ClusterHost[] {
+    return this.#options.hosts.filter((host) => !host.isRetired);
+  }
+
+  #look(): void {
+    if (this.#step === "done") return;
+    const { guard, scheduler } = this.#options;
+    guard(() => this.#advance());
+    scheduler.schedule(lookEveryUs, undefined, () => this.#look());
+  }
+
+  #advance(): void {
+    const { chaos, chains, load, scheduler, swarm, guard, checkStates, note } = this.#options;
+    const living = this.#living;
+    switch (this.#step) {
+      case "resolving":
+        // Nodes that were not taken out by hand have to come back by themselves.
+        if (swarm.memberChanges > 0) chaos.letIn(living);
+        if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
+        if (!load.isResolved || !this.#isConverged()) return;
+        load.finish?.();
+        if (!load.isResolved) return;
+        this.#step = "quiet";
+        scheduler.schedule(this.#quietMs * 1000, undefined, () => guard(() => this.#quiet()));
+        return;
+      case "stopping":
+        if (living.some((host) => host.phase !== "down")) return;
+        note("all start again");
+        this.#step = "restarting";
+        for (const host of living) host.start();
+        return;
+      case "restarting":
+        if (!this.#isConverged()) return;
+        living.forEach(checkStates);
+        note(`done: ${this.#text}`);
+        this.#step = "done";
+        return;
+      default:
+    }
+  }
+
+  /** All nodes serve and have applied everything, each is a voter again, and nothing is under way. */
+  #isConverged(): boolean {
+    const { histories, load, standing, chains, growth } = this.#options;
+    const isUpToDate = (host: ClusterHost): boolean => {
+      const machines = host.process?.machines ?? [];
+      if (!host.isReachable || machines.length !== histories.length) return false;
+      const isPlacedRight = histories.every(({ lastLsn }, shard) => {
+        return machines[shard]?.appliedLsn === (chains.placements.isOn(shard, host.node) ? lastLsn : undefined);
+      });
+      return isPlacedRight && load.isQuiet(machines.filter((machine) => machine !== undefined));
+    };
+    const isSettled = growth.isOver && chains.placements.areSettled && standing.isFull(this.#living);
+    if (!isSettled || !this.#areNodesThere()) return false;
+    return this.#living.every(isUpToDate) && this.#areChainsWhole();
+  }
+
+  /** No register names a node that has left. */
+  #areNodesThere(): boolean {
+    const { hosts, chains } = this.#options;
+    const named = [...chains.placements.nodes, ...chains.draining];
+    return !hosts.some(({ node, hasLeft }) => hasLeft && named.includes(node));
+  }
+
+  /** No switch is under way, all go by the same chains, and what those do not name any more is gone from their disks. */
+  #areChainsWhole(): boolean {
+    const { chains, histories, bookOf } = this.#options;
+    if (!chains.areFounded) return true;
+    const isSealed = chains.lastGroups.some((group) => bookOf(group)?.registry.sealedAt !== undefined);
+    if (chains.isSwitching || isSealed) return false;
+    const named = [...chains.openGroups, ...chains.sealedGroups];
+    return this.#living.every(
+      ({ node, chains: adopted, process }) =>
+        histories.every((_, shard) => {
+          return !chains.placements.isOn(shard, node) || adopted[shard]?.version === chains.of(shard).version;
+        }) &&
+        (process?.groupsMade ?? []).every((group) => {
+          return chains.isOn(group, node) && (named.includes(group) || chains.isAhead(group));
+        }),
+    );
+  }
+
+  #quiet(): void {
+    const { checkStates, load, note, swarm, histories, archive } = this.#options;
+    if (!this.#isConverged() || archive?.isSettled === false) {
+      // A tick, or a disk error from before the healing: wait until it is quiet again.
+      this.#step = "resolving";
+      return;
+    }
+    archive?.checkComplete();
+    for (const host of this.#living) {
+      if (swarm.nodes === 1) checkExpiry(host);
+      checkStates(host);
+    }
+    // No node needs to have all shards, and all replicas of a shard have just shown the same state.
+    const replicas = this.#living.map(({ process }) => process?.machines ?? []);
+    load.checkStates(histories.map((_, shard) => replicas.find((machines) => machines[shard] !== undefined)?.[shard]));
+    this.#step = "stopping";
+    note("all stop");
+    for (const host of this.#living) host.stop();
+  }
+
+  get #text(): string {
+    return this.#options.histories
+      .map((history) => `${history.lastLsn} records, state ${history.hashAt(history.lastLsn)}`)
+      .join("; ");
+  }
+}
+
+function checkExpiry({ process }: ClusterHost): void {
+  const [machine] = process?.machines ?? [];
+  const overdueMs = (process?.door?.stampNowMs() ?? 0) - (machine?.nextDueMs ?? 0);
+  check(overdueMs < overdueMsMax, "expiry", () => `something is due for ${overdueMs} ms and still there`);
+}

@@ -1,0 +1,504 @@
+/**
+ * One machine of the cluster: disk, store and clock, which survive the process; the process, which starts, is killed,
+ * paused and stopped; and what befalls the disk between two lives.
+ */
+import type { MemberId } from "@quipu/consensus";
+import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
+import type { Chain, VirtualLog } from "@quipu/log";
+import { SimulatedClock, WallClock } from "../clock.ts";
+import { check, SimulationFailure } from "../failure.ts";
+import type { RecordHistory } from "../model/record-history.ts";
+import type { ProcessLife } from "../scheduler.ts";
+import type { ObservedGroup } from "./book.ts";
+import { ClusterFaults } from "./cluster-faults.ts";
+import { ClusterLog } from "./cluster-log.ts";
+import { type ClusterState, statesInGroups } from "./cluster-state.ts";
+import { DiskPast } from "./disk-past.ts";
+import { DurableTime } from "./durable-time.ts";
+import { EngineFaults } from "./engine-faults.ts";
+import { describe, isDamage, rootOf } from "./error-text.ts";
+import { HostDisks } from "./host-disks.ts";
+import { HostStores, watched } from "./host-stores.ts";
+import type { HostSurroundings } from "./host-surroundings.ts";
+import { LoneDisk } from "./lone-disk.ts";
+import type { NodeUnderTest } from "./node-under-test.ts";
+import type { ServiceHandle } from "./service.ts";
+import { durablePosition } from "./stored-position.ts";
+import { WholeNode } from "./whole-node.ts";
+
+/** A snapshot counts as under way for this long after its last chunk. */
+const snapshotQuietUs = 300_000;
+
+export type HostPhase = "down" | "starting" | "serving" | "stopping";
+/** At most, in states that are short. */
+const eventsBetweenCrashes: Partial<Record<HostPhase, number>> = { stopping: 60, starting: 250 };
+
+export class ClusterHost {
+  readonly node: number;
+  readonly wall: WallClock;
+  readonly #around: HostSurroundings;
+  readonly #random: Random;
+  readonly #faults: ClusterFaults;
+  readonly #time = new DurableTime();
+  readonly #rate: number;
+  readonly disks: HostDisks;
+  #process: NodeUnderTest | undefined;
+  #life: ProcessLife = { alive: false };
+  #phase: HostPhase = "down";
+  #isFounder: boolean;
+  #lives = 0;
+  #crashAfterEvent = false;
+  #endedInOrder = false;
+  #checkpointing = false;
+  #snapshotUntilUs = 0;
+  /** The disk lost or changed something under the member that last ran on it; undefined once that one is replaced. */
+  #damagedMember: number | undefined;
+  /** Members of this node, the present one last. */
+  readonly #members: number[] = [];
+  /** By shard: the logs that the replicas read in this life. */
+  readonly #logs: VirtualLog[] = [];
+  #service: ServiceHandle | undefined;
+  readonly #stores: HostStores;
+  readonly past: DiskPast = new DiskPast();
+  /** Of a node that is alone. */
+  readonly #loneDisk: LoneDisk | undefined;
+  #isStartFaulty = true;
+  /** Stays off: for ever, or until it joins a cluster that grows. */
+  isRetired: boolean;
+  /** It was taken out of the cluster, and is switched off for ever. */
+  hasLeft = false;
+  /** At some time, its disk has lost or changed something. */
+  hasLostDisk = false;
+
+  constructor(node: number, isFounder: boolean, around: HostSurroundings) {
+    this.node = node;
+    this.#around = around;
+    this.#isFounder = isFounder;
+    this.isRetired = around.swarm.grows && !isFounder;
+    const { scheduler, swarm, split } = around;
+    this.#random = split();
+    const drift = swarm.driftPerThousand;
+    this.#rate = drift === 0 ? 1 : 1 + (this.#random.below(2 * drift + 1) - drift) / 1000;
+    this.wall = new WallClock(scheduler, this.#rate);
+    this.#faults = new ClusterFaults({
+      random: split(),
+      swarm,
+      faulty: () => this.isFaulty,
+      met: (fault) => this.met(fault),
+      crash: (when) => (when === "before" ? this.crash("at an effect") : (this.#crashAfterEvent = true)),
+      misdirectedWrites: swarm.misdirectedWrites,
+      mayDamage: () => around.mayDamage(),
+      damaged: () => this.#damaged(),
+    });
+    this.disks = new HostDisks({
+      split,
+      keeps: swarm.crashKeeps,
+      complete: (action) => void scheduler.schedule(this.#faults.latencyUs(), this.#life, action),
+      onSync: (path) => this.#time.onSync(path),
+      onStore: (operation) => this.#faults.onStore(operation),
+    });
+    this.#loneDisk = swarm.nodes === 1 ? new LoneDisk(this.disks) : undefined;
+    this.#stores = new HostStores({
+      node,
+      chains: around.chains,
+      bookOf: around.bookOf,
+      note: around.note,
+      member: () => this.member as MemberId | undefined,
+      disk: () => this.disks.disk,
+      store: () => this.disks.store,
+    });
+  }
+
+  get phase(): HostPhase {
+    return this.#phase;
+  }
+
+  get life(): ProcessLife {
+    return this.#life;
+  }
+
+  get isPaused(): boolean {
+    return this.#life.held !== undefined;
+  }
+
+  get process(): NodeUnderTest | undefined {
+    return this.#process;
+  }
+
+  /** Clients may come: it has its state and is not stopping. */
+  get isReachable(): boolean {
+    return this.#life.alive && this.#phase === "serving" && this.#process?.isServing === true;
+  }
+
+  /** Mean events between two power cuts. Some states are short: there power goes far more often, or it never would. */
+  get crashEveryEvents(): number {
+    const most = this.#checkpointing ? 40 : (eventsBetweenCrashes[this.#phase] ?? Infinity);
+    return Math.min(this.#around.swarm.crashEveryEvents, most);
+  }
+
+  /** It reads its log, and answers reads meanwhile. Only a client without another node tries that. */
+  get mayBeRead(): boolean {
+    return this.#loneDisk !== undefined && this.#life.alive && this.#phase === "starting";
+  }
+
+  get lives(): number {
+    return this.#lives;
+  }
+
+  /** The member that runs here, or ran last. */
+  get member(): number | undefined {
+    return this.#members.at(-1);
+  }
+
+  get isDamaged(): boolean {
+    return this.#damagedMember !== undefined;
+  }
+
+  get isInstalling(): boolean {
+    return this.#snapshotUntilUs > this.#around.scheduler.nowUs;
+  }
+
+  /** Its process may be killed, and its disk may fail. */
+  get isFaulty(): boolean {
+    if (this.#phase === "starting" && !this.#isStartFaulty) return false;
+    const isSpared = this.#lives >= this.#around.swarm.livesMax || this.#loneDisk?.isOnTrial === true;
+    return this.#life.alive && !isSpared && this.#around.faulty();
+  }
+
+  // Faults met
+
+  met(fault: string): void {
+    this.#around.count(fault, this.states());
+    this.#around.note(`node ${this.node}: ${fault}`);
+  }
+
+  /** What happens to every other frame is counted, and only that. */
+  metOften(fault: string): void {
+    this.#around.count(fault, this.states());
+  }
+
+  states(): readonly ClusterState[] {
+    if (!this.#life.alive) return ["down"];
+    if (!this.#around.faulty()) return ["healing"];
+    const phase = this.#phase;
+    return [
+      ...(phase === "starting" || phase === "stopping" ? [phase] : []),
+      ...(this.#checkpointing ? ["checkpointing" as const] : []),
+      ...((this.#process?.transactionsInFlight ?? 0) > 0 ? ["coordinating transactions" as const] : []),
+      ...(this.isInstalling ? ["installing a snapshot" as const] : []),
+      ...statesInGroups(this.member, this.#around),
+    ];
+  }
+
+  /** A chunk of a snapshot has come. */
+  snapshotChunk(): void {
+    this.#snapshotUntilUs = this.#around.scheduler.nowUs + snapshotQuietUs;
+  }
+
+  // Life and death
+
+  start(): void {
+    if (this.#life.alive || this.isRetired) return;
+    this.#lives += 1;
+    const life: ProcessLife = { alive: true };
+    this.#life = life;
+    this.#phase = "starting";
+    this.#stores.begins();
+    this.#logs.length = 0;
+    this.#crashAfterEvent = false;
+    this.#checkpointing = false;
+    const isWhole = this.#endedInOrder && !this.#faults.failed && !this.#faults.full;
+    this.#endedInOrder = false;
+    this.#faults.failed = false;
+    this.#faults.full = false;
+    const { faultyStartPercent } = this.#around.swarm;
+    this.#isStartFaulty = faultyStartPercent === 100 || this.#random.chance(faultyStartPercent, 100);
+    if (this.#lives > 1) this.#maybeDamage(isWhole);
+    this.disks.disk.fault = (operation) => this.#faults.onDisk(operation);
+    this.#around.note(`node ${this.node} starts, life ${this.#lives}`);
+    const process = this.#makeNode(life);
+    this.#process = process;
+    process.start().then(
+      () => life.alive && this.#around.guard(() => this.#started()),
+      (error: unknown) => life.alive && this.#around.guard(() => this.#ended(error, "start")),
+    );
+  }
+
+  #makeNode(life: ProcessLife): NodeUnderTest {
+    const { scheduler, network, swarm, mutations, split, guard } = this.#around;
+    const founders = Array.from({ length: swarm.founders }, (_, i) => i + 1);
+    const clock = new SimulatedClock(scheduler, this.wall, life, split(), this.#rate);
+    this.#service = this.#around.service?.connect(this.node, clock, split());
+    return new WholeNode({
+      disk: this.disks.disk,
+      store: watched(this.disks.store, (isWriting) => (this.#checkpointing = isWriting)),
+      network: network.port(this.node, life, () => this.#beforeSend()),
+      clock,
+      random: split(),
+      engines: this.#service === undefined ? {} : { external: this.#service.engine },
+      archive: this.#around.archive?.connect(this.node, clock),
+      node: this.node,
+      bootstrap: this.#isFounder ? { type: "found", founders } : { type: "join" },
+      ...{ swarm, mutations, planner: this.#around.planner, roster: this.#around.roster },
+      onFatal: (error) => life.alive && guard(() => this.#ended(error, "fatal")),
+      observeLog: (inner, shard) => this.#observeLog(life, inner, shard),
+      observeGroup: (group, raft) => {
+        if (life.alive) guard(() => this.#observe(group, raft));
+      },
+      diverged: (text) => {
+        if (life.alive) guard(() => check(false, "state-diverged", () => `node ${this.node}: ${text}`));
+      },
+      recovered: (shard) => {
+        if (life.alive) guard(() => this.#around.recovered(shard));
+      },
+    });
+  }
+
+  #observeLog(life: ProcessLife, inner: VirtualLog, shard: number): VirtualLog {
+    const { histories, scheduler, chains, swarm, split, guard } = this.#around;
+    this.#logs[shard] = inner;
+    return new ClusterLog({
+      inner,
+      history: histories[shard] as RecordHistory,
+      ...{ scheduler, life },
+      random: split(),
+      deliveryDelayUsMax: swarm.deliveryDelayUsMax,
+      faults: this.#loneDisk === undefined ? undefined : this.#engineFaults(life, shard),
+      chain: chains.of(shard),
+      appends: chains.appends,
+      stateUpTo: () => durablePosition(this.disks.store, shard),
+      wouldLose: (child) => swarm.nodes === 1 && durablePosition(this.disks.store, child) === 0,
+      checkpointed: (upTo) => this.#stores.checkpointed(shard, upTo),
+      guard,
+    });
+  }
+
+  #engineFaults(life: ProcessLife, shard: number): EngineFaults {
+    const { scheduler, swarm, split, faulty } = this.#around;
+    return new EngineFaults({
+      rates: swarm,
+      scheduler,
+      life,
+      random: split(),
+      faulty: () => this.isFaulty && this.isReachable,
+      met: (fault) => this.met(fault),
+      lateness: this.#random,
+      lateLog: () => (faulty() && this.isReachable ? this.#logs[shard] : undefined),
+    });
+  }
+
+  #observe(group: number, raft: ObservedGroup): void {
+    // It finds less than it once had, which the books would take for the code's fault.
+    if (this.past.isOf(raft.inspect().member)) return;
+    const book = this.#around.bookOf(group) ?? this.#around.makeBook(group, raft.engine);
+    check(book.engine === raft.engine, "chain", () => `group ${group} is of ${book.engine}, and of ${raft.engine}`);
+    const view = book.observe(raft, this.#time);
+    this.#stores.logBegins(group, view);
+    if (this.#members.at(-1) !== view.member) {
+      const isNew = this.#members.length === 0 || this.isDamaged;
+      check(isNew, "set-back", () => `node ${this.node} gives up member ${this.member}, and its disk has lost nothing`);
+      this.#members.push(view.member);
+      this.#around.note(`node ${this.node} is member ${view.member}`);
+    }
+    this.#around.stepped(group);
+  }
+
+  get stores(): HostStores {
+    return this.#stores;
+  }
+
+  #started(): void {
+    if (this.#phase === "starting") this.#phase = "serving";
+    this.#loneDisk?.accept();
+    this.#around.started();
+  }
+
+  /** Power off. What was not synced is lost as the disk sees fit. */
+  crash(why: string): void {
+    this.#crashAfterEvent = false;
+    if (!this.#life.alive) return;
+    this.disks.crash();
+    this.#down(`crash ${why}`);
+  }
+
+  /** Called after each event of the cluster: a crash that was to come behind an effect comes now. */
+  afterEvent(of: ProcessLife | undefined): void {
+    // What happens in another process changes nothing here.
+    if ((of ?? this.#life) === this.#life && this.#life.alive && !this.past.isPresent) {
+      this.#logs.forEach((log, shard) => this.#stores.goesBy(shard, log.chain()));
+      if (this.#around.swarm.placements > 0) this.#stores.hasGroups(this.#process?.groupsMade ?? []);
+    }
+    if (this.#crashAfterEvent) this.crash("after an effect");
+  }
+
+  pause(): void {
+    if (!this.#life.alive || this.isPaused) return;
+    this.#around.scheduler.pause(this.#life);
+  }
+
+  resume(): void {
+    if (this.isPaused) this.#around.scheduler.resume(this.#life);
+  }
+
+  /** An orderly stop. */
+  stop(): void {
+    const process = this.#process;
+    const life = this.#life;
+    if (process === undefined || !life.alive || this.#phase !== "serving") return;
+    this.#phase = "stopping";
+    process.stop().then(
+      () => life.alive && this.#around.guard(() => this.#stopped()),
+      (error: unknown) => life.alive && this.#around.guard(() => this.#ended(error, "stop")),
+    );
+  }
+
+  #stopped(): void {
+    // What an orderly stop leaves is durable: the power may go at once.
+    this.disks.crash();
+    this.#endedInOrder = true;
+    this.#down("stopped");
+  }
+
+  /** The machine is given back. */
+  leave(): void {
+    this.isRetired = this.hasLeft = true;
+    this.met("left the cluster");
+    this.crash("for ever");
+  }
+
+  checkpoint(): void {
+    const { process, life } = this;
+    if (process === undefined || this.#checkpointing || !this.isReachable || this.isPaused) return;
+    this.#checkpointing = true;
+    const over = (error?: unknown): void => {
+      if (!life.alive) return;
+      this.#checkpointing = false;
+      if (error === undefined || error instanceof DiskError || error instanceof QuipuError) return;
+      this.#around.guard(() => this.#ended(error, "fatal"));
+    };
+    process.checkpoint().then(() => over(), over);
+  }
+
+  /** An operator has the log of a shard go on on another engine. What comes of it shows in the chain. */
+  reconfigure(engine: string, shard: number): void {
+    this.operate(`switch to ${engine}`, (process) => process.reconfigure(engine, shard));
+  }
+
+  /** An operator has the replicas of a shard move to these nodes. What comes of it shows in the metadata. */
+  place(shard: number, nodes: readonly number[]): void {
+    this.operate("move of a shard", (process) => process.place(shard, nodes));
+  }
+
+  /** An operator asks the node for something. */
+  operate(name: string, action: (process: NodeUnderTest) => Promise<unknown>): void {
+    const { process, life } = this;
+    if (process === undefined || !this.isReachable || this.isPaused) return;
+    this.met(name);
+    action(process).then(
+      () => life.alive && this.met(`${name}: done`),
+      (error: unknown) =>
+        error instanceof QuipuError || this.#around.guard(() => life.alive && this.#ended(error, "fatal")),
+    );
+  }
+
+  /** By shard: the chains by which it goes. */
+  get chains(): readonly Chain[] {
+    return this.#life.alive ? this.#logs.map((log) => log.chain()) : [];
+  }
+
+  #down(why: string): void {
+    this.#service?.close();
+    this.#life.alive = false;
+    this.#life.held = undefined;
+    this.#process = undefined;
+    this.#phase = "down";
+    this.#around.network.disconnect(this.#life);
+    const { groupsSeen, bookOf } = this.#around;
+    if (this.member !== undefined) for (const group of groupsSeen()) bookOf(group)?.died(this.member as never);
+    this.#around.note(`node ${this.node} is down: ${why}`);
+    this.#around.down();
+  }
+
+  /** The process ends by itself: allowed only where a disk failed or was damaged. */
+  #ended(error: unknown, when: "start" | "fatal" | "stop"): void {
+    this.#around.note(`node ${this.node} ended (${when}): ${describe(error)}`);
+    const cause = rootOf(error);
+    if (cause instanceof SimulationFailure) throw cause;
+    if (when === "start" && cause instanceof QuipuError && ["OVERLOADED", "NOQUORUM"].includes(cause.code)) {
+      this.met("started without a quorum");
+      this.crash("because there is no quorum");
+      return;
+    }
+    const isCorrupt = isDamage(cause) || isDamage(error);
+    if (isCorrupt && this.#loneDisk !== undefined) return this.#refused(this.#loneDisk, error);
+    const isFull = cause instanceof QuipuError && cause.code === "DISK_FULL" && this.#faults.full;
+    const hasLost = isCorrupt && this.#around.service?.refusedBy(this.node, when === "start") === true;
+    const isExpected = hasLost || this.#faults.failed || isFull || (isCorrupt && this.isDamaged);
+    check(
+      isExpected && !(cause instanceof InvariantViolation),
+      when === "start" ? "start-refused" : "fatal-without-fault",
+      () => `node ${this.node}: ${describe(error)}`,
+    );
+    this.met(`process ended on ${hasLost ? "lost batches" : isCorrupt ? "damage" : "a disk error"}`);
+    this.crash("disk error");
+  }
+
+  /** The disk of a node that is alone is damaged, and the node says so. */
+  #refused(loneDisk: LoneDisk, error: unknown): void {
+    const isKnown = loneDisk.isOnTrial || loneDisk.isDamageAccepted;
+    check(isKnown, "start-refused", () => `node ${this.node}: ${describe(error)}`);
+    this.met(loneDisk.isOnTrial ? "damage refused" : "damage refused later");
+    this.crash("damaged disk");
+    if (!loneDisk.repair()) this.#around.lost();
+  }
+
+  // The disk
+
+  /** A new machine with empty disks under the same number. */
+  wipe(): void {
+    this.crash("for a new disk");
+    this.#damaged();
+    this.#isFounder = false;
+    this.disks.wipe();
+  }
+
+  /** The machine comes up again with the copy that was made of its disk. */
+  setBack(): void {
+    this.crash("to be set back");
+    this.#damaged();
+    this.disks.return(this.past.return(this.member));
+  }
+
+  #damaged(): void {
+    this.hasLostDisk = true;
+    if (this.member !== undefined) this.#stores.metadataUpTo(this.member as MemberId);
+    this.#damagedMember = this.member ?? 0;
+  }
+
+  /** Called when this host's present member is in full standing again. */
+  repaired(): void {
+    if (this.#damagedMember === undefined || this.#damagedMember === this.member) return;
+    this.#around.note(`node ${this.node}: member ${this.#damagedMember} is replaced by ${this.member}`);
+    this.#damagedMember = undefined;
+  }
+
+  /** The end of the log is lost only where it is known that it was synced: else its member would break its word. */
+  #maybeDamage(isWhole: boolean): void {
+    const { swarm, faulty, mayDamage, note } = this.#around;
+    if (!faulty() || !this.#random.chance(swarm.bitFlipPercent, 100)) return;
+    if (this.#loneDisk === undefined && !mayDamage()) return;
+    const damage = (this.#loneDisk ?? this.disks).damage(this.#random, isWhole);
+    if (damage === undefined) return;
+    if (this.#loneDisk === undefined) this.#damaged();
+    this.met(damage.name);
+    note(`node ${this.node}: ${damage.text}`);
+  }
+
+  #beforeSend(): void {
+    const { swarm } = this.#around;
+    if (swarm.crashAtSend === 0 || !this.isFaulty || this.#random.below(10_000) >= swarm.crashAtSend) return;
+    this.met("crash at a send");
+    if (this.#random.chance(1, 2)) this.crash("before a send");
+    else this.#crashAfterEvent = true;
+  }
+}

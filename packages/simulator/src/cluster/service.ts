@@ -1,0 +1,120 @@
+/**
+ * A coordination service beside the cluster, as a home of its log: one model of it for all nodes, which delays, loses and
+ * repeats what they ask of it, and is away for a while now and then.
+ */
+import type { Clock, QuipuError, Random } from "@quipu/core";
+import { externalEngine, type ExternalMutation, type LogletEngine } from "@quipu/log";
+import { SimulatedClock, WallClock } from "../clock.ts";
+import { ModelEnsemble, noFaults } from "../external/model-service.ts";
+import { NodeMarks } from "../external/node-marks.ts";
+import type { Scheduler } from "../scheduler.ts";
+
+export interface ClusterServiceOptions {
+  readonly scheduler: Scheduler;
+  readonly split: () => Random;
+  /** The service has not what was written there. */
+  readonly onDamage: (error: QuipuError) => void;
+  readonly mutation: ExternalMutation | undefined;
+  readonly isHarsh: boolean;
+  /** As PostgreSQL, it can lose what it acknowledged: see {@link ClusterService.failOver}. */
+  readonly hasStandby: boolean;
+}
+
+export interface ServiceHandle {
+  readonly engine: LogletEngine;
+  /** The node is dead: it hears no answer any more. */
+  close(): void;
+}
+
+const healedDelayMsMax = 2;
+const deadlineMs = 3_000;
+
+export class ClusterService {
+  readonly #options: ClusterServiceOptions;
+  readonly #ensemble: ModelEnsemble;
+  /** By node. They survive its death. */
+  readonly #marks: Map<number, NodeMarks> = new Map();
+  /** Nodes that refused to start on what is left after a failover. Undefined: the service has lost nothing. */
+  #refused: Set<number> | undefined;
+
+  constructor(options: ClusterServiceOptions) {
+    this.#options = options;
+    const { scheduler, split, mutation } = options;
+    const random = split();
+    const seldom = (limit: number): number => {
+      if (options.isHarsh) return Math.ceil(limit / 2) + random.below(limit / 2);
+      return random.chance(1, 2) ? 0 : random.below(limit);
+    };
+    this.#ensemble = new ModelEnsemble({
+      clock: new SimulatedClock(scheduler, new WallClock(scheduler, 1), { alive: true }, split()),
+      random: split(),
+      faults: {
+        delayMsMax: 1 + random.below(20),
+        timeoutMs: 100 + random.below(500),
+        requestsLost: seldom(100),
+        answersLost: seldom(200),
+        requestsLate: seldom(200),
+        // Soon after it was given up: it meets the next attempt.
+        lateMsMax: random.below(options.isHarsh ? 60 : 1_500),
+        hintsMissed: seldom(1_000),
+        hintsWrong: seldom(500),
+        readsOld: seldom(1_000),
+      },
+      ...(mutation === undefined ? {} : { mutation }),
+      hasStandby: options.hasStandby,
+    });
+  }
+
+  /** For one life of a node. */
+  connect(node: number, clock: Clock, random: Random): ServiceHandle {
+    const { mutation, onDamage } = this.#options;
+    const marks = this.#marks.get(node) ?? new NodeMarks();
+    this.#marks.set(node, marks);
+    const service = this.#ensemble.connect(marks);
+    const engine = externalEngine({
+      service,
+      clock,
+      random,
+      settings: { deadlineMs },
+      onDamage,
+      ...(mutation === undefined ? {} : { mutation }),
+    });
+    return { engine, close: () => void service.close() };
+  }
+
+  set isDown(isDown: boolean) {
+    this.#ensemble.isDown = isDown;
+  }
+
+  get hasLost(): boolean {
+    return this.#refused !== undefined;
+  }
+
+  /** The node has refused to start since the service lost batches. */
+  isRefusedBy(node: number): boolean {
+    return this.#refused?.has(node) === true;
+  }
+
+  /** The node ended because its log is damaged, perhaps at its start. Returns false if the service has lost nothing. */
+  refusedBy(node: number, isAtStart: boolean): boolean {
+    if (isAtStart) this.#refused?.add(node);
+    return this.hasLost;
+  }
+
+  /**
+   * A standby takes over that lacks the last batches of `log`. One of them is known to all `nodes`: who has seen none of them cannot
+   * notice. Returns false if no standby is so far behind.
+   */
+  failOver(log: string, nodes: number): boolean {
+    const known = [...this.#marks.values()].map((marks) => marks.load(log)?.number ?? 0);
+    if (known.length < nodes || !this.#ensemble.logs.has(log)) return false;
+    if (!this.#ensemble.failOver(log, Math.min(...known))) return false;
+    this.#refused = new Set();
+    return true;
+  }
+
+  heal(): void {
+    this.#ensemble.isDown = false;
+    this.#ensemble.faults = { ...noFaults, delayMsMax: healedDelayMsMax };
+  }
+}

@@ -1,0 +1,292 @@
+/** The node under test: `ClusterNode` of @quipu/cluster and its door, started as the server starts them, with the sizes that a seed has drawn. */
+import { type LogArchiver, NodeBackupSource } from "@quipu/backup";
+import {
+  AdmittedNodes,
+  ClusterDoor,
+  ClusterNode,
+  type ClusterNodeSettings,
+  Departures,
+  MemberChanges,
+  place,
+  type PlannerDriver,
+  prepareAlone,
+  requestSplit,
+  ShardMoves,
+  watchedShards,
+} from "@quipu/cluster";
+import { invariant, QuipuError } from "@quipu/core";
+import type { ConsensusGroup } from "@quipu/log";
+import { keySlot, type SlotSet } from "@quipu/routing";
+import { type CounterDoor, KeyEvents, type ReplicaDoor } from "@quipu/shard";
+import type { CounterMachine } from "@quipu/state";
+import type { ObservedGroup } from "./book.ts";
+import type { GroupUnderTest, LifeOptions, NodeUnderTest } from "./node-under-test.ts";
+import { planFor } from "./planned-cluster.ts";
+import type { ClusterSwarm } from "./swarm.ts";
+
+/** After that an operator hears why it takes so long. */
+const operationMsMax = 5_000;
+/** Any; the same for all. */
+const clusterId = 0x5eed;
+
+export class WholeNode implements NodeUnderTest {
+  readonly #options: LifeOptions;
+  #node: ClusterNode | undefined;
+  #opened: ClusterDoor | undefined;
+  #planner: PlannerDriver | undefined;
+  readonly events: KeyEvents;
+  readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
+  #departures: Departures | undefined;
+  #moves: ShardMoves | undefined;
+  #archiver: LogArchiver | undefined;
+  #isStopping = false;
+
+  constructor(options: LifeOptions) {
+    this.#options = options;
+    this.events = new KeyEvents({
+      shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
+      clock: options.clock,
+      mutation: options.mutations.events,
+    });
+  }
+
+  async start(): Promise<void> {
+    const { disk, store, network, clock, random, node, bootstrap, swarm, mutations, engines } = this.#options;
+    const { onFatal, observeLog, observeGroup, recovered, diverged, roster, archive } = this.#options;
+    const isAlone = swarm.nodes === 1;
+    const membership = isAlone
+      ? await prepareAlone({ disk, store, random, onFatal })
+      : { cluster: clusterId, node, bootstrap };
+    const admitted = new AdmittedNodes({
+      group: () => this.#node?.metadataGroup,
+      isListed: (other) => roster.admits(other, node),
+      readList: () => roster.read(node, this.#untilCurrent()),
+    });
+    this.#node = new ClusterNode({
+      disk,
+      store,
+      ...(isAlone ? {} : { network }),
+      clock,
+      random,
+      cluster: membership.cluster,
+      node: membership.node,
+      bootstrap: membership.bootstrap,
+      settings: settingsOf(swarm, (other) => admitted.admits(other)),
+      initialEngine: swarm.initialEngine,
+      shards: swarm.shards,
+      isArchived: () => archive !== undefined,
+      engines,
+      mutations,
+      onFatal,
+      observeLog,
+      observeGroup: (group, raft) => observeGroup(group, this.#observed(raft)),
+      recovered,
+      onDivergence: (report) => diverged(JSON.stringify(report)),
+    });
+    await this.#node.start();
+    this.#opened = new ClusterDoor({ node: this.#node, clock, random, protocol: swarm.protocol });
+    this.#archiver = archive && this.backup?.archive({ ...archive, mutation: mutations.archive });
+    this.#operateOn(this.#node);
+    if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
+  }
+
+  /** As a linearizable read of the first shard would resolve. */
+  async #untilCurrent(): Promise<void> {
+    const node = this.#node;
+    if (node?.openShard === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    const { tail } = await node.log.tail();
+    while (node.machine.appliedLsn + 1 < tail) {
+      await new Promise<void>((resolve) => void this.#options.clock.setTimer(1, resolve));
+    }
+  }
+
+  /** What operators ask of the node while it leads the cluster. */
+  #operateOn(node: ClusterNode): void {
+    const { clock, roster, node: own, mutations } = this.#options;
+    const mutation = mutations.cluster;
+    const nameOf = (number: number): string => `n${number}`;
+    const members = new MemberChanges({
+      ...{ node, clock, nameOf, mutation },
+      reachedBy: (member) => roster.reachedBy(member),
+    });
+    this.#moves = new ShardMoves({ node, clock, nameOf, mutation, behind: (number) => members.behind(number) });
+    const strikeOff = (number: number): Promise<void> => Promise.resolve(roster.strikeOff(number, own));
+    this.#departures = new Departures({ node, clock, nameOf, members, moves: this.#moves, strikeOff });
+  }
+
+  async letGo(node: number): Promise<boolean> {
+    const departures = this.#departures;
+    invariant(departures !== undefined, "a node that does not serve is asked to let another one go");
+    const { clock } = this.#options;
+    const isEmpty = await departures.drain(node, clock.monotonicMs() + operationMsMax);
+    return isEmpty && (await departures.remove(node, clock.monotonicMs() + operationMsMax));
+  }
+
+  get chainVersionsReached(): number | undefined {
+    return this.#node?.openShards === undefined ? undefined : this.#node.chainVersionsReached;
+  }
+
+  get isLeading(): boolean {
+    return this.#node?.metadataGroup?.inspect().role === "leader";
+  }
+
+  /** The same object for the same group: another one means that the node has opened it anew. */
+  #observed(group: ConsensusGroup): ObservedGroup {
+    const known = this.#groups.get(group);
+    if (known !== undefined) return known;
+    const observed: ObservedGroup = {
+      engine: group.engine,
+      inspect: () => group.inspect(),
+      entry: (i) => group.entry(i as never),
+    };
+    this.#groups.set(group, observed);
+    return observed;
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    this.#opened?.transactions?.close();
+    await this.#planner?.close();
+    if (this.#archiver !== undefined) await this.#archiver.close();
+    await this.#node?.stop();
+  }
+
+  get door(): ReplicaDoor | undefined {
+    return this.#node?.openShard?.door;
+  }
+
+  get clientDoor(): CounterDoor | undefined {
+    return this.#opened?.door;
+  }
+
+  get isServing(): boolean {
+    return !this.#isStopping && this.#node?.isServing === true;
+  }
+
+  get backup(): NodeBackupSource | undefined {
+    const node = this.#node;
+    const shards = node?.openShards;
+    if (node === undefined || shards === undefined) return undefined;
+    const { clock } = this.#options;
+    const leads = (shard: number): boolean => node.leads(shard);
+    return new NodeBackupSource({
+      cluster: "simulated",
+      shards,
+      logOf: (shard) => node.logOf(shard).log,
+      leads,
+      clock,
+    });
+  }
+
+  get machines(): readonly (CounterMachine | undefined)[] {
+    const shards = this.#node?.openShards;
+    const machines: (CounterMachine | undefined)[] = [];
+    for (const shard of shards?.map.shards ?? []) machines[shard] = shards?.find(shard)?.machine;
+    return machines;
+  }
+
+  serves(shard: number): boolean {
+    const shards = this.#node?.openShards;
+    return shards?.hasReplica(shard) === true && shards.find(shard)?.isServing === true;
+  }
+
+  leads(shard: number): boolean {
+    return this.#node?.openShards !== undefined && this.#node.leadershipOf(shard).role === "leader";
+  }
+
+  shardOf(key: Uint8Array): number {
+    return this.#node?.openShards?.map.shardOf(keySlot(key)) ?? 0;
+  }
+
+  async place(shard: number, nodes: readonly number[]): Promise<unknown> {
+    const { clock, roster, swarm } = this.#options;
+    this.#requireShard(shard);
+    // Operators ask the leader, which looks at which nodes there are.
+    if (swarm.grows) return await this.#moves?.move(shard, nodes, clock.monotonicMs() + operationMsMax);
+    const clusterNodes = roster.nodes;
+    const request = { nodes, clusterNodes, reason: "chaos", nowMs: 0 };
+    return await this.#node?.placements?.change(shard, (present) => place(present, request));
+  }
+
+  /** Servers refuse operations on a shard that they do not know, as one that a split is still making. */
+  #requireShard(shard: number): void {
+    if (shard < this.#options.swarm.shards || this.#node?.openShards?.map.shards.includes(shard) === true) return;
+    throw new QuipuError("INVALID_ARGUMENT", `there is no shard ${shard}`);
+  }
+
+  async split(shard: number, choose: (slots: SlotSet) => SlotSet): Promise<unknown> {
+    if (this.#node?.openShards === undefined) return undefined;
+    return await requestSplit(this.#node, shard, choose(this.#node.openShards.map.slotsOf(shard)));
+  }
+
+  get transactionsInFlight(): number {
+    return this.#opened?.transactions?.inFlight ?? 0;
+  }
+
+  get groups(): readonly GroupUnderTest[] {
+    return this.#node?.groups ?? [];
+  }
+
+  get groupsMade(): readonly number[] {
+    return this.#node?.groupsMade ?? [];
+  }
+
+  async checkpoint(): Promise<void> {
+    await this.#node?.checkpoint();
+  }
+
+  async reconfigure(engine: string, shard: number): Promise<unknown> {
+    invariant(this.#node !== undefined, "a node that does not serve is told to switch its log");
+    this.#requireShard(shard);
+    return await this.#node.logOf(shard).log.reconfigure(engine);
+  }
+
+  describe(): string {
+    const shards = this.#node?.openShards?.all().map(({ status, machine }) => {
+      const open = [...machine.transactions].map(
+        ({ role, state, transaction }) => `${role} ${state} ${transaction.number}`,
+      );
+      return open.length === 0 ? status : { ...status, open };
+    });
+    return shards === undefined ? "its log is not open" : JSON.stringify({ damage: this.#node?.status.damage, shards });
+  }
+}
+
+function settingsOf(swarm: ClusterSwarm, admits: (node: number) => boolean): ClusterNodeSettings {
+  const { segmentBytes, frameBytesMax, recordsInFlightMax, recordBytesTarget, queuedItemsMax, tickMs } = swarm;
+  return {
+    wal: { segmentBytes, frameBytesMax, groupsMax: 32, hardStateBytesMax: swarm.hardStateBytesMax },
+    raft: {
+      admits,
+      tickMs,
+      pauseMs: 5 * tickMs,
+      appendBytesMax: frameBytesMax / 4,
+      persistBytesMax: frameBytesMax / 4,
+      followerPinBytesMax: swarm.followerPinBytes,
+      rewriteBytesMax: swarm.rewriteBytesMax,
+      promoteLagMax: 20,
+      // As soon as may be: so they fall asleep between two requests, and in the midst of every fault.
+      sleepAfterTicks: 1,
+      wakesPerTick: 1,
+      appendDeadlineTicks: swarm.appendDeadlineTicks,
+      tailDeadlineTicks: swarm.appendDeadlineTicks,
+      forwardWindow: swarm.forwardWindow,
+      core: {
+        electionTicks: swarm.electionTicks,
+        heartbeatTicks: swarm.heartbeatTicks,
+        messageBytesMax: swarm.messageBytesMax,
+        inflightMessagesMax: swarm.messagesInFlightMax,
+      },
+    },
+    machine: { idempotencyRefusalRetentionMs: swarm.refusalRetentionMs },
+    replica: { recordsInFlightMax, recordBytesTarget, queuedItemsMax },
+    checkpoints: { intervalMs: swarm.checkpointIntervalMs, sliceMs: swarm.sliceMs, pauseMs: 0.5 },
+    snapshots: {
+      chunkBytes: swarm.snapshotChunkBytes,
+      windowChunks: 2,
+      chunkTimeoutMs: 200,
+      peerPatienceMs: swarm.peerPatienceMs,
+      entriesPerSlice: 50,
+    },
+  };
+}

@@ -1,0 +1,162 @@
+/** A cluster under a closed loop of callers who add to single counters: how many additions it makes, and how long each takes. */
+import { invariant, type Random, SeededRandom } from "@quipu/core";
+import { Scheduler } from "../scheduler.ts";
+import type { ScaleCosts } from "./costs.ts";
+import { Machine, ModelProcess, type Turn } from "./machine.ts";
+import { ModelNode, type Replicas } from "./model-node.ts";
+import { placeEvenly } from "./placement.ts";
+
+export interface ModelClusterOptions {
+  readonly nodes: number;
+  readonly shards: number;
+  /** Of each shard but the first, which every node has. */
+  readonly replicas?: number;
+  readonly costs: ScaleCosts;
+  /** In all, as many for each node that clients use; each waits for its reply before it calls again. */
+  readonly callers: number;
+  /** Nodes that clients use; default: all. */
+  readonly doors?: number;
+  /** Cores that all nodes and the load generators share; undefined: each node has a core of its own, and callers cost nothing. */
+  readonly sharedCores?: number;
+  /** Clients know which node leads a shard, and ask it. Otherwise they ask any node. */
+  readonly asksLeader?: boolean;
+  /** The counters of the first shard: false if none of the clients' are in it. */
+  readonly usesFirstShard?: boolean;
+  /** Of each core, that heartbeats and reports leave. */
+  readonly freeShare?: number;
+  readonly warmUpMs?: number;
+  readonly measuredMs?: number;
+  readonly seed?: number;
+}
+
+export interface ModelClusterResult {
+  readonly perSecond: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+  /** For each addition; fewer than one, because additions that wait for the same record share the next. */
+  readonly records: number;
+  /** Processor time of all nodes for an addition. */
+  readonly nodeUs: number;
+}
+
+export function runModelCluster(options: ModelClusterOptions): ModelClusterResult {
+  const { warmUpMs = 50, measuredMs = 200 } = options;
+  return new ModelCluster(options).run(warmUpMs * 1000, measuredMs * 1000);
+}
+
+class ModelCluster {
+  readonly #options: ModelClusterOptions;
+  readonly #random: Random;
+  readonly #scheduler: Scheduler;
+  readonly #nodes: readonly ModelNode[];
+  readonly #placement: readonly Replicas[];
+  #latenciesUs: number[] = [];
+
+  constructor(options: ModelClusterOptions) {
+    const { nodes, shards, costs, sharedCores, replicas = 3, freeShare = 1, seed = 1 } = options;
+    invariant(nodes >= 1 && shards >= 1, `${nodes} nodes, ${shards} shards`);
+    this.#options = options;
+    this.#random = new SeededRandom(seed);
+    this.#scheduler = new Scheduler(new SeededRandom(seed + 1));
+    this.#placement = placeEvenly(nodes, shards, replicas);
+    const networkUs = sharedCores === undefined ? costs.networkUs : 0;
+    const around = {
+      costs,
+      freeShare,
+      replicasOf: (shard: number) => this.#placement[shard] as Replicas,
+      nodeOf: (node: number) => this.#nodes[node] as ModelNode,
+      carry: (arrive: () => void) => void this.#scheduler.schedule(networkUs, undefined, arrive),
+    };
+    const shared = sharedCores === undefined ? undefined : new Machine(this.#scheduler, sharedCores);
+    this.#nodes = Array.from(
+      { length: nodes },
+      (_, node) => new ModelNode(node, shared ?? new Machine(this.#scheduler, 1), around),
+    );
+    for (let node = 0; node < (options.doors ?? nodes); node++) this.#startCallers(node, shared);
+  }
+
+  run(warmUpUs: number, measuredUs: number): ModelClusterResult {
+    this.#runUntil(warmUpUs);
+    this.#latenciesUs = [];
+    const before = this.#nodes.map(({ cpuUs }) => cpuUs);
+    const recordsBefore = this.#records;
+    this.#runUntil(warmUpUs + measuredUs);
+    const spentUs = this.#nodes.map(({ cpuUs }, node) => cpuUs - (before[node] ?? 0));
+    const sorted = this.#latenciesUs.toSorted((left, right) => left - right);
+    const quantileMs = (share: number): number => (sorted[Math.floor(sorted.length * share)] ?? Number.NaN) / 1000;
+    return {
+      perSecond: (sorted.length * 1e6) / measuredUs,
+      p50Ms: quantileMs(0.5),
+      p99Ms: quantileMs(0.99),
+      records: (this.#records - recordsBefore) / sorted.length,
+      nodeUs: spentUs.reduce((sum, each) => sum + each, 0) / sorted.length,
+    };
+  }
+
+  get #records(): number {
+    return this.#nodes.reduce((sum, { records }) => sum + records, 0);
+  }
+
+  #runUntil(us: number): void {
+    while (this.#scheduler.nowUs < us) invariant(this.#scheduler.step(), "callers never stop");
+  }
+
+  /** Those of one node: a load generator on the same machine, or clients far away. */
+  #startCallers(node: number, machine: Machine | undefined): void {
+    const { callers, nodes, costs, doors = nodes } = this.#options;
+    const count = Math.floor(callers / doors) + (node < callers % doors ? 1 : 0);
+    const call = (generator: LoadGenerator | undefined): void => {
+      const [shard, door] = this.#choose(node);
+      const begunUs = this.#scheduler.nowUs;
+      const answered = (): void => {
+        this.#latenciesUs.push(this.#scheduler.nowUs - begunUs);
+        if (generator === undefined) call(undefined);
+        else generator.reply();
+      };
+      const arrive = (): void => (this.#nodes[door] as ModelNode).command(shard, { answered });
+      if (machine === undefined) this.#scheduler.schedule(costs.networkUs, undefined, arrive);
+      else arrive();
+    };
+    const generator = machine && new LoadGenerator(machine, costs.clientUs, () => call(generator));
+    for (let caller = 0; caller < count; caller++) {
+      // Not all at the same moment.
+      if (generator === undefined)
+        this.#scheduler.schedule(this.#random.below(1_000), undefined, () => call(undefined));
+      else generator.reply();
+    }
+  }
+
+  #choose(node: number): readonly [shard: number, door: number] {
+    const { shards, asksLeader = false, usesFirstShard = true } = this.#options;
+    const isSpared = !usesFirstShard && shards > 1;
+    const shard = isSpared ? 1 + this.#random.below(shards - 1) : this.#random.below(shards);
+    return [shard, asksLeader ? (this.#placement[shard]?.[0] as number) : node];
+  }
+}
+
+/** A process like redis-benchmark: it takes one reply after another, and calls again at once. */
+class LoadGenerator extends ModelProcess {
+  readonly #clientUs: number;
+  readonly #call: () => void;
+  #replies = 0;
+
+  constructor(machine: Machine, clientUs: number, call: () => void) {
+    super(machine);
+    this.#clientUs = clientUs;
+    this.#call = call;
+  }
+
+  reply(): void {
+    this.#replies += 1;
+    this.wake();
+  }
+
+  protected override get hasWork(): boolean {
+    return this.#replies > 0;
+  }
+
+  protected override turn(): Turn {
+    this.#replies -= 1;
+    return { cpuUs: this.#clientUs, send: this.#call, sync: undefined };
+  }
+}

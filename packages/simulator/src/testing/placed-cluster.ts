@@ -1,0 +1,90 @@
+/** A cluster of several shards whose replicas are on some of its nodes, in memory. */
+import { place, type Placement } from "@quipu/cluster";
+import { keySlot } from "@quipu/routing";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { invariant } from "@quipu/core";
+import { TestCluster } from "./test-cluster.ts";
+
+const settings = {
+  wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 },
+  raft: { followerPinBytesMax: 0 },
+  snapshots: { chunkBytes: 64, windowChunks: 3, chunkTimeoutMs: 100, peerPatienceMs: 1_000 },
+  checkpoints: { intervalMs: 60_000 },
+};
+
+export class PlacedCluster extends TestCluster {
+  readonly #nodes: number;
+
+  constructor(nodes: number, options: ConstructorParameters<typeof TestCluster>[1] = {}, founders: number = nodes) {
+    super(nodes, { shards: 3, settings, ...options }, founders);
+    this.#nodes = nodes;
+  }
+
+  /** The first key of those with this prefix that belongs to the shard. */
+  keyOf(shard: number, prefix = "key"): string {
+    for (let number = 0; ; number++) {
+      const key = `${prefix} ${number}`;
+      if (this.shardOf(key) === shard) return key;
+    }
+  }
+
+  shardOf(key: string): number {
+    const up = this.hosts.find(({ node }) => node?.openShards !== undefined);
+    return up?.up.shards.map.shardOf(keySlot(new TextEncoder().encode(key))) ?? 0;
+  }
+
+  /** Adds 1 to a key through the door that node `number` has for its shard. */
+  async count(number: number, key: string): Promise<string> {
+    const caller = new RecordingCaller();
+    const bytes = new TextEncoder().encode(key);
+    this.host(number)
+      .up.shards.door(this.shardOf(key))
+      .submit(caller, 1, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
+    await this.until(() => caller.replies.length > 0);
+    return caller.replies[0] as string;
+  }
+
+  /** As an operator does it. */
+  async place(shard: number, nodes: readonly number[], through = 1): Promise<void> {
+    const clusterNodes = Array.from({ length: this.#nodes }, (_, i) => i + 1);
+    let isPlaced = false;
+    this.host(through)
+      .up.placements?.change(shard, (present) => place(present, { nodes, clusterNodes, reason: "test", nowMs: 1 }))
+      .then(
+        () => (isPlaced = true),
+        () => undefined,
+      );
+    await this.until(() => isPlaced);
+  }
+
+  placement(shard: number, number = 1): Placement | undefined {
+    return this.host(number).up.placements?.of(shard);
+  }
+
+  /** Nodes whose replica of the shard serves clients. */
+  serving(shard: number): readonly number[] {
+    const isServing = ({ node }: (typeof this.hosts)[number]): boolean =>
+      node?.openShards?.hasReplica(shard) === true && node.openShards.find(shard)?.isServing === true;
+    return this.hosts.filter(isServing).map(({ number }) => number);
+  }
+
+  /** Nodes with anything of the shard on their disks: groups in the log, a state in the store. */
+  remains(shard: number): readonly number[] {
+    const ofShard = (group: number): boolean => group > 1 && Math.floor(group / 2 ** 21) === shard;
+    return this.hosts
+      .filter(({ node }) => node?.openShards?.find(shard) !== undefined || node?.groupsMade.some(ofShard) === true)
+      .map(({ number }) => number);
+  }
+
+  /** The replicas are where the placement wants them, and nowhere else. */
+  async untilMoved(shard: number, nodes: readonly number[]): Promise<void> {
+    const isThere = (found: readonly number[]): boolean => found.join() === nodes.toSorted((a, b) => a - b).join();
+    await this.until(() => isThere(this.serving(shard)) && isThere(this.remains(shard)));
+    this.allFine();
+  }
+
+  allFine(): void {
+    for (const { fatal } of this.hosts)
+      invariant(fatal.length === 0, `a node has failed: ${fatal.map(String).join("; ")}`);
+  }
+}

@@ -1,0 +1,219 @@
+/**
+ * A cluster of real nodes in memory, with simulated disks and stores, one simulated clock, and a network that tests can
+ * disconnect.
+ */
+import { ClusterNode, type ClusterNodeOptions } from "@quipu/cluster";
+import { type Network, SeededRandom } from "@quipu/core";
+import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
+import { SimulatedDisk } from "../disk.ts";
+import { SimulatedKeyValueStore } from "../key-value-store.ts";
+
+/** Number of microtasks for each I/O operation, so that none completes within the call. */
+const complete = (action: () => void): void => queueMicrotask(action);
+
+const networkMs = 1;
+
+/** Small files, because a simulated disk fills them with zeroes in memory. */
+const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
+/** Size of the data that fits into these frames. */
+const raft = { appendBytesMax: 32 * 1024, persistBytesMax: 32 * 1024, core: { messageBytesMax: 32 * 1024 } };
+
+export class TestHost {
+  readonly number: number;
+  disk: SimulatedDisk;
+  store: SimulatedKeyValueStore;
+  node: ClusterNode | undefined;
+  member = 0;
+  onFrame: ((from: number, frame: Uint8Array) => void) | undefined;
+  /** Incarnation of the process that listens, or listened last. */
+  life: object | undefined;
+  /** The host neither receives nor sends anything. */
+  isCut = false;
+  readonly fatal: unknown[] = [];
+
+  constructor(number: number) {
+    this.number = number;
+    this.disk = new SimulatedDisk({ random: new SeededRandom(number), complete });
+    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(number), complete, pageEntries: 7 });
+  }
+
+  get up(): ClusterNode {
+    if (this.node === undefined) throw new Error(`node ${this.number} is down`);
+    return this.node;
+  }
+
+  wipe(): void {
+    this.disk = new SimulatedDisk({ random: new SeededRandom(this.number + 100), complete });
+    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(this.number), complete, pageEntries: 7 });
+  }
+}
+
+export class TestCluster {
+  readonly clock: ManualClock = new ManualClock();
+  readonly hosts: readonly TestHost[];
+  readonly #founders: readonly number[];
+  readonly #options: Partial<ClusterNodeOptions>;
+  /** Called for each frame; returns false to lose it. */
+  passes: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
+  /** Start nodes without a network, like a server without a list of others. */
+  isAlone = false;
+  #seed = 1;
+
+  constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}, founders: number = hosts) {
+    this.hosts = Array.from({ length: hosts }, (_, i) => new TestHost(i + 1));
+    this.#founders = Array.from({ length: founders }, (_, i) => i + 1);
+    this.#options = options;
+  }
+
+  host(number: number): TestHost {
+    return this.hosts[number - 1] as TestHost;
+  }
+
+  /** Starts a node; it serves some time later, if the cluster has a quorum. */
+  start(number: number, joins = false, options: Partial<ClusterNodeOptions> = {}): Promise<void> {
+    const host = this.host(number);
+    const node = new ClusterNode({
+      disk: host.disk,
+      store: host.store,
+      ...(this.isAlone ? {} : { network: this.#network(host) }),
+      clock: this.clock,
+      random: new SeededRandom(this.#seed++),
+      cluster: 7,
+      node: number,
+      bootstrap: joins ? { type: "join" } : { type: "found", founders: this.#founders },
+      onFatal: (error) => host.fatal.push(error),
+      ...this.#options,
+      ...options,
+      settings: {
+        wal,
+        ...this.#options.settings,
+        ...options.settings,
+        raft: {
+          ...raft,
+          ...this.#options.settings?.raft,
+          ...options.settings?.raft,
+          // Tests override only single settings of the core; the others match the small frames.
+          core: { ...raft.core, ...this.#options.settings?.raft?.core, ...options.settings?.raft?.core },
+        },
+      },
+    });
+    host.node = node;
+    const started = node.start();
+    started.catch(() => undefined);
+    return started;
+  }
+
+  /** Switches the power off: unsynced data is lost. */
+  crash(number: number): void {
+    const host = this.host(number);
+    host.disk = host.disk.crash("none");
+    host.store = host.store.crash("none");
+    host.onFrame = undefined;
+    host.node = undefined;
+  }
+
+  async stop(number: number): Promise<void> {
+    const host = this.host(number);
+    const stopped = host.up.stop();
+    let isStopped = false;
+    void stopped.finally(() => (isStopped = true)).catch(() => undefined);
+    await this.until(() => isStopped);
+    await stopped;
+    host.onFrame = undefined;
+    host.node = undefined;
+    host.store = host.store.crash("all");
+  }
+
+  async startAll(): Promise<void> {
+    for (const { number } of this.hosts) void this.start(number);
+    await this.until(() => this.hosts.every(({ node }) => node?.isServing === true));
+  }
+
+  async run(ms: number): Promise<void> {
+    for (let passedMs = 0; passedMs < ms; passedMs += 5) {
+      this.clock.advance(5);
+      await this.clock.settle();
+    }
+  }
+
+  async until(holds: () => boolean, withinMs = 60_000): Promise<void> {
+    for (let passedMs = 0; !holds(); passedMs += 10) {
+      if (passedMs >= withinMs) throw new Error(`not within ${withinMs} ms`);
+      await this.run(10);
+    }
+  }
+
+  /** Adds to a key through a node, and waits for the reply. */
+  async add(number: number, key: string, delta = 1): Promise<string> {
+    const caller = new RecordingCaller();
+    const bytes = new TextEncoder().encode(key);
+    this.host(number).up.door.submit(caller, 1, {
+      type: "add",
+      database: 0,
+      bytes,
+      start: 0,
+      end: bytes.length,
+      delta,
+    });
+    await this.until(() => caller.replies.length > 0);
+    return caller.replies[0] as string;
+  }
+
+  read(number: number, key: string): Promise<string> {
+    return this.#read(number, key, "read");
+  }
+
+  /** As behind a command of the same connection. */
+  readInOrder(number: number, key: string): Promise<string> {
+    return this.#read(number, key, "readInOrder");
+  }
+
+  async #read(number: number, key: string, type: "read" | "readInOrder"): Promise<string> {
+    const caller = new RecordingCaller();
+    this.host(number).up.door.submit(caller, 1, {
+      type,
+      operation: { type: "get", database: 0, key: new TextEncoder().encode(key) },
+    });
+    await this.until(() => caller.replies.length > 0);
+    return caller.replies[0] as string;
+  }
+
+  /** The state hash of each running node, once all are at the same position. */
+  async hashes(): Promise<readonly string[]> {
+    const up = this.hosts.filter(({ node }) => node?.isServing === true).map((host) => host.up);
+    await this.until(() => new Set(up.map(({ machine }) => machine.appliedLsn)).size === 1);
+    return up.map(({ machine }) => machine.stateHash());
+  }
+
+  get leader(): number {
+    const leads = ({ node }: TestHost): boolean => node?.logGroup?.inspect().role === "leader";
+    return this.hosts.find((host) => !host.isCut && leads(host))?.number ?? 0;
+  }
+
+  #network(host: TestHost): Network {
+    const life = {};
+    return {
+      listen: (member, onFrame) => {
+        host.member = member;
+        host.onFrame = onFrame;
+        host.life = life;
+      },
+      peers: () =>
+        this.hosts
+          .filter((other) => other !== host && other.onFrame !== undefined)
+          .map(({ member }) => member)
+          .sort((left, right) => left - right),
+      send: (to, frame) => {
+        // A process without power sends nothing, although its timers continue to run in the test.
+        if (host.life !== life || host.isCut || host.onFrame === undefined) return;
+        const from = host.member;
+        const copy = frame.slice();
+        this.clock.setTimer(networkMs, () => {
+          const other = this.hosts.find(({ member, onFrame }) => member === to && onFrame !== undefined);
+          if (other === undefined || other.isCut || !this.passes(host.number, other.number, copy)) return;
+          other.onFrame?.(from, copy);
+        });
+      },
+    };
+  }
+}

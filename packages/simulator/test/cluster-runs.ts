@@ -1,0 +1,45 @@
+/** Runs simulated clusters for tests: one run that must pass, and series of fresh seeds. */
+import { env } from "node:process";
+import { effort, freshSeed } from "@quipu/processes/testing";
+import { expect } from "vitest";
+import {
+  ClusterCoverage,
+  type ClusterResult,
+  ClusterSimulation,
+  type ClusterState,
+  type ClusterSwarm,
+} from "../src/mod.ts";
+
+/** `npm run test:all` runs so many times more fresh seeds. */
+const allFactor = env["TEST_ALL"] === "1" ? 20 : 1;
+
+export async function expectClusterToHold(
+  seed: number,
+  swarm: Partial<ClusterSwarm> = {},
+  coverage: ClusterCoverage = new ClusterCoverage(),
+): Promise<ClusterResult> {
+  const result = await new ClusterSimulation({ seed, swarm, coverage }).run();
+  const replay = `npm run sim -- --seed ${seed} --trace --set '${JSON.stringify(swarm)}'`;
+  expect(result.failure?.message, `replay: ${replay}`).toBeUndefined();
+  return result;
+}
+
+export interface FreshSeries {
+  /** Series with different names have different seeds. */
+  readonly name: string;
+  readonly seeds: number;
+  readonly swarm?: Partial<ClusterSwarm>;
+  /** Faults that prove nothing unless they meet a node in these states. */
+  readonly faults: readonly (readonly [fault: string, state: ClusterState])[];
+}
+
+/** Every run must pass. The series goes on until it has met all its faults, at most ten times as long. */
+export async function expectFreshSeedsToHold({ name, seeds, swarm, faults }: FreshSeries): Promise<void> {
+  const coverage = new ClusterCoverage();
+  const missing = (): FreshSeries["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);
+  const first = freshSeed(name);
+  for (let run = 0; run < effort(seeds) * allFactor || (missing().length > 0 && run < 10 * seeds); run++) {
+    await expectClusterToHold(first + run, swarm, coverage);
+  }
+  expect(missing(), `faults that no seed from ${first} on has met`).toEqual([]);
+}

@@ -1,0 +1,260 @@
+/**
+ * A cluster of real processes in which a test can cause faults. Each node runs `fault-node.ts`, and the other nodes reach it
+ * through a proxy.
+ */
+import path from "node:path";
+import { rmSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+import { freePort } from "@quipu/processes";
+import { ChildServer } from "quipudb/local-cluster/child-server";
+import { isWhole, LocalCluster, type LocalNode } from "quipudb/local-cluster/local-cluster";
+import type { NodeStatus } from "quipudb/status/node-status";
+import type { FaultCommand } from "../fault-node.ts";
+import { PeerProxy } from "./peer-proxy.ts";
+
+/**
+ * The same relative path works from `src/chaos` and `dist/chaos`. The node itself always runs the built code.
+ */
+const faultNode = fileURLToPath(new URL("../../dist/fault-node.js", import.meta.url));
+
+/** Timeout for a node's start and a cluster's recovery; far more than they take, even on a busy machine. */
+const patienceMs = 90_000;
+const pollMs = 50;
+
+export class ChaosCluster {
+  readonly #cluster: LocalCluster;
+  readonly #directory: string;
+  readonly #proxies: ReadonlyMap<string, PeerProxy>;
+  /** Additional nodes that are not founders. */
+  readonly #guests = new Map<string, LocalNode>();
+  /** Nodes that the test stops or kills itself. */
+  readonly #doomed = new Set<string>();
+  /** Unexpected events: processes that ended by themselves. */
+  readonly surprises: string[] = [];
+
+  private constructor(cluster: LocalCluster, directory: string, proxies: ReadonlyMap<string, PeerProxy>) {
+    this.#cluster = cluster;
+    this.#directory = directory;
+    this.#proxies = proxies;
+  }
+
+  /** Address of the guest's proxy, for the other nodes. */
+  guestAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
+
+  /** `settings`: additional flags for every node. */
+  static async start(directory: string, nodes: number, settings: readonly string[] = []): Promise<ChaosCluster> {
+    const ports = new Map<string, number>();
+    // One more than the founders, for the guest.
+    for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
+    const peerPorts = new Map<string, number>();
+    const cluster = await LocalCluster.prepare({
+      directory,
+      nodes,
+      program: [process.execPath, faultNode],
+      startTimeoutMs: patienceMs,
+      extraArguments: ["--checkpoint-seconds", "1", ...settings],
+      addressSeenBy: (_viewer, target, port) => {
+        peerPorts.set(target, port);
+        return `127.0.0.1:${ports.get(target) as number}`;
+      },
+    });
+    peerPorts.set(`n${nodes + 1}`, await freePort());
+    const proxies = new Map<string, PeerProxy>();
+    for (const [name, port] of peerPorts) {
+      proxies.set(name, await PeerProxy.start(ports.get(name) as number, port));
+    }
+    const chaos = new ChaosCluster(cluster, directory, proxies);
+    await chaos.#prepareGuest(`n${nodes + 1}`, ports, peerPorts, settings);
+    try {
+      await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
+    } catch (error) {
+      await chaos.dispose();
+      throw error;
+    }
+    return chaos;
+  }
+
+  /** The founders. Clients connect only to them. */
+  get nodes(): readonly LocalNode[] {
+    return this.#cluster.nodes;
+  }
+
+  /** A node that is not in the cluster until an operator adds it. */
+  get guest(): LocalNode {
+    return [...this.#guests.values()][0] as LocalNode;
+  }
+
+  proxyOf(node: LocalNode): PeerProxy {
+    return this.#proxies.get(node.name) as PeerProxy;
+  }
+
+  leader(): Promise<LocalNode> {
+    return this.until("a leader", () => this.#cluster.leader());
+  }
+
+  status(node: LocalNode): Promise<NodeStatus | undefined> {
+    return this.#cluster.status([node]);
+  }
+
+  /** Sends a request to the cluster, through any node that accepts it. Repeats it while the cluster has no leader. */
+  async ask(request: object): Promise<string> {
+    return this.until(JSON.stringify(request), async () => {
+      for (const { server } of this.nodes.filter((node) => node.server.isRunning)) {
+        const answer = await post(`${server.httpUrl}/v1/cluster/requests`, request);
+        if (answer !== undefined) return answer;
+      }
+      return undefined;
+    });
+  }
+
+  tell(node: LocalNode, command: FaultCommand): Promise<void> {
+    return node.server.tell(command);
+  }
+
+  async kill(node: LocalNode): Promise<void> {
+    this.#doomed.add(node.name);
+    await node.server.stop("SIGKILL");
+  }
+
+  async stop(node: LocalNode): Promise<void> {
+    this.#doomed.add(node.name);
+    const { code, stderr } = await node.server.stop("SIGTERM");
+    if (code !== 0) this.surprises.push(`${node.name} ended with ${code} on SIGTERM: ${stderr.slice(-2000)}`);
+  }
+
+  /** Runs `makeItEnd`, and waits until the node's process ends. */
+  async expectEnd(node: LocalNode, makeItEnd: () => Promise<void>): Promise<void> {
+    this.#doomed.add(node.name);
+    // The process may end before it answers.
+    await makeItEnd().catch(() => undefined);
+    await this.until(`the end of ${node.name}`, () => Promise.resolve(node.server.isRunning ? undefined : true));
+  }
+
+  async restart(node: LocalNode): Promise<void> {
+    this.#doomed.delete(node.name);
+    const ready = node.server.restart();
+    this.#watch(node);
+    await ready;
+  }
+
+  wipe(node: LocalNode): void {
+    rmSync(node.dataDirectory, { recursive: true, force: true });
+  }
+
+  /** Ends all faults: restores links, disks and clocks, resumes paused processes, and restarts stopped ones. */
+  async heal(): Promise<void> {
+    for (const proxy of this.#proxies.values()) proxy.heal();
+    for (const node of this.nodes) {
+      if (!node.server.isRunning) continue;
+      node.server.signal("SIGCONT");
+      await this.tell(node, { type: "disk", state: "good" });
+      await this.tell(node, { type: "clock", offsetMs: 0, rate: 1 });
+    }
+    await Promise.all(this.nodes.filter(({ server }) => !server.isRunning).map((node) => this.restart(node)));
+  }
+
+  /** Resolves when every founder reports that all founders are voters and ready. */
+  async whenWhole(): Promise<void> {
+    await this.until("a whole cluster", async () => {
+      const statuses = await Promise.all(this.nodes.map((node) => this.status(node)));
+      const clusters = statuses.map((status) => status?.cluster ?? undefined);
+      return clusters.every((cluster) => cluster !== undefined && isWhole(cluster, this.nodes.length))
+        ? true
+        : undefined;
+    });
+  }
+
+  /** Resolves to the state hash when all nodes have the same hash at the same position. No client may write meanwhile. */
+  async whenEqual(): Promise<string> {
+    let last = "";
+    return this.until(
+      () => `one state on all nodes: ${last}`,
+      async () => {
+        const shards = await Promise.all(this.nodes.map(async (node) => (await this.status(node))?.shards[0]));
+        last = shards.map((shard) => `${shard?.appliedPosition}: ${shard?.stateHash}`).join(", ");
+        const [first] = shards;
+        if (first === undefined || first.stateHash === null) return undefined;
+        const isSame = shards.every(
+          (shard) => shard?.appliedPosition === first.appliedPosition && shard.stateHash === first.stateHash,
+        );
+        return isSame ? first.stateHash : undefined;
+      },
+    );
+  }
+
+  async until<Result>(what: string | (() => string), look: () => Promise<Result | undefined>): Promise<Result> {
+    const endMs = performance.now() + patienceMs;
+    for (;;) {
+      const found = await look();
+      if (found !== undefined) return found;
+      if (performance.now() > endMs) {
+        throw new Error(`waited ${patienceMs} ms for ${typeof what === "string" ? what : what()}`);
+      }
+      await new Promise((resolve) => setTimeout(resolve, pollMs));
+    }
+  }
+
+  async dispose(): Promise<void> {
+    for (const node of [...this.nodes, ...this.#guests.values()]) {
+      this.#doomed.add(node.name);
+      node.server.killNow();
+    }
+    await Promise.all([...this.#proxies.values()].map((proxy) => proxy.close()));
+  }
+
+  #watch(node: LocalNode): void {
+    void node.server.exited.then(({ code, signal, stdout, stderr }) => {
+      if (this.#doomed.has(node.name)) return;
+      this.surprises.push(
+        `${node.name} ended by itself (${signal ?? `code ${code}`}): ${stdout}${stderr.slice(-3000)}`,
+      );
+    });
+  }
+
+  async #prepareGuest(
+    name: string,
+    ports: ReadonlyMap<string, number>,
+    peerPorts: ReadonlyMap<string, number>,
+    settings: readonly string[],
+  ): Promise<void> {
+    const dataDirectory = path.join(this.#directory, name);
+    this.guestAddress = { host: "127.0.0.1", port: ports.get(name) as number };
+    const peerPort = peerPorts.get(name) as number;
+    const server = await ChildServer.prepare({
+      dataDirectory,
+      program: [process.execPath, faultNode],
+      startTimeoutMs: patienceMs,
+      extraArguments: [
+        "--name",
+        name,
+        "--cluster-peers",
+        [...ports].map(([each, port]) => `${each}=127.0.0.1:${port}`).join(","),
+        "--cluster-secret-file",
+        this.#cluster.secretFile,
+        "--peer-port",
+        String(peerPort),
+        ...settings,
+      ],
+    });
+    this.#guests.set(name, { name, peerPort, dataDirectory, server });
+  }
+}
+
+/** Returns undefined if the request should be repeated. Throws if the cluster refuses it permanently. */
+async function post(url: string, body: object): Promise<string | undefined> {
+  let response: Response;
+  try {
+    response = await fetch(url, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify(body),
+      signal: AbortSignal.timeout(patienceMs),
+    });
+  } catch {
+    return undefined;
+  }
+  const document = (await response.json().catch(() => ({}))) as { text?: string; detail?: string };
+  if (response.ok) return document.text ?? "";
+  if (response.status >= 500) return undefined;
+  throw new Error(`the cluster refuses ${JSON.stringify(body)}: ${document.detail ?? response.status}`);
+}

@@ -1,0 +1,256 @@
+/** Quipu for benchmarks: a single server, or a cluster whose nodes can be killed and restarted one by one. */
+import path from "node:path";
+import { setTimeout as pause } from "node:timers/promises";
+import { askRedis, TemporaryDirectory } from "@quipu/processes";
+import { ChildServer } from "quipudb/local-cluster/child-server";
+import { LocalCluster } from "quipudb/local-cluster/local-cluster";
+import type { Peer } from "./services.ts";
+
+const wholeTimeoutMs = 60_000;
+const lookPauseMs = 50;
+
+/** Where a cluster stores its log. */
+export interface Engine {
+  readonly name: "raft" | "multi-paxos" | "etcd" | "zookeeper" | "postgresql";
+  /** Client ports of the service. */
+  readonly ports?: readonly number[];
+}
+
+/** The address of these servers for the SDK. */
+export function quipuAddress(ports: readonly number[]): string {
+  return `quipu://${endpointsOf(ports)}`;
+}
+
+function endpointsOf(ports: readonly number[]): string {
+  return ports.map((port) => `127.0.0.1:${port}`).join(",");
+}
+
+function serviceEndpointsOf(engine: Engine["name"], ports: readonly number[]): string {
+  return engine === "postgresql" ? `postgres://postgres@127.0.0.1:${ports[0]}/postgres` : endpointsOf(ports);
+}
+
+/** `nodes` of 1: a server without peers. `settings`: further arguments of each node. */
+export async function startCluster(
+  nodes = 3,
+  engine?: Engine,
+  shards = 1,
+  settings: readonly string[] = [],
+): Promise<QuipuCluster> {
+  const directory = new TemporaryDirectory("bench");
+  const extraArguments = [
+    ...(engine === undefined ? [] : ["--engine", engine.name]),
+    ...(engine?.ports === undefined ? [] : ["--endpoints", serviceEndpointsOf(engine.name, engine.ports)]),
+    ...(shards === 1 ? [] : ["--shards", String(shards)]),
+    ...[...settings, "--log-level", "warn"],
+  ];
+  const servers = new Map<string, ChildServer>();
+  if (nodes === 1) {
+    servers.set("n1", await ChildServer.prepare({ dataDirectory: path.join(directory.path, "n1"), extraArguments }));
+  } else {
+    const cluster = await LocalCluster.prepare({ directory: directory.path, nodes, extraArguments });
+    for (const { name, server } of cluster.nodes) servers.set(name, server);
+  }
+  const on = engine === undefined ? "" : ` on ${engine.name}`;
+  const name = nodes === 1 ? `quipu, a single process${on}` : `quipu, ${nodes} nodes${on}`;
+  const cluster = new QuipuCluster(name, directory, servers);
+  try {
+    // Together: a cluster is founded when all its listed nodes run.
+    await Promise.all([...servers.values()].map((server) => server.restart()));
+    await cluster.untilWhole();
+  } catch (error) {
+    await cluster.stop();
+    throw error;
+  }
+  return cluster;
+}
+
+export class QuipuCluster implements Peer {
+  readonly name: string;
+  readonly #directory: TemporaryDirectory;
+  readonly #servers: ReadonlyMap<string, ChildServer>;
+
+  constructor(name: string, directory: TemporaryDirectory, servers: ReadonlyMap<string, ChildServer>) {
+    this.name = name;
+    this.#directory = directory;
+    this.#servers = servers;
+  }
+
+  get ports(): readonly number[] {
+    return [...this.#servers.values()].map(({ respPort }) => respPort);
+  }
+
+  get httpUrls(): readonly string[] {
+    return this.#running().map(({ httpUrl }) => httpUrl);
+  }
+
+  get names(): readonly string[] {
+    return [...this.#servers.keys()];
+  }
+
+  port(name: string): number {
+    return this.#server(name).respPort;
+  }
+
+  pids(): readonly number[] {
+    return this.#running().map(({ pid }) => pid ?? 0);
+  }
+
+  pid(name: string): number {
+    return this.#server(name).pid ?? 0;
+  }
+
+  /** Restarts a killed node with its data; resolves when it serves. */
+  start(name: string): Promise<void> {
+    return this.#server(name).restart();
+  }
+
+  async kill(name: string): Promise<void> {
+    await this.#server(name).stop("SIGKILL");
+  }
+
+  /** Stops all processes, so that they take no processor time from another cluster. */
+  suspend(): void {
+    for (const server of this.#running()) server.signal("SIGSTOP");
+  }
+
+  /** Resolves when all nodes serve again. */
+  async resume(): Promise<void> {
+    for (const server of this.#running()) server.signal("SIGCONT");
+    await this.untilWhole();
+  }
+
+  /** The leader that all running nodes name; undefined while they do not agree. */
+  async leader(): Promise<string | undefined> {
+    const [leader, ...others] = await Promise.all(this.#running().map(leaderSeenBy));
+    return others.every((other) => other === leader) ? leader : undefined;
+  }
+
+  async followers(): Promise<readonly string[]> {
+    const leader = await this.leader();
+    if (leader === undefined) throw new Error("the nodes do not agree on a leader");
+    return this.names.filter((name) => name !== leader);
+  }
+
+  /** Until all nodes run, name the same leader, and answer a linearizable read, for which they need the whole log. */
+  async untilWhole(): Promise<void> {
+    const deadlineMs = performance.now() + wholeTimeoutMs;
+    while (!(await this.#isWhole())) {
+      if (performance.now() > deadlineMs)
+        throw new Error(`${this.name}: not all nodes serve after ${wholeTimeoutMs} ms`);
+      await pause(lookPauseMs);
+    }
+  }
+
+  async transferLeadership(to: string, through: string): Promise<void> {
+    await this.#request({ type: "transferLeadership", to }, through);
+  }
+
+  /** Moves the log there. */
+  async switchEngine({ name, ports }: Engine): Promise<void> {
+    const endpoints = ports?.map((port) => `127.0.0.1:${port}`);
+    const deadlineMs = performance.now() + wholeTimeoutMs;
+    for (;;) {
+      try {
+        await this.#request({ type: "switchEngine", engine: name, endpoints }, this.names[0] ?? "");
+        return;
+      } catch (error) {
+        // A cluster that was just founded, or that changes its leader, refuses the switch for a moment.
+        if (!/OVERLOADED|NOQUORUM/u.test(String(error)) || performance.now() > deadlineMs) throw error;
+        await pause(lookPauseMs);
+      }
+    }
+  }
+
+  /** Resolves when only these nodes have replicas of it. */
+  async moveShard(shard: number, to: readonly string[]): Promise<void> {
+    const deadlineMs = performance.now() + wholeTimeoutMs;
+    for (;;) {
+      try {
+        await this.#request({ type: "moveShard", shard, to }, this.names[0] ?? "");
+        return;
+      } catch (error) {
+        // A cluster that was just founded refuses it for a moment.
+        if (performance.now() > deadlineMs) throw error;
+        await pause(lookPauseMs);
+      }
+    }
+  }
+
+  /** The slots leave the shard; resolves to the number of the new one. */
+  async splitShard(shard: number, slots: { readonly first: number; readonly last: number }): Promise<number> {
+    const { text } = await this.#request({ type: "splitShard", shard, slots: [slots] }, this.names[0] ?? "");
+    return Number(/shard (\d+) is new/u.exec(text)?.[1]);
+  }
+
+  /** Resolves when the planner has left each shard but the first on so many nodes. It moves and splits nothing from then on. */
+  async settle(replicas: number): Promise<void> {
+    const deadlineMs = performance.now() + wholeTimeoutMs;
+    while (!(await this.#hasSettled(replicas))) {
+      if (performance.now() > deadlineMs) throw new Error(`${this.name}: the planner has not placed the shards`);
+      await pause(lookPauseMs);
+    }
+    await this.#request({ type: "planner", isPaused: true }, this.names[0] ?? "");
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.#running().map((server) => server.stop("SIGKILL")));
+    this.#directory.remove();
+  }
+
+  /** The same request as the command line's, but without a process that would take a core from the cluster. */
+  async #request(body: Readonly<Record<string, unknown>>, through: string): Promise<{ readonly text: string }> {
+    const response = await fetch(`${this.#server(through).httpUrl}/v1/cluster/requests`, {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify(body),
+    });
+    if (response.status === 503) {
+      // The step before is not over on all nodes.
+      await pause(lookPauseMs);
+      return await this.#request(body, through);
+    }
+    if (!response.ok) throw new Error(`${JSON.stringify(body)}: ${response.status} ${await response.text()}`);
+    return (await response.json()) as { readonly text: string };
+  }
+
+  #running(): readonly ChildServer[] {
+    return [...this.#servers.values()].filter(({ isRunning }) => isRunning);
+  }
+
+  async #hasSettled(replicas: number): Promise<boolean> {
+    const response = await fetch(`${this.httpUrls[0]}/v1/cluster`);
+    const { cluster } = (await response.json()) as { readonly cluster: { readonly shards: readonly PlacedShard[] } };
+    return cluster.shards.every(
+      (each) => each.shard === 0 || (each.replicas.length === replicas && each.move === null),
+    );
+  }
+
+  #server(name: string): ChildServer {
+    const server = this.#servers.get(name);
+    if (server === undefined) throw new Error(`the cluster has no node ${name}`);
+    return server;
+  }
+
+  async #isWhole(): Promise<boolean> {
+    if (this.#running().length < this.#servers.size || (await this.leader()) === undefined) return false;
+    const replies = await Promise.all(this.ports.map((port) => askRedis(port, "GET bench:probe").catch(() => "")));
+    return replies.every((reply) => reply.startsWith("$"));
+  }
+}
+
+interface PlacedShard {
+  readonly shard: number;
+  readonly replicas: readonly string[];
+  readonly move: unknown;
+}
+
+/** The name of the leader, or of the server itself if it is alone; undefined if it knows none. */
+async function leaderSeenBy(server: ChildServer): Promise<string | undefined> {
+  try {
+    const response = await fetch(`${server.httpUrl}/v1/cluster`, { signal: AbortSignal.timeout(1_000) });
+    const { cluster } = (await response.json()) as { readonly cluster: { readonly leader: string | null } | null };
+    return cluster === null ? server.url : (cluster.leader ?? undefined);
+  } catch {
+    return undefined;
+  }
+}
