@@ -5,7 +5,7 @@
 import { parseArgs } from "node:util";
 import { benchmarkBackup } from "./bench/groups/backup.ts";
 import { benchmarkClusterCpu } from "./bench/groups/cluster-cpu.ts";
-import { benchmarkClusterDoors } from "./bench/groups/cluster-doors.ts";
+import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
 import { benchmarkClusterFailover } from "./bench/groups/cluster-failover.ts";
 import { benchmarkClusterPostgres, benchmarkClusterSdk } from "./bench/groups/cluster-sdk.ts";
 import { benchmarkClients, benchmarkLatency } from "./bench/groups/clients.ts";
@@ -57,7 +57,7 @@ const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<vo
   sizes: benchmarkSizes,
   start: benchmarkStart,
   tls: benchmarkTls,
-  cluster: benchmarkClusterDoors,
+  cluster: benchmarkClusterProtocols,
   "cluster-sdk": benchmarkClusterSdk,
   "cluster-postgres": benchmarkClusterPostgres,
   "cluster-cpu": benchmarkClusterCpu,
@@ -94,7 +94,7 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
   --only   which groups (default: all)
              single process   incr, get, bounded, once, scripts (a rate limiter in Lua), clients, latency, cpu, sizes, start (of the
                               packed server, and sizes of the packages), tls
-             cluster             cluster (redis-benchmark through its doors, beside a single redis), cluster-sdk (beside etcd,
+             cluster             cluster (redis-benchmark through its ports, beside a single redis), cluster-sdk (beside etcd,
                               ZooKeeper, redis with replicas), cluster-postgres (beside a row in PostgreSQL with a
                               synchronous replica), cluster-cpu, cluster-failover (30 kills; --scale 0.1: 3), forwarding
                               (through a node without a replica of the shard), shard-steps (time without a write while

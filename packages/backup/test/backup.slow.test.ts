@@ -1,5 +1,5 @@
 /** Backups of a cluster while clients write, and restores into new ones. */
-import { ClusterDoor, type ClusterNode } from "@quipu/cluster";
+import { ClusterHandler, type ClusterNode } from "@quipu/cluster";
 import { type Clock, DiskError, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { RecordingCaller } from "@quipu/shard/testing";
@@ -14,7 +14,7 @@ const dayMs = 24 * 3_600_000;
 /** Resolves to the reply of the first shard. */
 async function ask(cluster: TestCluster, node: ClusterNode, command: Command): Promise<string> {
   const caller = new RecordingCaller();
-  node.door.submit(caller, 1, { type: "write", command });
+  node.handler.submit(caller, 1, { type: "write", command });
   await cluster.until(() => caller.replies.length > 0);
   return (caller.replies[0] as string).slice(2);
 }
@@ -75,7 +75,7 @@ const total = accounts.length * 100;
 /** Transfers between accounts on four shards, several at a time, until it is stopped. */
 class Bank {
   readonly #cluster: TestCluster;
-  readonly #doors: readonly ClusterDoor[];
+  readonly #handlers: readonly ClusterHandler[];
   readonly #random: SeededRandom;
   transfers = 0;
   isStopped = false;
@@ -84,8 +84,8 @@ class Bank {
     this.#cluster = cluster;
     this.#random = new SeededRandom(seed);
     const { clock } = cluster;
-    this.#doors = numbers.map((number) => {
-      return new ClusterDoor({
+    this.#handlers = numbers.map((number) => {
+      return new ClusterHandler({
         node: cluster.host(number).up,
         clock,
         random: new SeededRandom(seed + number),
@@ -135,8 +135,8 @@ class Bank {
   }
 
   #send(caller: RecordingCaller, command: Command): void {
-    const { door } = this.#doors[this.#random.below(this.#doors.length)] as ClusterDoor;
-    door.submit(caller, 1, { type: "write", command });
+    const { handler } = this.#handlers[this.#random.below(this.#handlers.length)] as ClusterHandler;
+    handler.submit(caller, 1, { type: "write", command });
   }
 }
 

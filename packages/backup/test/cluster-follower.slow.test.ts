@@ -1,8 +1,8 @@
 /** Another cluster follows, answers reads, and takes over from what it has stored. */
-import { ClusterDoor, requestSplit } from "@quipu/cluster";
+import { ClusterHandler, requestSplit } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { Operation, ReadOperation } from "@quipu/state";
@@ -129,14 +129,14 @@ class Replica {
   readonly stored: Stored;
   readonly follower: ClusterFollower;
   readonly #cluster: PlacedCluster;
-  door: CounterDoor;
+  handler: RequestHandler;
 
   private constructor(cluster: PlacedCluster, link: Link, stored: Stored, follower: ClusterFollower) {
     this.link = link;
     this.#cluster = cluster;
     this.stored = stored;
     this.follower = follower;
-    this.door = follower.clientsDoor;
+    this.handler = follower.clientsHandler;
   }
 
   static async of(cluster: PlacedCluster): Promise<Replica> {
@@ -153,7 +153,7 @@ class Replica {
         clock: cluster.clock,
         random: new SeededRandom(5),
         readOnly: () => new QuipuError("READ_ONLY", "this cluster follows another one"),
-        onDoor: (door) => void (replica.door = door),
+        onHandler: (handler) => void (replica.handler = handler),
         onAway: () => undefined,
         onStopped: (error) => {
           throw error;
@@ -168,9 +168,9 @@ class Replica {
   async ask(type: "read" | "write" | "readAfter", command: Operation): Promise<string> {
     const caller = new RecordingCaller();
     const operation = command as ReadOperation;
-    if (type === "write") this.door.submit(caller, 1, { type, command });
-    else if (type === "read") this.door.submit(caller, 1, { type, operation });
-    else this.door.submit(caller, 1, { type, operation, position: lsn(0) });
+    if (type === "write") this.handler.submit(caller, 1, { type, command });
+    else if (type === "read") this.handler.submit(caller, 1, { type, operation });
+    else this.handler.submit(caller, 1, { type, operation, position: lsn(0) });
     await this.#cluster.until(() => caller.replies.length > 0);
     return (caller.replies[0] as string).slice(2);
   }
@@ -191,15 +191,21 @@ const getAll: Operation = { type: "getMany", database: 0, keys: accounts.map(byt
 class Bank {
   readonly #cluster: PlacedCluster;
   readonly #random = new SeededRandom(7);
-  #door: CounterDoor;
+  #handler: RequestHandler;
   isStopped = false;
 
   constructor(cluster: PlacedCluster) {
     this.#cluster = cluster;
     const { clock } = cluster;
-    const onDoor = (door: CounterDoor): void => void (this.#door = door);
+    const onHandler = (handler: RequestHandler): void => void (this.#handler = handler);
     const node = cluster.host(1).up;
-    this.#door = new ClusterDoor({ node, clock, random: new SeededRandom(3), protocol: "two", onDoor }).door;
+    this.#handler = new ClusterHandler({
+      node,
+      clock,
+      random: new SeededRandom(3),
+      protocol: "two",
+      onHandler,
+    }).handler;
   }
 
   next(): void {
@@ -211,7 +217,7 @@ class Bank {
     const caller = new RecordingCaller();
     caller.flush = (): void => void this.#cluster.clock.setTimer(1, () => this.next());
     const command = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
-    this.#door.submit(caller, 1, { type: "write", command: { ...command, operations: [add(-1), add(1)] } });
+    this.#handler.submit(caller, 1, { type: "write", command: { ...command, operations: [add(-1), add(1)] } });
   }
 }
 
@@ -266,7 +272,7 @@ describe("a replica cluster", () => {
     for (let round = 0; round < 10; round++) {
       const { appliedLsn } = cluster.host(2).up.machine;
       await cluster.run(150);
-      expect(replica.follower.door(0).machine.appliedLsn).toBeGreaterThanOrEqual(appliedLsn);
+      expect(replica.follower.handler(0).machine.appliedLsn).toBeGreaterThanOrEqual(appliedLsn);
     }
     expect(replica.follower.lagMs).toBeLessThan(1_200);
     bank.isStopped = true;
@@ -295,9 +301,9 @@ describe("a replica cluster", () => {
     expect([...replica.stored.required.keys()]).toEqual([1]);
     const { clock } = other;
     const node = other.host(1).up;
-    const { door } = new ClusterDoor({ node, clock, random: new SeededRandom(4), protocol: "two" });
+    const { handler } = new ClusterHandler({ node, clock, random: new SeededRandom(4), protocol: "two" });
     const caller = new RecordingCaller();
-    door.submit(caller, 1, { type: "read", operation: getAll as ReadOperation });
+    handler.submit(caller, 1, { type: "read", operation: getAll as ReadOperation });
     await other.until(() => caller.replies.length > 0);
     expect(sumOf((caller.replies[0] as string).slice(2))).toBe(0);
     expect(caller.replies[0]).toMatch(/[1-9]/);
@@ -354,7 +360,7 @@ describe("what a replica cluster has stored", () => {
       replica.follower.shards.reduce((sum, { machine }) => sum + machine.statistics.keys, 0);
     const keys = replica.follower.finish().then(countKeys);
     await cluster.run(300);
-    expect(replica.follower.door(0).machine.logTimeMs).toBeGreaterThan(replica.follower.completeMs);
+    expect(replica.follower.handler(0).machine.logTimeMs).toBeGreaterThan(replica.follower.completeMs);
     await addToAll(cluster);
     expect(countKeys()).toBe(0);
     replica.link.beforePassing = undefined;

@@ -1,8 +1,8 @@
 /** An exception in apply stops one replica. It copies the state of another one, or goes on when the command is voided. */
-import { ClusterDoor, type ClusterNodeOptions } from "@quipu/cluster";
+import { ClusterHandler, type ClusterNodeOptions } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
-import { type CounterDoor, storeVoided } from "@quipu/shard";
+import { type RequestHandler, storeVoided } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { type ApplyFailure, type Command, CounterMachine, operationsOf } from "@quipu/state";
@@ -25,11 +25,15 @@ const areServing = (cluster: TestCluster): boolean =>
   cluster.hosts.every(({ node }) => node?.openShard?.isServing === true);
 
 /** Submits all in one turn, so that those of one shard are in one record. */
-async function addAll(cluster: TestCluster, door: CounterDoor, ...additions: [string, number][]): Promise<string[]> {
+async function addAll(
+  cluster: TestCluster,
+  handler: RequestHandler,
+  ...additions: [string, number][]
+): Promise<string[]> {
   const caller = new RecordingCaller();
   for (const [tag, [key, delta]] of additions.entries()) {
     const bytes = new TextEncoder().encode(key);
-    door.submit(caller, tag, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta });
+    handler.submit(caller, tag, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta });
   }
   await cluster.until(() => caller.replies.length === additions.length);
   return caller.replies;
@@ -66,9 +70,9 @@ describe.each([
     const cluster = new TestCluster(nodes, { ...withBug, shards, initialEngine });
     cluster.isAlone = nodes === 1;
     await cluster.startAll();
-    const { door } = cluster.host(1).up;
+    const { handler } = cluster.host(1).up;
     // With two shards, "b" and "c" are on the first one.
-    expect(await addAll(cluster, door, ["b", 1], ["b", poison], ["c", 2])).toEqual([
+    expect(await addAll(cluster, handler, ["b", 1], ["b", poison], ["c", 2])).toEqual([
       "0:1",
       "1:!INDOUBT/unknown",
       "2:!INDOUBT/unknown",
@@ -86,11 +90,16 @@ describe.each([
     expect(failureOf(cluster, 1)).toMatchObject({ position, place: { lsn: position, command: 1 } });
     const node = cluster.host(1).up;
     expect(node.isServing).toBe(true);
-    const { door } = new ClusterDoor({ node, clock: cluster.clock, random: new SeededRandom(1), protocol: "two" });
-    expect(await addAll(cluster, door, ["a", 1], ["b", 1])).toEqual(["0:1", "1:!REPLICA_STOPPED/definite"]);
+    const { handler } = new ClusterHandler({
+      node,
+      clock: cluster.clock,
+      random: new SeededRandom(1),
+      protocol: "two",
+    });
+    expect(await addAll(cluster, handler, ["a", 1], ["b", 1])).toEqual(["0:1", "1:!REPLICA_STOPPED/definite"]);
     await voidFailed(cluster);
     await cluster.until(() => areServing(cluster));
-    expect(await addAll(cluster, door, ["b", 1], ["c", 1])).toEqual(["0:2", "1:3"]);
+    expect(await addAll(cluster, handler, ["b", 1], ["c", 1])).toEqual(["0:2", "1:3"]);
     expect(cluster.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
   });
 

@@ -11,7 +11,7 @@ import { DirectoryStore } from "quipudb/backup/directory-store";
 import { openPlace } from "quipudb/backup/place";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "quipudb/data-directory/data-directory";
-import type { QuipuNode } from "quipudb/node/node";
+import type { QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";
 
@@ -33,7 +33,7 @@ async function restore(id: string, data: string): Promise<RestoreReport> {
   }
 }
 
-const url = ({ endpoints }: QuipuNode): string => `quipu://127.0.0.1:${endpoints.resp.port}`;
+const url = ({ endpoints }: QuipuServer): string => `quipu://127.0.0.1:${endpoints.resp.port}`;
 
 test("a server goes on from a backup, with more shards; invoice numbers jump ahead", async () => {
   const node = await openNodeIn(path.join(root, "first"));

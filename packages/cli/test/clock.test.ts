@@ -4,14 +4,14 @@ import { silentLog } from "@quipu/platform/process/log";
 import { FaultPorts } from "@quipu/testkit/fault-ports";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { loadConfiguration } from "quipudb/config/load";
-import { openNode, type QuipuNode } from "quipudb/node/node";
+import { openNode, type QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
 import { clockText } from "../src/commands/status.ts";
 
 const root = temporaryDirectory();
 const nightMs = 8 * 3_600_000;
 
-function open(aheadMs: number, trustClock: boolean): Promise<QuipuNode> {
+function open(aheadMs: number, trustClock: boolean): Promise<QuipuServer> {
   const ports = new FaultPorts();
   ports.clock.shift(aheadMs, 1);
   const flags = { data: path.join(root, "data"), "resp-port": 0, "http-port": 0, "cluster-port": 0 };

@@ -7,13 +7,13 @@ import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { printedBy } from "@quipu/testkit/fixtures/written-cluster";
 import { ServerArchive } from "quipudb/node/archive-logs";
-import type { QuipuNode } from "quipudb/node/node";
+import type { QuipuServer } from "quipudb/node/node";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { exportCommand } from "../src/commands/export.ts";
 import { statusCommand } from "../src/commands/status.ts";
 
 const root = temporaryDirectory();
-let node: QuipuNode;
+let node: QuipuServer;
 let endpoint: readonly string[] = [];
 
 beforeAll(async () => {

@@ -3,11 +3,11 @@ import path from "node:path";
 import { readdirSync, readFileSync } from "node:fs";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type ReplyValue, ReplyError, RespReplyParser } from "@quipu/protocol";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { isForAdmins, prefixesIn, turnsIn } from "@quipu/testkit/fixtures/guide-page";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
-import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
+import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
 import { stop, transform } from "esbuild";
 import { type Client, connect } from "quipudb-client";
 import { applyRules } from "quipudb/rules/apply-rules";
@@ -34,7 +34,7 @@ function shown(reply: ReplyValue, indent = ""): string {
 }
 
 /** `quipu rules apply` of the file that the page shows. */
-async function applied(replica: CounterDoor, page: string, command: string): Promise<string> {
+async function applied(replica: RequestHandler, page: string, command: string): Promise<string> {
   const [, file = "", prune, dryRun] = /^quipu rules apply (\S+)(?: --prune (\S+))?( --dry-run)?$/.exec(command) ?? [];
   const text = new RegExp(`^\`\`\`yaml\\n(# ${file}\\n.*?)^\`\`\``, "ms").exec(page)?.[1] ?? "";
   const request = { rules: readRules(text, file), prune, force: false };
@@ -59,7 +59,7 @@ const withoutTimes = (text: string): string => text.replace(/\d\d:\d\d:\d\d|\b1[
 const position = /[\d:,-]+@7c1f09aa2be4/g;
 
 interface Server {
-  readonly replica: CounterDoor;
+  readonly replica: RequestHandler;
   readonly user: RawClient;
   readonly admin: RawClient;
   /** What may differ from the page. */
@@ -67,7 +67,7 @@ interface Server {
 }
 
 async function openAlone(): Promise<Server> {
-  const { client, replica } = await openTestDoor({}, { clock: new NoonClock() });
+  const { client, replica } = await openTestServer({}, { clock: new NoonClock() });
   const user = await client();
   return { replica, user, admin: user, blur: withoutTimes };
 }

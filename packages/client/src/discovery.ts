@@ -6,14 +6,14 @@ import type { Link } from "./link.ts";
 const portMax = 65_535;
 
 /** Passes the endpoints of the reply to `learn`. Ignores servers that do not know the command or send another reply. */
-export function askForDoors(link: Link, learn: (doors: readonly Endpoint[]) => void): void {
+export function askForNodes(link: Link, learn: (nodes: readonly Endpoint[]) => void): void {
   const { connection } = link;
   if (connection === undefined) return;
   connection.expect({
     receive: (reply) => {
       const rows = Array.isArray(reply) ? (reply as readonly ReplyValue[]) : [];
-      const doors = rows.map(readDoor).filter((door) => door !== undefined);
-      if (doors.length > 0) learn(doors);
+      const nodes = rows.map(readNode).filter((node) => node !== undefined);
+      if (nodes.length > 0) learn(nodes);
       return true;
     },
     lost: () => undefined,
@@ -21,7 +21,7 @@ export function askForDoors(link: Link, learn: (doors: readonly Endpoint[]) => v
   connection.send(encodeCommand(["Q.CLUSTER"]));
 }
 
-function readDoor(row: ReplyValue): Endpoint | undefined {
+function readNode(row: ReplyValue): Endpoint | undefined {
   if (!Array.isArray(row)) return undefined;
   const [, hostValue, portValue] = row as readonly ReplyValue[];
   const host = hostValue === undefined ? undefined : replyText(hostValue);

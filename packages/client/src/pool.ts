@@ -4,7 +4,7 @@
  */
 import type { Clock, QuipuError } from "@quipu/core";
 import { type Balancer, createBalancer, LatencyQuantile, RetryBudget, retryBudgetDefaults } from "@quipu/routing";
-import { askForDoors } from "./discovery.ts";
+import { askForNodes } from "./discovery.ts";
 import { type Address, type Endpoint, endpointName, endpointsMax } from "./endpoints.ts";
 import { Link } from "./link.ts";
 import type { ResolvedOptions } from "./options.ts";
@@ -118,7 +118,7 @@ export class Pool {
     const link = new Link(endpoint, index, this.#address, this.#options, {
       ready: () => {
         this.#balancer.setUp(index, true, this.#clock.monotonicMs());
-        if (this.#options.discover === true) askForDoors(link, (doors) => this.#learn(doors));
+        if (this.#options.discover === true) askForNodes(link, (nodes) => this.#learn(nodes));
         this.#events.ready();
       },
       lost: (_, cause) => {
@@ -130,10 +130,10 @@ export class Pool {
     link.start();
   }
 
-  #learn(doors: readonly Endpoint[]): void {
-    for (const door of doors) {
-      const known = this.#links.some((link) => endpointName(link.endpoint) === endpointName(door));
-      if (!known && this.#links.length < endpointsMax) this.#add(door);
+  #learn(nodes: readonly Endpoint[]): void {
+    for (const node of nodes) {
+      const known = this.#links.some((link) => endpointName(link.endpoint) === endpointName(node));
+      if (!known && this.#links.length < endpointsMax) this.#add(node);
     }
   }
 }

@@ -1,4 +1,4 @@
-/** Several endpoints: exact counts, order and honest outcomes through whatever happens to the doors of a cluster. */
+/** Several endpoints: exact counts, order and honest outcomes through whatever happens to the servers of a cluster. */
 import { type Random, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { type Client, type ClientOptions, connect, operationsPerBatchMax, QuipuError } from "quipudb-client";
@@ -38,7 +38,7 @@ const everything: readonly Trouble[] = [
   "refuse:NOQUORUM no leader",
 ];
 
-/** Troubles one door after another, often several at a time, until stopped. */
+/** Troubles one server after another, often several at a time, until stopped. */
 function trouble(
   random: Random,
   kinds: readonly Trouble[],
@@ -49,19 +49,19 @@ function trouble(
   const next = (): void => {
     if (stopped) return;
     count++;
-    const door = cluster.doors[random.below(cluster.doors.length)] as (typeof cluster.doors)[0];
+    const server = cluster.servers[random.below(cluster.servers.length)] as (typeof cluster.servers)[0];
     const kind = kinds[random.below(kinds.length)] as Trouble;
-    if (kind === "crash") door.crash();
-    else if (kind === "hang") door.hang();
-    else if (kind === "hang all") for (const each of cluster.doors) each.hang();
-    else if (kind === "cut all") for (const each of cluster.doors) each.cutAll();
-    else if (kind === "garble") door.garbleAt = door.batches + 1;
-    else if (kind === "slow") door.latencyMs = 1 + random.below(400);
-    else door.refusal = kind.slice("refuse:".length);
+    if (kind === "crash") server.crash();
+    else if (kind === "hang") server.hang();
+    else if (kind === "hang all") for (const each of cluster.servers) each.hang();
+    else if (kind === "cut all") for (const each of cluster.servers) each.cutAll();
+    else if (kind === "garble") server.garbleAt = server.batches + 1;
+    else if (kind === "slow") server.latencyMs = 1 + random.below(400);
+    else server.refusal = kind.slice("refuse:".length);
     clock.setTimer(1 + random.below(random.chance(1, 3) ? 3000 : 100), () => {
-      door.latencyMs = 1;
+      server.latencyMs = 1;
       if (kind === "hang all") cluster.heal();
-      else door.heal();
+      else server.heal();
     });
     clock.setTimer(1 + random.below(intervalMsMax), next);
   };
@@ -69,7 +69,7 @@ function trouble(
   return {
     stop: () => {
       stopped = true;
-      for (const door of cluster.doors) Object.assign(door, { latencyMs: 1, garbleAt: undefined });
+      for (const server of cluster.servers) Object.assign(server, { latencyMs: 1, garbleAt: undefined });
       cluster.heal();
     },
     get count() {
@@ -80,7 +80,7 @@ function trouble(
 
 describe("exact", () => {
   test.each(sample(policyNames.flatMap((balancer) => [1, 2].map((seed) => [balancer, seed] as const))))(
-    "%s, seed %i: doors crash, hang, refuse, lose requests and replies",
+    "%s, seed %i: servers crash, hang, refuse, lose requests and replies",
     async (balancer, seed) => {
       setUp(seed);
       const client = await open({ balancer, sessions: seed }, seed);
@@ -90,7 +90,7 @@ describe("exact", () => {
       await clock.until(checkExact(client, expected));
       expect(troubles.count).toBeGreaterThan(30);
       expect(cluster.store.replayed).toBeGreaterThan(5);
-      expect(cluster.doors.filter((door) => door.batches > 10).length).toBeGreaterThan(1);
+      expect(cluster.servers.filter((server) => server.batches > 10).length).toBeGreaterThan(1);
       // Nothing that is still on its way changes anything.
       const values = new Map(cluster.store.values);
       await clock.pass(60_000);
@@ -111,7 +111,7 @@ describe("exact", () => {
         clock.monotonicMs(),
         cluster.store.applied,
         cluster.store.replayed,
-        cluster.doors.map((door) => door.batches),
+        cluster.servers.map((server) => server.batches),
       ];
     };
     expect(await run()).toEqual(await run());
@@ -182,12 +182,12 @@ describe("order", () => {
 
 test("a link given up for nonsense: what was behind it goes first elsewhere, then what is newer", async () => {
   const client = await open();
-  for (const door of cluster.doors) door.garbleAt = door.batches + 2;
+  for (const server of cluster.servers) server.garbleAt = server.batches + 2;
   const counter = client.counter("a");
   const adds = Array.from({ length: 3 * operationsPerBatchMax }, () => counter.add());
   // Called when the reply to the first batch is read, in one chunk with the nonsense.
   const newer = adds[0]?.then(() => {
-    for (const door of cluster.doors) door.garbleAt = undefined;
+    for (const server of cluster.servers) server.garbleAt = undefined;
     return counter.add();
   });
   expect(await clock.until(Promise.all(adds))).toEqual(adds.map((_, index) => BigInt(index + 1)));
@@ -236,55 +236,55 @@ describe("outcomes", () => {
     },
   );
 
-  test("a refusal through another door does not decide while the first may yet answer", async () => {
+  test("a refusal through another server does not decide while the first may yet answer", async () => {
     const client = await open();
-    for (const door of cluster.doors) door.hang();
+    for (const server of cluster.servers) server.hang();
     const add = client.counter("a").add();
-    // All doors have it by now, one after another, and none has read it. Two will refuse it for good.
+    // All servers have it by now, one after another, and none has read it. Two will refuse it for good.
     await clock.pass(1000);
-    for (const door of cluster.doors.slice(1)) {
-      door.heal("NOAUTH Authentication required.");
+    for (const server of cluster.servers.slice(1)) {
+      server.heal("NOAUTH Authentication required.");
     }
     await clock.pass(100);
-    expect(cluster.doors.map((door) => door.batches)).toEqual([0, 1, 1]);
-    cluster.doors[0]?.heal();
+    expect(cluster.servers.map((server) => server.batches)).toEqual([0, 1, 1]);
+    cluster.servers[0]?.heal();
     expect(await clock.until(add)).toBe(1n);
     await close(client);
   });
 
-  test("TRYAGAIN through another door is asked again there: the first, which hangs, is not waited for", async () => {
+  test("TRYAGAIN through another server is asked again there: the first, which hangs, is not waited for", async () => {
     const client = await open();
-    for (const door of cluster.doors) door.hang();
+    for (const server of cluster.servers) server.hang();
     const add = client.counter("a").add();
     await clock.pass(1000);
-    for (const door of cluster.doors.slice(1)) door.heal("TRYAGAIN others held it");
+    for (const server of cluster.servers.slice(1)) server.heal("TRYAGAIN others held it");
     await clock.pass(100);
-    for (const door of cluster.doors.slice(1)) door.heal();
+    for (const server of cluster.servers.slice(1)) server.heal();
     const healedMs = clock.monotonicMs();
     expect(await clock.until(add)).toBe(1n);
     expect(clock.monotonicMs() - healedMs).toBeLessThan(2000);
     await close(client);
   });
 
-  test("it decides, as unknown, once the first door is gone without an answer", async () => {
+  test("it decides, as unknown, once the first server is gone without an answer", async () => {
     const client = await open();
-    for (const door of cluster.doors) door.hang();
+    for (const server of cluster.servers) server.hang();
     const add = client.counter("a").add();
     const failed = expect(add).rejects.toMatchObject({ code: "UNAUTHENTICATED", outcome: "unknown" });
     await clock.pass(1000);
-    for (const door of cluster.doors.slice(1)) door.heal("NOAUTH Authentication required.");
+    for (const server of cluster.servers.slice(1)) server.heal("NOAUTH Authentication required.");
     await clock.pass(100);
-    cluster.doors[0]?.crash();
+    cluster.servers[0]?.crash();
     await clock.until(failed);
     await close(client);
   });
 
-  test("refused by every door until the deadline: OVERLOADED, definite", async () => {
+  test("refused by every server until the deadline: OVERLOADED, definite", async () => {
     const client = await open({ requestTimeoutMs: 1000 });
-    for (const door of cluster.doors) door.refusal = "OVERLOADED queue full";
+    for (const server of cluster.servers) server.refusal = "OVERLOADED queue full";
     const add = clock.until(client.counter("a").add());
     await expect(add).rejects.toMatchObject({ code: "OVERLOADED", outcome: "definite" });
-    for (const door of cluster.doors) expect(door.batches).toBeGreaterThan(0);
+    for (const server of cluster.servers) expect(server.batches).toBeGreaterThan(0);
     await close(client);
   });
 });

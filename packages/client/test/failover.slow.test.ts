@@ -1,4 +1,4 @@
-/** Several endpoints: how soon a door is left, how load spreads, how much is sent twice, who is asked. */
+/** Several endpoints: how soon a server is left, how load spreads, how much is sent twice, who is asked. */
 import { type Client, type ClientOptions, connect, sessionsMax } from "quipudb-client";
 import { SeededRandom } from "@quipu/core";
 import { policyNames, retryBudgetDefaults } from "@quipu/routing";
@@ -19,7 +19,7 @@ function open(options: ClientOptions = {}, url: string | readonly string[] = clu
   return clock.until(connect(url, { requestTimeoutMs: 0, ...options, ports }));
 }
 
-const received = (): number[] => cluster.doors.map((door) => door.batches);
+const received = (): number[] => cluster.servers.map((server) => server.batches);
 
 /** Adds one after another for `ms`; the longest wait for one of them. */
 async function longestWaitMs(client: Client, ms: number): Promise<number> {
@@ -34,39 +34,39 @@ async function longestWaitMs(client: Client, ms: number): Promise<number> {
 }
 
 describe("failover", () => {
-  test("a door that crashes costs a round trip, not a pause; it is used again once it is back", async () => {
+  test("a server that crashes costs a round trip, not a pause; it is used again once it is back", async () => {
     const client = await open({ balancer: "round-robin" });
     await longestWaitMs(client, 200);
-    cluster.doors[1]?.crash();
+    cluster.servers[1]?.crash();
     expect(await longestWaitMs(client, 2000)).toBeLessThan(10);
-    cluster.doors[1]?.heal();
+    cluster.servers[1]?.heal();
     const before = received()[1] ?? 0;
     await longestWaitMs(client, 10_000);
     expect((received()[1] ?? 0) - before).toBeGreaterThan(200);
     await clock.until(client.close());
   });
 
-  test("a door that hangs is left within 300 ms, its connection kept; what it does later changes nothing", async () => {
+  test("a server that hangs is left within 300 ms, its connection kept; what it does later changes nothing", async () => {
     const client = await open({ balancer: "round-robin" });
     await longestWaitMs(client, 100);
-    cluster.doors[1]?.hang();
+    cluster.servers[1]?.hang();
     expect(await longestWaitMs(client, 3000)).toBeLessThan(300);
     // Only the first request met it, once; the rest did not try.
     expect(cluster.store.replayed + cluster.store.late).toBe(0);
     const value = cluster.store.values.get("a");
-    cluster.doors[1]?.heal();
+    cluster.servers[1]?.heal();
     await clock.pass(1000);
     expect(cluster.store.values.get("a")).toBe(value);
     expect(cluster.store.late).toBe(1);
-    expect(cluster.doors.map((door) => door.connections)).toEqual([1, 1, 1]);
+    expect(cluster.servers.map((server) => server.connections)).toEqual([1, 1, 1]);
     await longestWaitMs(client, 100);
     expect(received()[1]).toBeGreaterThan(10);
     await clock.until(client.close());
   });
 
-  test("slow is not hung: a cluster of which every door takes 400 ms is soon not hedged any more", async () => {
+  test("slow is not hung: a cluster of which every server takes 400 ms is soon not hedged any more", async () => {
     const client = await open();
-    for (const door of cluster.doors) door.latencyMs = 200;
+    for (const server of cluster.servers) server.latencyMs = 200;
     await longestWaitMs(client, 10_000);
     const before = cluster.store.replayed + cluster.store.late;
     await longestWaitMs(client, 20_000);
@@ -74,11 +74,11 @@ describe("failover", () => {
     await clock.until(client.close());
   });
 
-  test("a door that refuses is left at once, without a pause", async () => {
+  test("a server that refuses is left at once, without a pause", async () => {
     const client = await open({ backoffFirstMs: 500 });
     for (const refusal of ["OVERLOADED queue full", "NOQUORUM no leader", "INDOUBT gave up", "LOADING not ready"]) {
-      const [door] = cluster.doors;
-      if (door !== undefined) door.refusal = refusal;
+      const [server] = cluster.servers;
+      if (server !== undefined) server.refusal = refusal;
       expect(await longestWaitMs(client, 500)).toBeLessThan(20);
       cluster.heal();
     }
@@ -87,7 +87,7 @@ describe("failover", () => {
 });
 
 describe("spreading", () => {
-  test.each(policyNames)("%s: one caller after another uses every door", async (balancer) => {
+  test.each(policyNames)("%s: one caller after another uses every server", async (balancer) => {
     const client = await open({ balancer });
     await longestWaitMs(client, 4000);
     const counts = received();
@@ -97,7 +97,7 @@ describe("spreading", () => {
   });
 
   test("weights and zones by host and port", async () => {
-    const [a, b, c] = [0, 1, 2].map((index) => `door:${firstPort + index}`) as [string, string, string];
+    const [a, b, c] = [0, 1, 2].map((index) => `server:${firstPort + index}`) as [string, string, string];
     const weighted = await open({ balancer: "weighted", weights: { [a]: 8 } });
     await longestWaitMs(weighted, 1000);
     expect(received()[0]).toBeGreaterThan(5 * (received()[1] ?? 0));
@@ -109,7 +109,7 @@ describe("spreading", () => {
     await clock.until(near.close());
   });
 
-  test("a busy session moves now and then; several sessions use several doors at a time", async () => {
+  test("a busy session moves now and then; several sessions use several servers at a time", async () => {
     const busy = async (sessions: number): Promise<number> => {
       const client = await open({ sessions, balancer: "least-outstanding" });
       const before = received();
@@ -135,9 +135,9 @@ describe("retry budget", () => {
     "a total outage by %s: few repetitions beyond those paced by backoff",
     async (outage) => {
       const client = await open({ backoffFirstMs: 100, backoffMaxMs: 100 });
-      for (const door of cluster.doors) {
-        if (outage === "refusals") door.refusal = "OVERLOADED queue full";
-        else door.cutsOnBatch = true;
+      for (const server of cluster.servers) {
+        if (outage === "refusals") server.refusal = "OVERLOADED queue full";
+        else server.cutsOnBatch = true;
       }
       const before = received().reduce((sum, count) => sum + count, 0);
       const adds: Promise<bigint>[] = [];
@@ -155,7 +155,7 @@ describe("retry budget", () => {
       // Lost links rest as well, so a pause is seldom due: without the budget there would be 1,108.
       if (outage === "lost connections") expect(sent).toBeLessThanOrEqual(16 + byBudget + 10 * seconds);
       expect(sent).toBeGreaterThan(16);
-      for (const door of cluster.doors) door.cutsOnBatch = false;
+      for (const server of cluster.servers) server.cutsOnBatch = false;
       cluster.heal();
       const values = await clock.until(Promise.all(adds));
       expect(values.toSorted((x, y) => Number(x - y))).toEqual(values.map((_, index) => BigInt(index + 1)));
@@ -163,9 +163,9 @@ describe("retry budget", () => {
     },
   );
 
-  test("a total outage by silence: each batch goes to each door once, then is waited for", async () => {
+  test("a total outage by silence: each batch goes to each server once, then is waited for", async () => {
     const client = await open({ silenceTimeoutMs: 600_000 });
-    for (const door of cluster.doors) door.hang();
+    for (const server of cluster.servers) server.hang();
     const add = client.counter("a").add();
     await clock.pass(30_000);
     cluster.heal();
@@ -178,26 +178,26 @@ describe("retry budget", () => {
 
 describe("addresses", () => {
   test("lists, arrays, defaults, duplicates", async () => {
-    const hosts = ["door:7001", "door:7002", "door:7003"];
+    const hosts = ["server:7001", "server:7002", "server:7003"];
     for (const url of [
       `quipu://:t@${hosts.join(",")}`,
       hosts.map((host) => `redis://:t@${host}/0`),
-      [`quipu://:t@${hosts.join(",")}`, "quipu://:t@door:7001"],
+      [`quipu://:t@${hosts.join(",")}`, "quipu://:t@server:7001"],
     ]) {
-      const before = cluster.doors.map((door) => door.connections);
+      const before = cluster.servers.map((server) => server.connections);
       const client = await open({}, url);
       await clock.pass(10);
-      expect(cluster.doors.map((door, index) => door.connections - (before[index] ?? 0))).toEqual([1, 1, 1]);
+      expect(cluster.servers.map((server, index) => server.connections - (before[index] ?? 0))).toEqual([1, 1, 1]);
       await clock.until(client.close());
     }
   });
 
   test.each([
     [[]],
-    [["quipu://:a@door:7001", "quipu://:b@door:7002"]],
-    ["quipu://door:7001,"],
-    ["quipu://door:7001,door:99999"],
-    [`quipu://${Array.from({ length: 65 }, (_, index) => `door${index}`).join(",")}`],
+    [["quipu://:a@server:7001", "quipu://:b@server:7002"]],
+    ["quipu://server:7001,"],
+    ["quipu://server:7001,server:99999"],
+    [`quipu://${Array.from({ length: 65 }, (_, index) => `server${index}`).join(",")}`],
   ])("%j is refused", async (address) => {
     await expect(connect(address)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
   });
@@ -207,7 +207,7 @@ describe("addresses", () => {
       { sessions: 0 },
       { sessions: sessionsMax + 1 },
       { balancer: "best" as "random" },
-      { weights: { "door:7001": 0 } },
+      { weights: { "server:7001": 0 } },
     ]) {
       await expect(connect(cluster.url, options)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
     }
@@ -215,24 +215,24 @@ describe("addresses", () => {
 
   test("a refused token: fails once every endpoint says so, not before", async () => {
     const wrong = "WRONGPASS invalid username-password pair or user is disabled.";
-    for (const door of cluster.doors.slice(1)) door.refuseGreeting = wrong;
+    for (const server of cluster.servers.slice(1)) server.refuseGreeting = wrong;
     const client = await open();
     expect(await clock.until(client.counter("a").add())).toBe(1n);
     await clock.until(client.close());
-    for (const door of cluster.doors) door.refuseGreeting = wrong;
+    for (const server of cluster.servers) server.refuseGreeting = wrong;
     await expect(open()).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
     expect(clock.monotonicMs()).toBeLessThan(1000);
   });
 
-  test("the cluster's other doors are learned where the server tells them", async () => {
-    cluster.rows = [0, 1, 2].map((index) => [`n${index}`, "door", firstPort + index] as const);
-    const client = await open({ discover: true, balancer: "round-robin" }, `quipu://door:${firstPort}`);
+  test("the cluster's other servers are learned where the server tells them", async () => {
+    cluster.rows = [0, 1, 2].map((index) => [`n${index}`, "server", firstPort + index] as const);
+    const client = await open({ discover: true, balancer: "round-robin" }, `quipu://server:${firstPort}`);
     await longestWaitMs(client, 100);
     for (const count of received()) expect(count).toBeGreaterThan(5);
     await clock.until(client.close());
-    const single = await open({}, `quipu://door:${firstPort}`);
+    const single = await open({}, `quipu://server:${firstPort}`);
     await clock.pass(10);
-    expect(cluster.doors[1]?.connections).toBe(1);
+    expect(cluster.servers[1]?.connections).toBe(1);
     await clock.until(single.close());
   });
 });

@@ -1,5 +1,5 @@
 /**
- * A cluster of front doors before one model store, on a network in virtual time. Doors crash, hang (SIGSTOP), refuse, lose
+ * A cluster of protocol servers before one model store, on a network in virtual time. Doors crash, hang (SIGSTOP), refuse, lose
  * connections; bytes are in transit for a while, in order, and are lost with their connection or arrive after it.
  */
 import type { Random } from "@quipu/core";
@@ -13,35 +13,35 @@ export const firstPort = 7001;
 
 export class FakeCluster {
   readonly store: ModelStore = new ModelStore();
-  readonly doors: readonly FakeDoor[];
+  readonly servers: readonly FakeServer[];
   /** What Q.CLUSTER answers; undefined: nobody knows the command. */
   rows: readonly (readonly [string, string, number])[] | undefined = undefined;
 
   constructor(clock: VirtualClock, random: Random, count: number = 3) {
     this.store.lateAllowed = true;
-    this.doors = Array.from({ length: count }, () => new FakeDoor(this, clock, random));
+    this.servers = Array.from({ length: count }, () => new FakeServer(this, clock, random));
   }
 
-  /** All doors, in an address. */
+  /** All servers, in an address. */
   get url(): string {
-    return `quipu://:token@${this.doors.map((_, index) => `door:${firstPort + index}`).join(",")}`;
+    return `quipu://:token@${this.servers.map((_, index) => `server:${firstPort + index}`).join(",")}`;
   }
 
   readonly connectSocket = (endpoint: Endpoint, events: SocketEvents): ClientSocket => {
-    const door = this.doors[endpoint.port - firstPort];
-    if (door === undefined) throw new Error(`no door ${endpoint.port}`);
-    return door.connect(events);
+    const server = this.servers[endpoint.port - firstPort];
+    if (server === undefined) throw new Error(`no server ${endpoint.port}`);
+    return server.connect(events);
   };
 
   heal(): void {
-    for (const door of this.doors) door.heal();
+    for (const server of this.servers) server.heal();
   }
 }
 
-interface DoorConnection {
+interface ServerConnection {
   readonly events: SocketEvents;
   readonly parser: RespRequestParser;
-  /** Read while the door hung. */
+  /** Read while the server hung. */
   unread: Uint8Array[];
   open: boolean;
   /** When the last bytes of each direction arrive: the next are not earlier. */
@@ -49,7 +49,7 @@ interface DoorConnection {
   repliesDueMs: number;
 }
 
-export class FakeDoor {
+export class FakeServer {
   latencyMs = 1;
   /** Answered to each batch instead of applying it; with `applied:` before it, after applying it. */
   refusal: string | undefined = undefined;
@@ -67,7 +67,7 @@ export class FakeDoor {
   readonly #cluster: FakeCluster;
   readonly #clock: VirtualClock;
   readonly #random: Random;
-  readonly #connections = new Set<DoorConnection>();
+  readonly #connections = new Set<ServerConnection>();
 
   constructor(cluster: FakeCluster, clock: VirtualClock, random: Random) {
     this.#cluster = cluster;
@@ -77,7 +77,7 @@ export class FakeDoor {
 
   connect(events: SocketEvents): ClientSocket {
     this.connections++;
-    const connection: DoorConnection = {
+    const connection: ServerConnection = {
       events,
       parser: new RespRequestParser(),
       unread: [],
@@ -112,7 +112,7 @@ export class FakeDoor {
     this.cutAll();
   }
 
-  /** Every connection ends; the door stays. */
+  /** Every connection ends; the server stays. */
   cutAll(): void {
     for (const connection of this.#connections) this.#cut(connection);
     this.#connections.clear();
@@ -140,13 +140,13 @@ export class FakeDoor {
     return Math.max(lastDueMs, this.#clock.monotonicMs() + this.#transitMs());
   }
 
-  #cut(connection: DoorConnection): void {
+  #cut(connection: ServerConnection): void {
     if (!connection.open) return;
     connection.open = false;
     this.#clock.setTimer(0, () => connection.events.closed(new Error("ECONNRESET")));
   }
 
-  #arrive(connection: DoorConnection, bytes: Uint8Array): void {
+  #arrive(connection: ServerConnection, bytes: Uint8Array): void {
     // A crash takes along what it had not read; what the client gave up may still be read.
     if (!this.#up || !this.#connections.has(connection)) return;
     if (this.#hangs) {

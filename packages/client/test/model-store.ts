@@ -23,7 +23,7 @@ export class ModelStore {
   readonly breaches: string[] = [];
   /** Called after each operation. */
   onApplied: () => void = () => undefined;
-  /** With several front doors a repetition may arrive after its number was closed. Counted, and refused as any. */
+  /** With several protocol servers a repetition may arrive after its number was closed. Counted, and refused as any. */
   lateAllowed = false;
   late = 0;
   applied = 0;

@@ -57,7 +57,7 @@ export { isClusterEngine } from "./metadata/group-numbers.ts";
 export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";
 export type { KnownCluster } from "./metadata/known-cluster.ts";
 export { fromStoredMap, isStoredMap, type StoredMap, toStoredMap } from "./metadata/stored-map.ts";
-export { ClusterDoor, type ClusterDoorOptions } from "./node/cluster-door.ts";
+export { ClusterHandler, type ClusterHandlerOptions } from "./node/cluster-handler.ts";
 export type {
   ClusterMember,
   ClusterMutations,

@@ -25,10 +25,13 @@ const diverge = async (cluster: TestCluster): Promise<void> => {
   const caller = new RecordingCaller();
   const key = { database: 0, key: text("bounded") };
   const set = { type: "set", ...key, value: text("5"), condition: "always", returnPrevious: false } as const;
-  const { door } = cluster.host(1).up;
-  door.submit(caller, 1, { type: "write", command: { ...set, expiry: { type: "clear" } } });
-  door.submit(caller, 2, { type: "write", command: { type: "bound", ...key, minimum: 0, maximum: 9, force: false } });
-  door.submit(caller, 3, { type: "write", command: { ...set, expiry: { type: "clear" } } });
+  const { handler } = cluster.host(1).up;
+  handler.submit(caller, 1, { type: "write", command: { ...set, expiry: { type: "clear" } } });
+  handler.submit(caller, 2, {
+    type: "write",
+    command: { type: "bound", ...key, minimum: 0, maximum: 9, force: false },
+  });
+  handler.submit(caller, 3, { type: "write", command: { ...set, expiry: { type: "clear" } } });
   await cluster.until(() => caller.replies.length === 3);
 };
 

@@ -40,7 +40,7 @@ async function start(world: FoundingWorld, { name, disk, store }: FoundingHost, 
 async function add(world: FoundingWorld, node: ClusterNode, key: string): Promise<string> {
   const caller = new RecordingCaller();
   const [database, start, end, delta] = [0, 0, key.length, 1];
-  node.door.submit(caller, 1, { type: "add", database, bytes: bytes(key), start, end, delta });
+  node.handler.submit(caller, 1, { type: "add", database, bytes: bytes(key), start, end, delta });
   await world.until(() => caller.replies.length === 1);
   return caller.replies[0] as string;
 }

@@ -179,7 +179,7 @@ test("a fetch that takes longer than the checkpoint interval succeeds under cons
   const load = new RecordingCaller();
   let tag = 0;
   await cluster.until(() => {
-    cluster.host(1).up.door.submit(load, ++tag, {
+    cluster.host(1).up.handler.submit(load, ++tag, {
       type: "add",
       database: 0,
       bytes: new TextEncoder().encode("busy"),

@@ -155,13 +155,13 @@ class Once implements Caller {
 export function add(node: ClusterNode, key: string): Promise<unknown> {
   const caller = new Once();
   const bytes = text(key);
-  node.openShard?.door.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
+  node.openShard?.handler.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
   return caller.reply;
 }
 
 /** The present value, linearizable, or the error. */
 export function read(node: ClusterNode, key: string): Promise<unknown> {
   const caller = new Once();
-  node.openShard?.door.submit(caller, 0, { type: "read", operation: { type: "get", database: 0, key: text(key) } });
+  node.openShard?.handler.submit(caller, 0, { type: "read", operation: { type: "get", database: 0, key: text(key) } });
   return caller.reply;
 }

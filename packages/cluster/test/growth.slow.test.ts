@@ -64,7 +64,7 @@ test("other nodes join a server that has been running alone, and it serves all t
   void cluster.start(3, true);
   await cluster.until(() => isServing(cluster, 2) || isServing(cluster, 3));
   // The log was idle, but time has passed.
-  expect(Math.abs(cluster.host(1).up.door.stampNowMs() - cluster.clock.wallMs())).toBeLessThan(100);
+  expect(Math.abs(cluster.host(1).up.handler.stampNowMs() - cluster.clock.wallMs())).toBeLessThan(100);
   let value = 1;
   while (!allServe(cluster)) {
     value += 1;

@@ -15,13 +15,13 @@ test("without a majority, writes and reads get NOQUORUM, also those that wait fo
   for (const { number } of cluster.hosts) if (number !== left) cluster.crash(number);
   // The nodes have forgotten their leader.
   await cluster.until(() => cluster.host(left).up.logGroup?.leadership.leader === undefined);
-  const { door } = cluster.host(left).up;
+  const { handler } = cluster.host(left).up;
   const writer = new RecordingCaller();
   const reader = new RecordingCaller();
-  door.submit(writer, 1, add);
+  handler.submit(writer, 1, add);
   await cluster.run(100);
-  door.submit(writer, 2, add);
-  door.submit(reader, 3, { type: "read", operation: { type: "get", database: 0, key } });
+  handler.submit(writer, 2, add);
+  handler.submit(reader, 3, { type: "read", operation: { type: "get", database: 0, key } });
   await cluster.until(() => writer.replies.length === 2 && reader.replies.length === 1);
   expect(writer.replies).toEqual(["1:!NOQUORUM/definite", "2:!NOQUORUM/definite"]);
   expect(reader.replies).toEqual(["3:!NOQUORUM/definite"]);
@@ -33,7 +33,7 @@ test("changes that a leader accepted before it lost its majority get INDOUBT", a
   const { leader } = cluster;
   for (const { number } of cluster.hosts) if (number !== leader) cluster.crash(number);
   const writer = new RecordingCaller();
-  cluster.host(leader).up.door.submit(writer, 1, add);
+  cluster.host(leader).up.handler.submit(writer, 1, add);
   await cluster.until(() => writer.replies.length === 1);
   expect(writer.replies).toEqual(["1:!INDOUBT/unknown"]);
 });

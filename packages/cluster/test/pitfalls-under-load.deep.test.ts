@@ -128,7 +128,7 @@ class Pausing {
     const caller = new RecordingCaller();
     this.cluster
       .host(this.old)
-      .up.door.submit(caller, 1, { type: "read", operation: { type: "get", database: 0, key: text("a") } });
+      .up.handler.submit(caller, 1, { type: "read", operation: { type: "get", database: 0, key: text("a") } });
     return caller;
   }
 
@@ -202,7 +202,7 @@ describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a le
 
 async function write(cluster: TestCluster, number: number, command: Command): Promise<string> {
   const caller = new RecordingCaller();
-  cluster.host(number).up.door.submit(caller, 1, { type: "write", command });
+  cluster.host(number).up.handler.submit(caller, 1, { type: "write", command });
   await cluster.until(() => caller.replies.length > 0);
   return caller.replies[0] as string;
 }
@@ -213,7 +213,7 @@ describe("P16 tigerbeetle on_client_eviction: an expired session must not be tre
   test("on every node, a retry is answered from the snapshot, and refused forever after the session has expired", async () => {
     const cluster = new TestCluster(3, { settings: { raft: { followerPinBytesMax: 0 }, snapshots } });
     await cluster.startAll();
-    const expiresAtMs = cluster.host(1).up.door.stampNowMs() + lifetimeMs;
+    const expiresAtMs = cluster.host(1).up.handler.stampNowMs() + lifetimeMs;
     const add = { type: "add", database: 0, key: text("a"), delta: 1 } as const;
     const batch = (number: number): Command => {
       return { type: "session", session: text("s"), expiresAtMs, number, lowestOpen: 1, operations: [add] };
@@ -267,7 +267,7 @@ class Load {
     const { cluster } = this;
     await cluster.until(() => {
       const key = text(`key ${++this.#tag % 50}`);
-      cluster.host(through).up.door.submit(this.caller, this.#tag, {
+      cluster.host(through).up.handler.submit(this.caller, this.#tag, {
         type: "add",
         database: 0,
         bytes: key,

@@ -30,7 +30,9 @@ test("while a replica leaves a node and comes back, its callers' commands are do
     // As a client that sends commands without waiting for replies: half of them with the doors just before a change.
     if (tag - caller.replies.length > 20) return;
     const { shards } = cluster.host(4).up;
-    shards.door(1).submit(caller, tag++, { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 });
+    shards
+      .handler(1)
+      .submit(caller, tag++, { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 });
   };
   for (const nodes of [
     [1, 2, 3],

@@ -26,9 +26,9 @@ function copyOf({ disk, store }: Left): Left {
   return { disk: disk.clone(), store: store.crash("all") };
 }
 
-function once(caller: RecordingCaller, door: ClusterNode["door"]): void {
+function once(caller: RecordingCaller, handler: ClusterNode["handler"]): void {
   const id = bytes("order 17");
-  door.submit(caller, 1, {
+  handler.submit(caller, 1, {
     type: "onceAdd",
     id: { bytes: id, start: 0, end: id.length },
     retentionMs: 60_000,
@@ -48,7 +48,7 @@ async function lostQuorum(): Promise<{ readonly number: number; readonly left: L
   const number = cluster.leader;
   for (let i = 0; i < 10; i++) await cluster.add(number, `key ${i % 3}`);
   const caller = new RecordingCaller();
-  once(caller, cluster.host(number).up.door);
+  once(caller, cluster.host(number).up.handler);
   await cluster.until(() => caller.replies.length > 0);
   expect(caller.replies).toEqual(["1:-3"]);
   await cluster.host(number).up.checkpoint();
@@ -58,7 +58,7 @@ async function lostQuorum(): Promise<{ readonly number: number; readonly left: L
   const unheard = new RecordingCaller();
   cluster
     .host(number)
-    .up.door.submit(unheard, 1, { type: "add", database: 0, bytes: bytes("key 1"), start: 0, end: 5, delta: 1 });
+    .up.handler.submit(unheard, 1, { type: "add", database: 0, bytes: bytes("key 1"), start: 0, end: 5, delta: 1 });
   await cluster.run(100);
   expect(unheard.replies).toEqual([]);
   cluster.crash(number);
@@ -119,7 +119,7 @@ async function goesOn(number: number, left: Left, newCluster: number, initialEng
   await cluster.until(() => cluster.host(number).up.logGroup?.inspect().configuration.voters.length === 3);
   const asked = cluster.host((number % 3) + 1);
   const caller = new RecordingCaller();
-  once(caller, asked.up.door);
+  once(caller, asked.up.handler);
   await cluster.until(() => caller.replies.length > 0);
   // A retry gets its first reply.
   expect(caller.replies).toEqual(["1:-3"]);
@@ -206,7 +206,7 @@ describe("recovery", () => {
       .then(() => (isThere = true));
     await cluster.until(() => isThere);
     const caller = new RecordingCaller();
-    once(caller, cluster.host(1).up.door);
+    once(caller, cluster.host(1).up.handler);
     await cluster.until(() => caller.replies.length > 0);
     for (const key of ["key 2", "key 0", "key 0", "key 0", "key 0", "key 0", "key 1"]) await cluster.add(1, key);
     const { appliedLsn } = cluster.host(1).up.machine;
@@ -304,7 +304,7 @@ describe("recovery of several shards", () => {
     const callers = keys.map((text) => {
       const [key, caller] = [bytes(text), new RecordingCaller()];
       shards
-        .door(shards.map.shardOf(keySlot(key)))
+        .handler(shards.map.shardOf(keySlot(key)))
         .submit(caller, 1, { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 });
       return caller;
     });

@@ -1,21 +1,21 @@
 /** An exception before the log, or after it, ends only the request that caused it. */
 import { SeededRandom } from "@quipu/core";
-import type { CounterDoor, DoorRequest } from "@quipu/shard";
+import type { RequestHandler, HandlerRequest } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
-import { ClusterDoor } from "../src/mod.ts";
+import { ClusterHandler } from "../src/mod.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string) => ({ type: "add", database: 0, key: bytes(key), delta: 1 }) as const;
-const write = (command: Command): DoorRequest => ({ type: "write", command });
+const write = (command: Command): HandlerRequest => ({ type: "write", command });
 const both = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
 /** Its encoder throws after it has written some bytes. */
-const badOnce = (command: Extract<Command, { type: "once" }>["command"]): DoorRequest =>
+const badOnce = (command: Extract<Command, { type: "once" }>["command"]): HandlerRequest =>
   write({ type: "once", id: bytes("id"), retentionMs: 1_000, bornAtMs: -1, command });
 
-async function open(shards: number): Promise<(...requests: DoorRequest[]) => Promise<readonly string[]>> {
+async function open(shards: number): Promise<(...requests: HandlerRequest[]) => Promise<readonly string[]>> {
   const cluster = new TestCluster(1, { shards });
   await cluster.startAll();
   await cluster.run(100);
@@ -25,10 +25,10 @@ async function open(shards: number): Promise<(...requests: DoorRequest[]) => Pro
     random: new SeededRandom(1),
     protocol: "two",
   } as const;
-  const door: CounterDoor = new ClusterDoor(options).door;
+  const handler: RequestHandler = new ClusterHandler(options).handler;
   const caller = new RecordingCaller();
   return async (...requests) => {
-    for (const [tag, request] of requests.entries()) door.submit(caller, tag, request);
+    for (const [tag, request] of requests.entries()) handler.submit(caller, tag, request);
     await cluster.until(() => caller.replies.length === requests.length);
     expect(cluster.host(1).fatal).toEqual([]);
     return caller.replies.splice(0);

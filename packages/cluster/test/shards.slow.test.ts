@@ -33,7 +33,7 @@ const add = async (cluster: TestCluster, number: number, key: string): Promise<s
   const caller = new RecordingCaller();
   const bytes = new TextEncoder().encode(key);
   shards
-    .door(shardOf(cluster, number, key))
+    .handler(shardOf(cluster, number, key))
     .submit(caller, 1, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
   await cluster.until(() => caller.replies.length > 0);
   return caller.replies[0] as string;
@@ -47,7 +47,7 @@ const expectOneState = async (cluster: TestCluster): Promise<void> => {
   const nodes = cluster.hosts.flatMap(({ node }) => (node?.isServing === true ? [node] : []));
   for (const shard of nodes[0]?.shards.map.shards ?? []) {
     const machines = (): readonly { readonly appliedLsn: number; stateHash(): string }[] =>
-      nodes.flatMap((node) => node.shards.door(shard).machine ?? []);
+      nodes.flatMap((node) => node.shards.handler(shard).machine ?? []);
     await cluster.until(() => new Set(machines().map(({ appliedLsn }) => appliedLsn)).size === 1);
     expect(new Set(machines().map((machine) => machine.stateHash())).size).toBe(1);
   }

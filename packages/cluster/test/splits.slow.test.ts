@@ -2,13 +2,13 @@
 import { lsn, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
 import { SlotSet } from "@quipu/routing";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import type { CounterMachine } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { requestSplit } from "../src/admin/shard-splits.ts";
-import { ClusterDoor, recoverCluster, type RecoveryReport } from "../src/mod.ts";
+import { ClusterHandler, recoverCluster, type RecoveryReport } from "../src/mod.ts";
 import type { NodeShards } from "../src/shards/node-shards.ts";
 
 const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -22,30 +22,30 @@ class Counting {
   readonly caller = new RecordingCaller();
   readonly keys: readonly string[];
   #tag = 0;
-  #door: CounterDoor;
+  #handler: RequestHandler;
 
-  get door(): CounterDoor {
-    return this.#door;
+  get handler(): RequestHandler {
+    return this.#handler;
   }
 
   constructor(cluster: PlacedCluster, number: number, own: string) {
     this.keys = keys.map((key) => `{${key}}${own}`);
-    const onDoor = (door: CounterDoor): void => void (this.#door = door);
+    const onHandler = (handler: RequestHandler): void => void (this.#handler = handler);
     const random = new SeededRandom(number);
-    this.#door = new ClusterDoor({
+    this.#handler = new ClusterHandler({
       node: cluster.host(number).up,
       clock: cluster.clock,
       random,
       protocol: "two",
-      onDoor,
-    }).door;
+      onHandler,
+    }).handler;
   }
 
   go(): void {
     if (this.#tag - this.caller.replies.length > 20) return;
     const bytes = bytesOf(this.keys[this.#tag % this.keys.length] as string);
     const add = { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 } as const;
-    this.#door.submit(this.caller, this.#tag++, add);
+    this.#handler.submit(this.caller, this.#tag++, add);
   }
 
   /** Every key was counted as often as any other. Else counts the next one. */
@@ -256,12 +256,12 @@ test("a client that has written to a new shard finds that at a node that has not
   for (let count = 0; count < keys.length; count++) one.go();
   await cluster.until(() => one.isAnswered);
   // What it has seen there, as a session knows it.
-  const position = new Map([[2, cluster.host(1).up.shards.door(2).machine?.appliedLsn ?? lsn(0)]]);
+  const position = new Map([[2, cluster.host(1).up.shards.handler(2).machine?.appliedLsn ?? lsn(0)]]);
   const key = one.keys.find((each) => cluster.shardOf(each) === 2) as string;
   expect(cluster.host(3).up.shards.map.shards.length).toBe(2);
   const caller = new RecordingCaller();
   const operation = { type: "get", database: 0, key: bytesOf(key) } as const;
-  three.door.submit(caller, 1, { type: "readAfter", position, operation });
+  three.handler.submit(caller, 1, { type: "readAfter", position, operation });
   cluster.host(3).isCut = false;
   await cluster.until(() => caller.replies.length > 0);
   expect(caller.replies).toEqual(["1:1"]);

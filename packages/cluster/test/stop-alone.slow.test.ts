@@ -22,7 +22,7 @@ function write(cluster: TestCluster, number: number, shard: number): void {
   const bytes = new TextEncoder().encode("a");
   cluster
     .host(number)
-    .up.shards.door(shard)
+    .up.shards.handler(shard)
     .submit(new RecordingCaller(), 1, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
 }
 

@@ -5,7 +5,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import { type Command, type Operation, systemDatabase } from "@quipu/state";
 import { expect, test } from "vitest";
-import { ClusterDoor } from "../src/mod.ts";
+import { ClusterHandler } from "../src/mod.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const add = (key: string, database = 0): Operation => ({ type: "add", database, key: bytes(key), delta: 1 });
@@ -19,10 +19,16 @@ test.each([1, 4])("a closed gate refuses what changes counters, and nothing else
   void cluster.start(1, false, { gate });
   await cluster.until(() => cluster.host(1).node?.isServing === true);
   const node = cluster.host(1).up;
-  const { door } = new ClusterDoor({ node, clock: cluster.clock, random: new SeededRandom(1), protocol: "two", gate });
+  const { handler } = new ClusterHandler({
+    node,
+    clock: cluster.clock,
+    random: new SeededRandom(1),
+    protocol: "two",
+    gate,
+  });
   const ask = async (command: Command): Promise<string> => {
     const caller = new RecordingCaller();
-    door.submit(caller, 1, { type: "write", command });
+    handler.submit(caller, 1, { type: "write", command });
     await cluster.until(() => caller.replies.length > 0);
     return (caller.replies[0] as string).slice(2);
   };
@@ -50,7 +56,7 @@ test.each([1, 4])("a closed gate knows when what has passed it is answered (%i s
   for (const number of [1, 2, 3]) void cluster.start(number, false, number === 1 ? { gate } : {});
   await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
   const { clock } = cluster;
-  const { door } = new ClusterDoor({
+  const { handler } = new ClusterHandler({
     node: cluster.host(1).up,
     clock,
     random: new SeededRandom(1),
@@ -64,7 +70,7 @@ test.each([1, 4])("a closed gate knows when what has passed it is answered (%i s
   for (const command of [add("a"), all]) {
     gate.replaced = undefined;
     const caller = new RecordingCaller();
-    door.submit(caller, 1, { type: "write", command });
+    handler.submit(caller, 1, { type: "write", command });
     gate.replaced = new QuipuError("READ_ONLY", "another cluster has taken over");
     const closedMs = clock.monotonicMs();
     expect(gate.hasAnsweredUntil(closedMs)).toBe(false);

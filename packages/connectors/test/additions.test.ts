@@ -2,7 +2,7 @@
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
@@ -92,7 +92,7 @@ test("what the server has forgotten, or refuses, is a problem; other errors end 
 });
 
 test("thousands are added once, however often they are sent, also by another process", async () => {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   const directory = await openDirectory("shared");

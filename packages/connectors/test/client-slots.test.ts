@@ -6,11 +6,11 @@ import { ClientSlots, clientsMaxWithin, descriptorLimit } from "@quipu/platform/
 import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { ClientMemory } from "quipudb/clients/client-memory";
 import { HeldPort } from "quipudb/http/held-port";
-import { startHttpDoor } from "quipudb/http/http-door";
+import { startHttpServer } from "quipudb/http/http-server";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";
 import { describe, expect, test } from "vitest";
@@ -54,13 +54,13 @@ describe("number of clients", () => {
 
 test("all ports share the limit: refused clients get Redis' own error or 503 over HTTP; CONFIG and INFO show the limit", async () => {
   const clients = { slots: new ClientSlots(3), memory: new ClientMemory() };
-  const { client, port } = await openTestDoor({ clients });
+  const { client, port } = await openTestServer({ clients });
   const replica = await memoryReplica();
   const none = (): never => {
     throw new QuipuError("INVALID_ARGUMENT", "not here");
   };
   const rest = { users: new Users([]), metrics: new Metrics(), log: silentLog, clients };
-  const http = await startHttpDoor(
+  const http = await startHttpServer(
     { replica, status: none, operate: none, transactions: () => undefined, backup: () => undefined, ...rest },
     await HeldPort.open("127.0.0.1", 0),
   );
@@ -91,11 +91,11 @@ test("all ports share the limit: refused clients get Redis' own error or 503 ove
 
 test("hundreds of clients refused at once hold no descriptors", async () => {
   const slots = new ClientSlots(1);
-  const { client, port, door } = await openTestDoor({ clients: { slots } });
+  const { client, port, server } = await openTestServer({ clients: { slots } });
   const first = await client();
   await first.ask("PING");
   const flood = Array.from({ length: 300 }, () => connect(port, "127.0.0.1").on("error", () => {}));
   afterTest(() => flood.forEach((socket) => socket.destroy()));
-  await until(() => door.statistics.connectionsRefused === 300);
+  await until(() => server.statistics.connectionsRefused === 300);
   expect(await first.ask("INCR a")).toBe(":1\r\n");
 });

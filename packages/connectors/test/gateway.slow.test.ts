@@ -7,7 +7,7 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
 import { policyNames } from "@quipu/routing";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import type { NodeStatus } from "quipudb/status/node-status";
 import { describe, expect, test } from "vitest";

@@ -4,35 +4,39 @@ import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { HeldPort } from "quipudb/http/held-port";
-import { startHttpDoor } from "quipudb/http/http-door";
+import { startHttpServer } from "quipudb/http/http-server";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";
 import { describe, expect, test } from "vitest";
 import { HttpFront } from "../src/gateway/http-front.ts";
 import { onlyNode } from "./only-node.ts";
 
-async function openDoor(): Promise<number> {
+async function openServer(): Promise<number> {
   const replica = await memoryReplica();
   const none = (): never => {
     throw new QuipuError("INVALID_ARGUMENT", "not here");
   };
   const rest = { users: new Users([]), metrics: new Metrics(), log: silentLog };
-  const door = await startHttpDoor(
+  const server = await startHttpServer(
     { replica, status: none, operate: none, transactions: () => undefined, backup: () => undefined, ...rest },
     await HeldPort.open("127.0.0.1", 0),
   );
   afterTest(async () => {
-    await door.close();
+    await server.close();
     replica.close();
   });
-  return door.port;
+  return server.port;
 }
 
 /** The HTTP side of a gateway with one node. */
 async function openGateway(): Promise<number> {
-  const front = new HttpFront({ nodes: onlyNode({ http: await openDoor() }), clock: new NodeClock(), log: silentLog });
+  const front = new HttpFront({
+    nodes: onlyNode({ http: await openServer() }),
+    clock: new NodeClock(),
+    log: silentLog,
+  });
   await new Promise<void>((resolve) => front.server.listen(0, "127.0.0.1", resolve));
   afterTest(() => front.close());
   const address = front.server.address();
@@ -56,7 +60,7 @@ async function answers(port: number, text: string, member: string): Promise<read
 const last = "GET /healthz HTTP/1.1\r\nHost: quipu\r\nConnection: close\r\n\r\n";
 
 describe.each([
-  ["a node", openDoor],
+  ["a node", openServer],
   ["the gateway", openGateway],
 ])("%s", (_, open) => {
   test("executes pipelined requests in order", async () => {
@@ -92,7 +96,7 @@ describe.each([
 });
 
 test("keys that are not valid Unicode are refused instead of being mixed up", async () => {
-  const port = await openDoor();
+  const port = await openServer();
   for (const key of ["\xff", "\\ud800"]) {
     const body = `{"operations":[{"type":"add","key":"${key}","delta":"1"}]}`;
     const [answer] = await answers(port, request("POST", "/v1/transactions", body) + last, "code");

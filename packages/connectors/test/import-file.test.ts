@@ -2,8 +2,8 @@
 import path from "node:path";
 import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
-import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
+import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
@@ -29,7 +29,7 @@ interface TestQuipu {
 }
 
 async function openQuipu(shards = "one shard"): Promise<TestQuipu> {
-  const { port } = shards === "one shard" ? await openTestDoor() : await openShardedDoor();
+  const { port } = shards === "one shard" ? await openTestServer() : await openShardedServer();
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}`);

@@ -5,8 +5,8 @@ import { freePort, freePorts, type LocalService, startRedis } from "@quipu/proce
 import { stride } from "@quipu/processes/testing";
 import { replyText } from "@quipu/protocol";
 import { hasRedis } from "@quipu/testkit/fixtures/real-redis";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
-import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
+import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect } from "quipudb-client";
@@ -55,7 +55,7 @@ class Move {
     await redis.run("FLUSHALL");
     const source = await RedisSource.open(address);
     afterTest(() => source.close());
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const quipu = await connect(`quipu://127.0.0.1:${port}`);
     afterTest(() => quipu.close());
     return new Move(redis, source, quipu, port);
@@ -641,7 +641,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     await expect(ImportDirectory.open(move.state, { database: "0 to 0", match: "b*" })).rejects.toThrow(
       /whose match is "", not "b\*"/,
     );
-    const other = await connect(`quipu://127.0.0.1:${(await openTestDoor()).port}`);
+    const other = await connect(`quipu://127.0.0.1:${(await openTestServer()).port}`);
     afterTest(() => other.close());
     await expect(move.run({ target: other })).rejects.toThrow(/none of the keys that earlier runs have copied/);
   });
@@ -669,7 +669,7 @@ test("a server that cannot be used is named, with what to do", async () => {
   await expect(open(`redis://:secret@127.0.0.1:${port}`)).rejects.toThrow(
     `redis://127.0.0.1:${port}: no server listens there; check the address`,
   );
-  const { port: secured } = await openTestDoor({}, { adminSecret: "s".repeat(32) });
+  const { port: secured } = await openTestServer({}, { adminSecret: "s".repeat(32) });
   await expect(open(`redis://127.0.0.1:${secured}`)).rejects.toThrow(
     /refused PING: NOAUTH.*give the password in the address/,
   );

@@ -1,7 +1,7 @@
 /** `quipu recount`: finds the counters that are wrong, and mends them without losing what is counted meanwhile. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
@@ -19,7 +19,7 @@ interface Shop {
 }
 
 async function openShop(): Promise<Shop> {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}`);

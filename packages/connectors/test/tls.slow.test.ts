@@ -10,12 +10,12 @@ import { type Log, silentLog } from "@quipu/platform/process/log";
 import { CertificateFiles, renewalCheckMs } from "@quipu/platform/tls/certificate-files";
 import { createClientListener } from "@quipu/platform/tls/tls-listener";
 import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { connect, type TlsSettings } from "quipudb-client";
 import { loadConfiguration } from "quipudb/config/load";
-import { openNode, type QuipuNode } from "quipudb/node/node";
+import { openNode, type QuipuServer } from "quipudb/node/node";
 import { beforeAll, expect, test } from "vitest";
 import { startGateway } from "../src/gateway/gateway.ts";
 
@@ -30,7 +30,7 @@ beforeAll(async () => {
 
 const freePorts = { "resp-port": 0, "http-port": 0, "cluster-port": 0, "log-level": "silent" };
 
-async function open(flags: Readonly<Record<string, unknown>> = {}): Promise<QuipuNode> {
+async function open(flags: Readonly<Record<string, unknown>> = {}): Promise<QuipuServer> {
   const data = newDirectory();
   const configuration = loadConfiguration({
     flags: { data, ...freePorts, tls: certificates.directory("node"), ...flags },

@@ -9,7 +9,7 @@ import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { TimerClock } from "@quipu/testkit/fixtures/timer-clock";
 import { until } from "@quipu/testkit/fixtures/until";

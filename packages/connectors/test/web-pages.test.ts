@@ -8,9 +8,9 @@ import { type Log, silentLog } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { HeldPort } from "quipudb/http/held-port";
-import { startHttpDoor } from "quipudb/http/http-door";
+import { startHttpServer } from "quipudb/http/http-server";
 import { refusalOfPage } from "quipudb/http/web-pages";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";
@@ -33,11 +33,11 @@ describe("an HTTP request on a Redis port", () => {
     ["one command of two words", "*2\r\n$4\r\npost\r\n$1\r\n/\r\nSET stock 0\r\n"],
     ["within MULTI", "MULTI\r\nSET stock 0\r\nHost: a\r\nEXEC\r\n"],
   ])("%s: the connection ends before its body is executed, also through the gateway", async (_, request) => {
-    const { client, port } = await openTestDoor();
+    const { client, port } = await openTestServer();
     const owner = await client();
     await owner.ask("SET stock 5");
-    for (const door of [port, await openGateway(port)]) {
-      const page = await RawClient.open(door);
+    for (const server of [port, await openGateway(port)]) {
+      const page = await RawClient.open(server);
       afterTest(() => page.destroy());
       page.send(request);
       await page.closed();
@@ -46,7 +46,7 @@ describe("an HTTP request on a Redis port", () => {
   });
 
   test("keys may have such names", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     expect(await (await client()).ask("SET post 1")).toBe("+OK\r\n");
   });
 
@@ -104,7 +104,7 @@ describe("browser headers", () => {
 });
 
 describe("over HTTP", () => {
-  async function openDoor(adminSecret: string | undefined): Promise<string> {
+  async function openServer(adminSecret: string | undefined): Promise<string> {
     const replica = await memoryReplica();
     const none = (): never => {
       throw new QuipuError("INVALID_ARGUMENT", "not here");
@@ -114,22 +114,22 @@ describe("over HTTP", () => {
       metrics: new Metrics(),
       log: silentLog,
     };
-    const door = await startHttpDoor(
+    const server = await startHttpServer(
       { replica, status: none, operate: none, transactions: () => undefined, backup: () => undefined, ...rest },
       await HeldPort.open("127.0.0.1", 0),
     );
     afterTest(async () => {
-      await door.close();
+      await server.close();
       replica.close();
     });
-    return `http://127.0.0.1:${door.port}`;
+    return `http://127.0.0.1:${server.port}`;
   }
 
   const add = { method: "POST", body: '{"delta":"1"}', headers: { "content-type": "application/json" } };
   const foreign = { ...add, headers: { ...add.headers, origin: "https://evil.example" } };
 
   test("requests from foreign pages are refused and change nothing; fetch() from a program works", async () => {
-    const url = await openDoor(undefined);
+    const url = await openServer(undefined);
     const refused = await fetch(`${url}/v1/counters/a:add`, foreign);
     expect([refused.status, await refused.json()]).toMatchObject([
       403,
@@ -140,7 +140,7 @@ describe("over HTTP", () => {
   });
 
   test("if tokens are required, only the token counts", async () => {
-    const url = await openDoor("secret");
+    const url = await openServer("secret");
     const headers = { ...foreign.headers, authorization: "Bearer secret" };
     expect((await fetch(`${url}/v1/counters/a:add`, { ...foreign, headers })).status).toBe(200);
   });

@@ -258,7 +258,7 @@ export class QuipuError extends Error {
 
 /**
  * A bug that ends only one request: an exception before its command reached the log, or after it was applied. The code
- * is INTERNAL, or INDOUBT if the change may have been made. The front door that gets it logs `cause`.
+ * is INTERNAL, or INDOUBT if the change may have been made. The protocol server that gets it logs `cause`.
  */
 export class InternalError extends QuipuError {
   constructor(cause: unknown, outcome: Outcome) {

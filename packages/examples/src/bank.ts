@@ -113,12 +113,12 @@ class Bank {
   async open(cluster: LocalCluster): Promise<void> {
     const [node] = cluster.nodes;
     if (node === undefined) throw new Error("a cluster without nodes");
-    const door = await RawConnection.open(node.server.respPort);
+    const server = await RawConnection.open(node.server.respPort);
     for (const key of this.#ledger.keys()) {
-      await door.ask("SET", key, String(openingBalance));
-      await door.ask("Q.BOUND", key, "MIN", "0");
+      await server.ask("SET", key, String(openingBalance));
+      await server.ask("Q.BOUND", key, "MIN", "0");
     }
-    door.close();
+    server.close();
   }
 
   close(): void {

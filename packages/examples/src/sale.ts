@@ -185,17 +185,17 @@ class Sale {
   async compare(cluster: LocalCluster): Promise<Omit<SaleResult, "seconds" | "events">> {
     const [node] = cluster.nodes;
     if (node === undefined) throw new Error("a cluster without nodes");
-    const door = await RawConnection.open(node.server.respPort);
+    const server = await RawConnection.open(node.server.respPort);
     const differences: SaleResult["differences"][number][] = [];
     let held = 0;
     let sold = 0;
     for (const { name, seats, sold: expected } of this.blocks) {
       const value = Number(await this.#client.counter(name).get());
-      held += value - Number(await door.ask("Q.AVAILABLE", name));
+      held += value - Number(await server.ask("Q.AVAILABLE", name));
       sold += seats - value;
       if (seats - value !== expected) differences.push({ key: name, expected, found: seats - value });
     }
-    door.close();
+    server.close();
     return { buyers: this.#buyers, counts: this.#counts, seats: this.#options.seats, sold, held, differences };
   }
 }

@@ -12,7 +12,7 @@ import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-directory.ts";
-import type { QuipuNode } from "../src/node/node.ts";
+import type { QuipuServer } from "../src/node/node.ts";
 import { ReplicaFiles } from "../src/replica-cluster/replica-files.ts";
 import { healthOf } from "../src/status/node-health.ts";
 
@@ -22,13 +22,13 @@ const placeOf = (from: string): { readonly blobs: DirectoryStore; readonly key: 
   key: undefined,
 });
 
-async function figure(node: QuipuNode, name: string): Promise<number> {
+async function figure(node: QuipuServer, name: string): Promise<number> {
   const text = await (await fetch(`http://127.0.0.1:${node.endpoints.http.port}/metrics`)).text();
   return Number(new RegExp(`^${name} (\\S+)$`, "m").exec(text)?.[1] ?? Number.NaN);
 }
 
 /** Archives everything until now, as every request for a history does. */
-async function archiveNow(node: QuipuNode): Promise<void> {
+async function archiveNow(node: QuipuServer): Promise<void> {
   await (await fetch(`http://127.0.0.1:${node.endpoints.http.port}/v1/counters/key/history`)).text();
 }
 
@@ -40,7 +40,7 @@ async function until(holds: () => Promise<boolean>): Promise<void> {
   }
 }
 
-async function add(node: QuipuNode, key: string, by: bigint): Promise<bigint> {
+async function add(node: QuipuServer, key: string, by: bigint): Promise<bigint> {
   const client = await connect(`quipu://127.0.0.1:${node.endpoints.resp.port}`);
   try {
     return await client.counter(key).add(by);
@@ -99,7 +99,7 @@ test("numbers that a later cluster has given out are not given out again, also a
       await restoreInto({ data, skip: 10 }, chosen.backup, chosen.later);
       return chosen.moment;
     });
-  const liveIn = async (data: string, use: (node: QuipuNode) => Promise<void>): Promise<void> => {
+  const liveIn = async (data: string, use: (node: QuipuServer) => Promise<void>): Promise<void> => {
     const node = await openNodeIn(data, { archive });
     const before = (await files.ids()).length;
     await archiveNow(node);
@@ -210,13 +210,13 @@ test("an invoice counter that began after the moment of a restore jumps ahead to
 });
 
 /** Resolves when it has what the other one has. */
-async function replicaOf(first: QuipuNode, data: string, changes: Partial<Configuration> = {}): Promise<QuipuNode> {
+async function replicaOf(first: QuipuServer, data: string, changes: Partial<Configuration> = {}): Promise<QuipuServer> {
   const replica = await openNodeIn(data, { ...changes, replicaOf: [httpOf(first)] });
   await until(() => Promise.resolve(replica.status().shards[0]?.keys === first.status().shards[0]?.keys));
   return replica;
 }
 
-const httpOf = ({ endpoints }: QuipuNode): string => `http://127.0.0.1:${endpoints.http.port}`;
+const httpOf = ({ endpoints }: QuipuServer): string => `http://127.0.0.1:${endpoints.http.port}`;
 
 test("a replica that is stopped while it takes over goes on with that, and never begins without its counters", async () => {
   const first = await openNodeIn(path.join(root, "lost"));

@@ -6,7 +6,7 @@ import { silentLog } from "@quipu/platform/process/log";
 import { CertificateFiles, renewalCheckMs } from "@quipu/platform/tls/certificate-files";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";
 import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { TimerClock } from "@quipu/testkit/fixtures/timer-clock";
 import { beforeAll, expect, test } from "vitest";

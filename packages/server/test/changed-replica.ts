@@ -1,7 +1,7 @@
 /** The real replica with some members replaced, also getters. */
-import type { ReplicaDoor } from "@quipu/shard";
+import type { ReplicaHandler } from "@quipu/shard";
 
-export function changedReplica(replica: ReplicaDoor, changes: Partial<ReplicaDoor>): ReplicaDoor {
+export function changedReplica(replica: ReplicaHandler, changes: Partial<ReplicaHandler>): ReplicaHandler {
   return new Proxy(replica, {
     get(target, name) {
       if (name in changes) return Reflect.get(changes, name) as unknown;

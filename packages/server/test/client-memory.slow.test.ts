@@ -1,6 +1,6 @@
 /** One memory budget for all clients: the server disconnects the largest ones, and the others notice nothing. */
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { ClientMemory, defaultClientMemoryBytes, type MemoryHolder } from "../src/clients/client-memory.ts";
@@ -60,7 +60,7 @@ describe("the budget", () => {
 
 /** Ten connections that hold memory in the same way, each a little more than the previous one. */
 async function tenOf(
-  { client }: TestDoor,
+  { client }: TestServer,
   hold: (caller: RawClient, at: number) => Promise<void>,
 ): Promise<RawClient[]> {
   const callers: RawClient[] = [];
@@ -74,8 +74,8 @@ async function tenOf(
 
 test("a buffer that doubles counts at once", async () => {
   const memory = new ClientMemory(3 * mebibyte);
-  const world = await openTestDoor({ clients: { memory } });
-  const { statistics } = world.door;
+  const world = await openTestServer({ clients: { memory } });
+  const { statistics } = world.server;
   const caller = await world.client();
   const word = `$32000\r\n${"x".repeat(32_000)}\r\n`;
   for (let text = "*999\r\n$4\r\nMSET\r\n"; memory.evictions === 0; text = word) {
@@ -111,7 +111,7 @@ describe("ten connections, each within its own limits", () => {
     ],
   ])("%s: the server ends some, and a client that counts goes on", async (_, hold) => {
     const memory = new ClientMemory(16 * mebibyte);
-    const world = await openTestDoor({ clients: { memory } });
+    const world = await openTestServer({ clients: { memory } });
     const good = await world.client();
     expect(await good.ask("INCR a")).toBe(":1\r\n");
     const callers = await tenOf(world, hold);
@@ -126,15 +126,15 @@ describe("ten connections, each within its own limits", () => {
 });
 
 test("a client may write all its commands before it reads a reply", async () => {
-  const { client, door } = await openTestDoor();
+  const { client, server } = await openTestServer();
   const caller = await client();
   await caller.ask(`SET some ${"x".repeat(1_000)}`);
-  const before = door.statistics.commands;
+  const before = server.statistics.commands;
   caller.socket.pause();
   // Far more replies than fit into the buffers of two sockets.
   const count = 8_000;
   caller.send("GET some\r\n".repeat(count));
-  await until(() => door.statistics.commands === before + count);
+  await until(() => server.statistics.commands === before + count);
   caller.socket.resume();
   caller.lines("PING");
   expect((await caller.takeThrough("+PONG\r\n")).length).toBeGreaterThan(count * 1_000);
@@ -142,14 +142,14 @@ test("a client may write all its commands before it reads a reply", async () => 
 
 test("if memory is short, the server stops reading from a client that reads no replies, and disconnects no one", async () => {
   const memory = new ClientMemory(4 * mebibyte);
-  const { client, door } = await openTestDoor({ clients: { memory } });
+  const { client, server } = await openTestServer({ clients: { memory } });
   const callers = [await client(), await client(), await client()];
   await callers[0]?.ask(`SET big ${"x".repeat(30_000)}`);
   for (const caller of callers) {
     caller.socket.pause();
     caller.lines(...Array.from({ length: 300 }, () => "GET big"), "PING");
   }
-  await until(() => door.statistics.outputBytes > 3 * mebibyte);
+  await until(() => server.statistics.outputBytes > 3 * mebibyte);
   for (const caller of callers) {
     caller.socket.resume();
     expect((await caller.takeThrough("+PONG\r\n")).length).toBeGreaterThan(300 * 30_000);

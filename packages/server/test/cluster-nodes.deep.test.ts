@@ -51,14 +51,14 @@ test("every node returns changes that any node acknowledged, over RESP and HTTP"
   for (let round = 1; round <= 5; round++) {
     for (const [index, node] of cluster.nodes.entries()) {
       const expected = (round - 1) * 3 + index + 1;
-      expect(await ask(node, "INCR", "doors")).toBe(expected);
-      for (const other of cluster.nodes) expect(await ask(other, "GET", "doors")).toBe(String(expected));
+      expect(await ask(node, "INCR", "handlers")).toBe(expected);
+      for (const other of cluster.nodes) expect(await ask(other, "GET", "handlers")).toBe(String(expected));
     }
   }
-  const response = await fetch(`${two.server.httpUrl}/v1/counters/doors`);
+  const response = await fetch(`${two.server.httpUrl}/v1/counters/handlers`);
   expect(await response.json()).toMatchObject({ value: "15" });
-  expect(await ask(one, "Q.ONCE", "order-1", "INCRBY", "doors", "10")).toBe(25);
-  expect(await ask(three, "Q.ONCE", "order-1", "INCRBY", "doors", "10")).toBe(25);
+  expect(await ask(one, "Q.ONCE", "order-1", "INCRBY", "handlers", "10")).toBe(25);
+  expect(await ask(three, "Q.ONCE", "order-1", "INCRBY", "handlers", "10")).toBe(25);
 });
 
 test("a transaction at one node fails if a client of another node has changed a watched key", async () => {

@@ -3,7 +3,7 @@ import type { Clock } from "@quipu/core";
 import { expect, test } from "vitest";
 import { CommandStatistics } from "../src/resp/base/command-statistics.ts";
 import { LatencyEvents } from "../src/resp/base/latency-events.ts";
-import { DoorStatistics } from "../src/resp/base/statistics.ts";
+import { ServerStatistics } from "../src/resp/base/statistics.ts";
 
 class HandClock implements Clock {
   ms = 1_000;
@@ -48,7 +48,7 @@ test("fast commands are timed as a group until another command follows or the tu
 
 test("rates cover the last one or two seconds", () => {
   const clock = new HandClock();
-  const statistics = new DoorStatistics(clock);
+  const statistics = new ServerStatistics(clock);
   for (let tenths = 0; tenths < 50; tenths++) {
     clock.ms += 100;
     statistics.commands += tenths < 25 ? 1_000 : 10;

@@ -14,7 +14,7 @@ const idleClock = {
 
 const random = { uint32: () => 7 };
 
-const door = { host: "127.0.0.1", port: 1 };
+const handler = { host: "127.0.0.1", port: 1 };
 const report: NodeReport = {
   version: "0",
   member: 1,
@@ -27,8 +27,8 @@ const report: NodeReport = {
   members: [1],
   appliedPosition: 1,
   committedPosition: 1,
-  resp: door,
-  http: door,
+  resp: handler,
+  http: handler,
 };
 
 /** One node has sent a request to another. The test controls the link and the other process. */

@@ -9,7 +9,7 @@ import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { beforeAll, expect, test } from "vitest";
-import type { QuipuNode } from "../src/node/node.ts";
+import type { QuipuServer } from "../src/node/node.ts";
 import { copyDirectory, flipBit, loseLastSector, usedBytes } from "./file-damage.ts";
 
 const root = temporaryDirectory();
@@ -18,7 +18,7 @@ const damaged = path.join(root, "damaged");
 const keys = Array.from({ length: 200 }, (_, i) => `key:${i}`);
 let values: unknown;
 
-const ask = (node: QuipuNode, ...words: readonly string[]): Promise<unknown> =>
+const ask = (node: QuipuServer, ...words: readonly string[]): Promise<unknown> =>
   RawConnection.askOnce(node.endpoints.resp.port, ...words);
 
 /** Three runs, so that the store has tables of several ages and a log, and the write-ahead log was trimmed. */
@@ -46,7 +46,7 @@ const files = (): readonly string[] =>
 
 /** Returns "whole" or the error code; any other error fails the test. */
 async function start(): Promise<string> {
-  let node: QuipuNode;
+  let node: QuipuServer;
   try {
     node = await openNodeIn(damaged);
   } catch (error) {

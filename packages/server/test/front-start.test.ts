@@ -5,11 +5,11 @@ import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, onTestFinished, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { openNode, type QuipuNode } from "../src/node/node.ts";
+import { openNode, type QuipuServer } from "../src/node/node.ts";
 
 const root = temporaryDirectory();
 
-function start(name: string, settings: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<QuipuNode> {
+function start(name: string, settings: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<QuipuServer> {
   const flags = { data: path.join(root, name), "resp-port": 0, "http-port": 0, "cluster-port": 0, ...settings };
   return openNode({
     configuration: loadConfiguration({ flags, environment: {} }),

@@ -32,9 +32,9 @@ describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
 
   test("each node returns changes that the other acknowledged, and has its own number", async () => {
     for (let count = 1; count <= 6; count += 2) {
-      expect(await ask(one, "INCR", "doors")).toBe(count);
-      expect(await ask(two, "INCR", "doors")).toBe(count + 1);
-      expect(await ask(one, "GET", "doors")).toBe(String(count + 1));
+      expect(await ask(one, "INCR", "handlers")).toBe(count);
+      expect(await ask(two, "INCR", "handlers")).toBe(count + 1);
+      expect(await ask(one, "GET", "handlers")).toBe(String(count + 1));
     }
     const numbers = [(await statusOf(one)).node, (await statusOf(two)).node];
     expect(new Set(numbers)).toEqual(new Set([1, 2]));
@@ -117,7 +117,7 @@ describe.skipIf(etcdMissing() !== undefined)("fronts of an etcd", () => {
       await two.stop("SIGTERM");
       await etcd.kill(0);
       const restarting = two.restart();
-      const ready = await eventually("a door", async () => {
+      const ready = await eventually("a server", async () => {
         const response = await fetch(`${two.httpUrl}/readyz`);
         const { detail } = (await response.json()) as { readonly detail?: string };
         return detail?.includes("ECONNREFUSED") === true ? { status: response.status, detail } : undefined;

@@ -33,9 +33,9 @@ describe.skipIf(postgresMissing() !== undefined)("fronts of a PostgreSQL", { tim
 
   test("each node returns changes that the other acknowledged, and has its own number", async () => {
     for (let count = 1; count <= 6; count += 2) {
-      expect(await ask(one, "INCR", "doors")).toBe(count);
-      expect(await ask(two, "INCR", "doors")).toBe(count + 1);
-      expect(await ask(one, "GET", "doors")).toBe(String(count + 1));
+      expect(await ask(one, "INCR", "handlers")).toBe(count);
+      expect(await ask(two, "INCR", "handlers")).toBe(count + 1);
+      expect(await ask(one, "GET", "handlers")).toBe(String(count + 1));
     }
     const numbers = [(await statusOf(one)).node, (await statusOf(two)).node];
     expect(new Set(numbers)).toEqual(new Set([1, 2]));

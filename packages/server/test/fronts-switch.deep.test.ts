@@ -153,7 +153,7 @@ describe.skipIf(etcdMissing() !== undefined || missing !== undefined)("engine sw
       await server.stop("SIGTERM");
       await etcd.kill(0);
       const restarting = server.restart();
-      const detail = await eventually("a door", async () => {
+      const detail = await eventually("a server", async () => {
         const response = await fetch(`${server.httpUrl}/readyz`);
         const problem = (await response.json()) as { readonly detail?: string };
         return problem.detail?.includes("ECONNREFUSED") === true ? problem.detail : undefined;

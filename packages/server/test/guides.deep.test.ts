@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { postgresMissing, ServerProcess, startPostgres, startRedis } from "@quipu/processes";
 import { isForAdmins, prefixesIn, turnsIn } from "@quipu/testkit/fixtures/guide-page";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
 import { quipuCommand } from "../src/quipu-command.ts";

@@ -6,7 +6,7 @@ import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, test } from "vitest";
 import { HeldPort } from "../src/http/held-port.ts";
-import { startHttpDoor } from "../src/http/http-door.ts";
+import { startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import { Users } from "../src/users/users.ts";
 
@@ -20,13 +20,13 @@ test("clients that connect while the server is loaded are answered", async () =>
   const socket = connectSocket(held.port, "127.0.0.1");
   await once(socket, "connect");
   socket.write("GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-  const door = await startHttpDoor(
+  const server = await startHttpServer(
     { replica, status: none, operate: none, transactions: () => undefined, backup: () => undefined, ...rest },
     held,
   );
   const [reply] = (await once(socket, "data")) as [Buffer];
   expect(reply.toString()).toMatch(/^HTTP\/1\.1 200 /);
-  await door.close();
+  await server.close();
   // It was handed over.
   await held.close();
   replica.close();

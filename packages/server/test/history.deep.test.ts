@@ -1,6 +1,6 @@
 /** Histories of a running server: over HTTP, Redis protocol and on the command line, for users with rights on some keys only. */
 import path from "node:path";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";

@@ -1,10 +1,10 @@
 /** POST /v1/transactions with commands of the Redis protocol. */
 import { type HttpReply, testApplication } from "@quipu/testkit/fixtures/http-application";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { expect, test } from "vitest";
 
 test("accepts any command on keys, and returns the reply that a Redis client would get", async () => {
-  const { replica } = await openTestDoor();
+  const { replica } = await openTestServer();
   const { application, send } = await testApplication(replica);
   const run = (operations: readonly object[]): Promise<HttpReply> => send("POST", "/v1/transactions", { operations });
   const key = "a";

@@ -1,10 +1,10 @@
 /** Fields of hashes over HTTP: the requests of counters, with the name of the field. */
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { expect, test } from "vitest";
 
 test("reads, changes and deletes a field, which Redis clients see", async () => {
-  const { replica, client } = await openTestDoor();
+  const { replica, client } = await openTestServer();
   const { application, send } = await testApplication(replica);
   const url = "/v1/counters/page:1";
   expect(await send("POST", `${url}:add?field=views`, { delta: "5" })).toMatchObject({

@@ -6,7 +6,7 @@ import { type ShardedReplica, shardedReplica } from "@quipu/testkit/fixtures/sha
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { submit } from "../src/common/promise-caller.ts";
 import type { HttpApplication } from "../src/http/application.ts";
-import { createHttpApplication } from "../src/http/http-door.ts";
+import { createHttpApplication } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";

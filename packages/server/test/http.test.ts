@@ -5,12 +5,12 @@ import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import type { ListedTransaction, Replica } from "@quipu/shard";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
-import { knownUsers } from "@quipu/testkit/fixtures/resp-door";
+import { knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import type { LightMyRequestResponse } from "fastify";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
 import { HeldPort } from "../src/http/held-port.ts";
-import { createHttpApplication, type HttpDoorOptions, startHttpDoor } from "../src/http/http-door.ts";
+import { createHttpApplication, type HttpServerOptions, startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";
 import { Users } from "../src/users/users.ts";
@@ -71,7 +71,7 @@ const withoutHash: NodeStatus = { ...status, shards: status.shards.map((shard) =
 const noCluster = (): Promise<never> => Promise.reject(new QuipuError("INVALID_ARGUMENT", "not a cluster"));
 
 let replica: Replica;
-let options: HttpDoorOptions;
+let options: HttpServerOptions;
 let application: HttpApplication;
 let nextKey = 0;
 /** A new counter for each test. */
@@ -408,17 +408,17 @@ describe("the node", () => {
 });
 
 test("an incomplete request does not prevent closing", async () => {
-  const door = await startHttpDoor(
+  const server = await startHttpServer(
     { ...options, metrics: new Metrics(), closeWaitMs: 50 },
     await HeldPort.open("127.0.0.1", 0),
   );
-  const socket = connectSocket(door.port, "127.0.0.1");
+  const socket = connectSocket(server.port, "127.0.0.1");
   socket.on("error", () => {});
   await once(socket, "connect");
   socket.write("GET /healthz HTTP/1.1\r\nHost: x\r\n\r\nPOST /v1/counters/x:add HTTP/1.1\r\nHost: x\r\n");
   await once(socket, "data");
   const closed = new Promise((resolve) => socket.once("close", resolve));
-  await door.close();
+  await server.close();
   await closed;
 });
 
@@ -468,8 +468,8 @@ describe("transactions", () => {
 });
 
 test("through a real socket: requests, a port in use, and closing, which answers requests in progress", async () => {
-  const door = await startHttpDoor({ ...options, metrics: new Metrics() }, await HeldPort.open("127.0.0.1", 0));
-  const url = `http://127.0.0.1:${door.port}${at(key)}`;
+  const server = await startHttpServer({ ...options, metrics: new Metrics() }, await HeldPort.open("127.0.0.1", 0));
+  const url = `http://127.0.0.1:${server.port}${at(key)}`;
   const post = (): Promise<Response> =>
     fetch(`${url}:add`, {
       method: "POST",
@@ -479,11 +479,11 @@ test("through a real socket: requests, a port in use, and closing, which answers
   const replies = await Promise.all(Array.from({ length: 50 }, post));
   expect(replies.map((reply) => reply.status)).toEqual(Array.from({ length: 50 }, () => 200));
   expect(((await (await fetch(url)).json()) as { value: string }).value).toBe("50");
-  await expect(HeldPort.open("127.0.0.1", door.port)).rejects.toMatchObject({
+  await expect(HeldPort.open("127.0.0.1", server.port)).rejects.toMatchObject({
     code: "PORT_IN_USE",
-    message: expect.stringContaining(`ss -ltnp "sport = :${door.port}"`),
+    message: expect.stringContaining(`ss -ltnp "sport = :${server.port}"`),
   });
-  await door.close();
+  await server.close();
   await expect(post()).rejects.toThrow();
 });
 

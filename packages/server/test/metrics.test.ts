@@ -6,7 +6,7 @@ import { ClientSlots } from "@quipu/platform/connections/client-slots";
 import { silentLog } from "@quipu/platform/process/log";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { expect, test } from "vitest";

@@ -10,7 +10,7 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { openNode, type QuipuNode } from "../src/node/node.ts";
+import { openNode, type QuipuServer } from "../src/node/node.ts";
 
 const root = temporaryDirectory();
 
@@ -29,7 +29,7 @@ function slow(disk: WatchedDisk, gate: Promise<void>): WatchedDisk {
 }
 
 interface Starting {
-  readonly opening: Promise<QuipuNode>;
+  readonly opening: Promise<QuipuServer>;
   readonly httpUrl: string;
   readonly respPort: number;
   readonly abortion: AbortController;

@@ -7,17 +7,17 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import type { Configuration } from "../src/config/settings.ts";
-import type { QuipuNode } from "../src/node/node.ts";
+import type { QuipuServer } from "../src/node/node.ts";
 import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
 
-const open = (name: string, changes: Partial<Configuration> = {}): Promise<QuipuNode> =>
+const open = (name: string, changes: Partial<Configuration> = {}): Promise<QuipuServer> =>
   openNodeIn(path.join(root, name), changes);
 
-const respUrl = (node: QuipuNode, token = ""): string =>
+const respUrl = (node: QuipuServer, token = ""): string =>
   `quipu://${token === "" ? "" : `:${token}@`}127.0.0.1:${node.endpoints.resp.port}`;
-const httpUrl = (node: QuipuNode, target: string): string => `http://127.0.0.1:${node.endpoints.http.port}${target}`;
+const httpUrl = (node: QuipuServer, target: string): string => `http://127.0.0.1:${node.endpoints.http.port}${target}`;
 
 test("after a restart, a node continues with the same state and the next incarnation", async () => {
   const first = await open("restart");

@@ -1,5 +1,5 @@
 /** Keyspace notifications, as ordinary Redis clients use them. */
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
@@ -12,7 +12,7 @@ function ioredis(port: number): Redis {
 }
 
 test("ioredis gets the words of Redis for each change", async () => {
-  const { port, events } = await openTestDoor();
+  const { port, events } = await openTestServer();
   const [subscriber, client] = [ioredis(port), ioredis(port)];
   const messages: string[] = [];
   subscriber.on("message", (channel: string, message: string) => messages.push(`${channel} ${message}`));
@@ -49,7 +49,7 @@ test("ioredis gets the words of Redis for each change", async () => {
 });
 
 test("scripts and options send the words of Redis", async () => {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const [subscriber, client] = [ioredis(port), ioredis(port)];
   const messages: string[] = [];
   subscriber.on("pmessage", (_pattern: string, channel: string, message: string) =>
@@ -80,7 +80,7 @@ test("scripts and options send the words of Redis", async () => {
 });
 
 test.each([2, 3] as const)("node-redis with RESP%i", async (RESP) => {
-  const { port, events } = await openTestDoor();
+  const { port, events } = await openTestServer();
   const subscriber = createClient({ url: `redis://127.0.0.1:${port}`, RESP });
   await subscriber.connect();
   const client = ioredis(port);
@@ -94,7 +94,7 @@ test.each([2, 3] as const)("node-redis with RESP%i", async (RESP) => {
 });
 
 test("in RESP2, a client with subscriptions may send only few commands", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const connection = await client();
   connection.lines("SUBSCRIBE __keyspace@0__:a", "GET a", "PING", "RESET", "GET a");
   const replies = await connection.takeThrough("$-1\r\n");

@@ -10,7 +10,7 @@ import { Ajv2020 } from "ajv/dist/2020.js";
 import { commonFailureCodes, failureCodes } from "quipudb-client";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
-import { openNode, type QuipuNode } from "../src/node/node.ts";
+import { openNode, type QuipuServer } from "../src/node/node.ts";
 import { commandTable } from "../src/resp/commands/command-table.ts";
 
 interface Content {
@@ -167,7 +167,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
 };
 
 const adminSecret = "the-secret-of-the-first-user";
-let node: QuipuNode;
+let node: QuipuServer;
 let origin: string;
 
 beforeAll(async () => {

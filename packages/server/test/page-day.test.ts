@@ -65,7 +65,7 @@ test("a curve has means of each 10 s for half an hour, of 4 min for a day, and n
 test("the time of a write is the mean of all writes, not of seconds; without writes there is none", async () => {
   const writeTimes = new WriteTimes();
   const clock = clockAt(beginMs);
-  const day = new Day({ door: await memoryReplica(), watched: () => undefined, writeTimes, clock });
+  const day = new Day({ handler: await memoryReplica(), watched: () => undefined, writeTimes, clock });
   for (let second = 0; second < 30; second++) {
     // One write of 8 ms in ten seconds, and ten of 2 ms; none in the last ten.
     const [commands, tookMs] = second === 3 ? [1, 8] : second === 5 ? [10, 2] : [0, 0];
@@ -82,7 +82,7 @@ test("the chart of a busy counter begins before somebody looks for it", async ()
   const key = keyOf("mug");
   await submit(replica, { type: "add", database: 0, key, delta: 7 });
   const clock = clockAt(beginMs);
-  const day = new Day({ door: replica, watched: () => watchedOf(replica, [key]), writeTimes: undefined, clock });
+  const day = new Day({ handler: replica, watched: () => watchedOf(replica, [key]), writeTimes: undefined, clock });
   run(day, clock, 25);
   expect(day.counters.curveOf({ database: 0, key }).points.map(([, value]) => value)).toEqual([7, 7]);
 });
@@ -96,7 +96,7 @@ test("so do the charts of the ten counters with the least left, and of those tha
   };
   for (let left = 0; left <= 30; left++) await stock(`stock:${left}`, left);
   const clock = clockAt(beginMs);
-  const day = new Day({ door: replica, watched: () => watchedOf(replica), writeTimes: undefined, clock });
+  const day = new Day({ handler: replica, watched: () => watchedOf(replica), writeTimes: undefined, clock });
   run(day, clock, 25);
   const pointsOf = (name: string): number => day.counters.curveOf({ database: 0, key: keyOf(name) }).points.length;
   expect(["stock:0", "stock:1", "stock:10", "stock:11", "stock:30"].map(pointsOf)).toEqual([2, 2, 2, 0, 0]);
@@ -138,7 +138,7 @@ async function archivedDay(): Promise<{ readonly day: Day; readonly clock: HandC
   const replica = await memoryReplica();
   await submit(replica, { type: "add", database: 0, key: keyOf("mug"), delta: 7 });
   const [clock, history] = [clockAt(beginMs), new HandHistory()];
-  const day = new Day({ door: replica, watched: () => watchedOf(replica), writeTimes: undefined, clock, history });
+  const day = new Day({ handler: replica, watched: () => watchedOf(replica), writeTimes: undefined, clock, history });
   return { day, clock, history };
 }
 

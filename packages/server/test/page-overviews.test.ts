@@ -37,7 +37,7 @@ class World {
   constructor(replica: Awaited<ReturnType<typeof memoryReplica>>) {
     this.#replica = replica;
     this.overviews = new Overviews({
-      door: replica,
+      handler: replica,
       watched: () => undefined,
       status: () => {
         this.looks++;

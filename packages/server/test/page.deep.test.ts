@@ -1,7 +1,7 @@
 /** The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site that tries to change something. */
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";

@@ -77,7 +77,7 @@ test("a loopback address of another machine is not announced", () => {
   expect(nodes.map(({ name }) => name)).toEqual(["n1"]);
 });
 
-test("where no door of the nodes with replicas can be announced, the node that forwards the commands is the master", () => {
+test("where no port of the nodes with replicas can be announced, the node that forwards the commands is the master", () => {
   const elsewhere = { address: { host: "10.0.0.2", port: 7381 } };
   const forwarding = (ready: boolean): RedisClusterView =>
     view({ n2: report(2) }, elsewhere, { own: report(1, { ready, unserved: [0, 1] }), forwarded: [1] });

@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { SeededRandom } from "@quipu/core";
 import { luaSnippets, printable, showing } from "@quipu/state/testing";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
 import { RandomScripts } from "./random-scripts.ts";
 import { repliesTo } from "./script-runs.ts";
@@ -28,7 +28,7 @@ describe.skipIf(!hasRedis())("scripts (skipped where redis-server 7.0 is not ins
     const scripts = Array.from({ length: scriptsCount }, (_, at) => {
       return at % 3 === 0 ? writer.script() : showing(writer.script());
     });
-    const { client } = await openTestDoor({}, { clock: new SlowClock() });
+    const { client } = await openTestServer({}, { clock: new SlowClock() });
     const ours = await repliesTo(await client(), scripts);
     const theirs = await repliesTo(await startRedis(), scripts);
     const different = scripts

@@ -2,7 +2,7 @@
 import { execFile, execFileSync } from "node:child_process";
 import { promisify } from "node:util";
 import { effort } from "@quipu/processes/testing";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
 import { describe, expect, test } from "vitest";
@@ -20,7 +20,7 @@ function isInstalled(program: string): boolean {
 
 describe("ioredis", () => {
   async function ioredis(options: Record<string, unknown> = {}, adminSecret?: string): Promise<Redis> {
-    const { port } = await openTestDoor({}, adminSecret === undefined ? {} : { adminSecret });
+    const { port } = await openTestServer({}, adminSecret === undefined ? {} : { adminSecret });
     const redis = new Redis({ port, host: "127.0.0.1", ...options });
     afterTest(() => redis.disconnect());
     return redis;
@@ -82,7 +82,7 @@ describe("ioredis", () => {
 
 describe("node-redis", () => {
   test.each([2, 3] as const)("RESP%i: counts, transacts, scans, reads maps", async (RESP) => {
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const client = createClient({ RESP, socket: { host: "127.0.0.1", port } });
     client.on("error", () => {});
     await client.connect();
@@ -105,7 +105,7 @@ describe("node-redis", () => {
   });
 
   test("authenticates", async () => {
-    const { port } = await openTestDoor({}, { adminSecret: "secret" });
+    const { port } = await openTestServer({}, { adminSecret: "secret" });
     const client = createClient({ password: "secret", socket: { host: "127.0.0.1", port } });
     await client.connect();
     afterTest(() => client.destroy());
@@ -118,7 +118,7 @@ describe("node-redis", () => {
 
 describe.skipIf(!isInstalled("redis-cli"))("redis-cli (skipped where it is not installed)", () => {
   test("shows the same replies as with Redis, in RESP2 and RESP3", async () => {
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const cli = async (...words: readonly string[]): Promise<string> =>
       (await run("redis-cli", ["-p", String(port), ...words])).stdout;
     expect(await cli("INCR", "visits")).toBe("1\n");
@@ -134,7 +134,7 @@ describe.skipIf(!isInstalled("redis-cli"))("redis-cli (skipped where it is not i
 
 describe.skipIf(!isInstalled("redis-benchmark"))("redis-benchmark (skipped where it is not installed)", () => {
   test.each(["1", "16"])("runs with -P %s, and every increment counts", async (pipeline) => {
-    const { port, client } = await openTestDoor();
+    const { port, client } = await openTestServer();
     const requests = 16 * 20 * effort(12);
     const { stdout } = await run("redis-benchmark", [
       ...["-p", String(port), "-t", "ping,set,get,incr,mset", "-c", "20", "-P", pipeline, "-n", String(requests), "-q"],

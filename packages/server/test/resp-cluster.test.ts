@@ -3,7 +3,7 @@ import { freePort } from "@quipu/processes";
 import { keySlot, slotCount } from "@quipu/routing";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
 import type { RedisClusterNode, RedisClusterShard, RedisClusterView } from "../src/resp/base/cluster-view.ts";
 
@@ -22,8 +22,8 @@ function shard(
   return { ranges, leader, term, servedBy };
 }
 
-async function openRedisClusterDoor(view: () => RedisClusterView): Promise<RawClient> {
-  const { client } = await openTestDoor({ cluster: view });
+async function openRedisClusterHandler(view: () => RedisClusterView): Promise<RawClient> {
+  const { client } = await openTestServer({ cluster: view });
   return client();
 }
 
@@ -77,7 +77,7 @@ describe("a cluster of one", () => {
     const hasMetItself = (nodes: string): boolean =>
       / 127\.0\.0\.1:\S+ myself/.test(nodes) && !nodes.includes("handshake");
     while (!hasMetItself(await redis.ask("CLUSTER NODES")));
-    const ours = await openRedisClusterDoor(() => ({
+    const ours = await openRedisClusterHandler(() => ({
       self: "ab",
       nodes: [node("ab", 7382)],
       shards: [shard("ab", ["ab"])],
@@ -86,7 +86,7 @@ describe("a cluster of one", () => {
   });
 
   test("the ordinary port reports that cluster mode is off", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const plain = await client();
     for (const command of ["CLUSTER SLOTS", "CLUSTER COUNTKEYSINSLOT 1", "READONLY"]) {
       expect(await plain.ask(command)).toBe("-ERR This instance has cluster support disabled\r\n");
@@ -104,7 +104,7 @@ describe("several nodes", () => {
 
   test("nodes that lead a shard are masters; the others are replicas", async () => {
     const shards = [shard("aa", all, low, 3), shard("bb", all, high, 5)];
-    const client = await openRedisClusterDoor(() => ({ self: "cc", nodes, shards }));
+    const client = await openRedisClusterHandler(() => ({ self: "cc", nodes, shards }));
     const [aa, bb, cc] = all.map((name) => name.repeat(20));
     const lines = [
       `${aa} 127.0.0.1:1@0 master - 0 0 3 connected 0-8191`,
@@ -127,7 +127,7 @@ describe("several nodes", () => {
     const without = [node("aa", 1, false), ...nodes.slice(1)];
     for (const self of ["bb", "cc"]) {
       const shards = [shard("aa", ["cc", "bb"])];
-      const client = await openRedisClusterDoor(() => ({ self, nodes: without, shards }));
+      const client = await openRedisClusterHandler(() => ({ self, nodes: without, shards }));
       const text = await client.ask("CLUSTER NODES");
       expect(text).toMatch(/:1@0 master,fail - 0 0 0 disconnected\n/);
       expect(text).toMatch(/:2@0 (myself,)?master - 0 0 1 connected 0-16383\n/);
@@ -142,7 +142,7 @@ describe("several nodes", () => {
       nodes,
       shards: [shard("aa", all, low), shard("bb", servedBy, high)],
     });
-    const client = await openRedisClusterDoor(view);
+    const client = await openRedisClusterHandler(view);
     const [here, there] = ["b", "a"];
     expect([slotOf(here) < 8192, slotOf(there) >= 8192]).toEqual([true, true]);
     const moved = `-MOVED ${slotOf(there)} 127.0.0.1:2\r\n`;
@@ -168,7 +168,7 @@ describe("several nodes", () => {
 
   test("a node that listens on every address announces the one that the client used", async () => {
     const self: RedisClusterNode = { ...node("aa", 1), host: "0.0.0.0" };
-    const client = await openRedisClusterDoor(() => ({ self: "aa", nodes: [self], shards: [shard("aa", ["aa"])] }));
+    const client = await openRedisClusterHandler(() => ({ self: "aa", nodes: [self], shards: [shard("aa", ["aa"])] }));
     expect(await client.ask("CLUSTER NODES")).toContain(" 127.0.0.1:1@0 myself,master ");
   });
 });

@@ -1,7 +1,7 @@
 /** The command table: its rows are consistent, and match those of Redis for commands that Redis has too. */
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { describe, expect, test } from "vitest";
 import { leastWords, readSyntax } from "../src/resp/base/command-syntax.ts";
 import type { CommandEntry } from "../src/resp/base/connection-face.ts";
@@ -40,7 +40,7 @@ describe("the usage of a command", () => {
 });
 
 test("HELP of every container command lists its subcommands", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   for (const { name, action } of commandTable.entries()) {
     if (action.type !== "container") continue;
@@ -75,7 +75,7 @@ describe.skipIf(!hasRedis())("COMMAND INFO (skipped where redis-server 7.0 is no
 
   test("matches Redis for every common command", async () => {
     const redis = await startRedis();
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const ours = await client();
     let compared = 0;
     for (const { name, action } of entries) {
@@ -93,7 +93,7 @@ describe.skipIf(!hasRedis())("COMMAND INFO (skipped where redis-server 7.0 is no
     ["keyspace", "dbsize del keys flushall"],
     ["connection", "ping command client|id"],
   ])("the category %s contains the same commands as in Redis", async (category, names) => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const list = await (await client()).ask(`COMMAND LIST FILTERBY ACLCAT ${category}`);
     for (const name of names.split(" ")) expect(list).toContain(`\r\n${name}\r\n`);
   });

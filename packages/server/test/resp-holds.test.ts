@@ -1,17 +1,17 @@
 /** Holds over the Redis protocol, in the order in which a shop uses them. */
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
-import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
+import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
 import { beforeEach, describe, expect, test } from "vitest";
 
 let caller: RawClient;
 
-const doors = [
-  ["one shard", async () => await (await openTestDoor()).client()],
-  ["several shards", async () => (await openShardedDoor()).client],
+const servers = [
+  ["one shard", async () => await (await openTestServer()).client()],
+  ["several shards", async () => (await openShardedServer()).client],
 ] as const;
 
-describe.each(doors)("%s", (_, open) => {
+describe.each(servers)("%s", (_, open) => {
   beforeEach(async () => {
     caller = await open();
     await caller.ask("SET stock:7 5");

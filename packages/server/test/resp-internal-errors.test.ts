@@ -1,12 +1,12 @@
 /** An exception in a RESP connection ends that connection, is counted, and disturbs no other client. */
-import type { Caller, ReplicaDoor } from "@quipu/shard";
+import type { Caller, ReplicaHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { expect, test } from "vitest";
 
 /** Throws when DEL is submitted, and answers APPEND with an outcome that cannot be written. */
-function withBugs(replica: ReplicaDoor): ReplicaDoor {
-  const submit: ReplicaDoor["submit"] = (caller, tag, request) => {
+function withBugs(replica: ReplicaHandler): ReplicaHandler {
+  const submit: ReplicaHandler["submit"] = (caller, tag, request) => {
     const type = request.type === "write" ? request.command.type : undefined;
     if (type === "delete") throw new Error("a bug");
     if (type !== "append") return replica.submit(caller, tag, request);
@@ -24,10 +24,10 @@ function withBugs(replica: ReplicaDoor): ReplicaDoor {
 }
 
 test.each(["DEL a", "APPEND a 1"])("a bug in %s ends only its connection", async (command) => {
-  const { client, door } = await openTestDoor({}, { wrap: withBugs });
+  const { client, server } = await openTestServer({}, { wrap: withBugs });
   const [victim, other] = [await client(), await client()];
   victim.lines(command);
   await victim.closed();
   expect(await other.ask("INCR b")).toBe(":1\r\n");
-  expect(door.statistics.errorsByReason.get("INTERNAL")).toBe(1);
+  expect(server.statistics.errorsByReason.get("INTERNAL")).toBe(1);
 });

@@ -1,7 +1,7 @@
 /** Everything is bounded (P9): slow readers, half-open clients, malformed input, queues, keys, an overloaded replica. */
 import { ClientSlots } from "@quipu/platform/connections/client-slots";
-import type { ReplicaDoor } from "@quipu/shard";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import type { ReplicaHandler } from "@quipu/shard";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { changedReplica } from "./changed-replica.ts";
@@ -11,17 +11,17 @@ const kibibyte = 1024;
 describe("a slow reader", () => {
   test("the server stops reading from it while replies accumulate, and delivers all of them when it reads", async () => {
     const limits = { outputPauseBytes: 64 * kibibyte, outputHeldBytesMax: 64 * kibibyte };
-    const { client, door } = await openTestDoor({ limits });
+    const { client, server } = await openTestServer({ limits });
     const caller = await client();
     await caller.ask(`SET big ${"x".repeat(32 * kibibyte)}`);
     caller.socket.pause();
-    const sentBefore = door.statistics.outputBytes;
+    const sentBefore = server.statistics.outputBytes;
     const gets = 400;
     caller.lines(...Array.from({ length: gets }, () => "GET big"), "PING");
-    await until(() => door.statistics.commands > 2);
+    await until(() => server.statistics.commands > 2);
     for (let turn = 0; turn < 200; turn++) await new Promise((resolve) => setImmediate(resolve));
     // Socket buffers hold a few MiB; the rest of the 12.8 MB of replies was not even created.
-    const made = door.statistics.outputBytes - sentBefore;
+    const made = server.statistics.outputBytes - sentBefore;
     expect(made).toBeLessThan((gets * 32 * kibibyte) / 2 + 8 * 1024 * kibibyte);
     caller.socket.resume();
     const reply = await caller.takeThrough("+PONG\r\n");
@@ -29,7 +29,7 @@ describe("a slow reader", () => {
   });
 
   test("is disconnected if its pending replies exceed the limit", async () => {
-    const { client, door, appends } = await openTestDoor({
+    const { client, server, appends } = await openTestServer({
       limits: { outputPauseBytes: 64 * kibibyte, outputBytesMax: 256 * kibibyte },
     });
     const caller = await client();
@@ -38,22 +38,22 @@ describe("a slow reader", () => {
     caller.socket.pause();
     // Behind a delayed write, all replies are pending and become due together.
     caller.lines("INCR a", ...Array.from({ length: 600 }, () => "GET big"));
-    await until(() => appends.waiting > 0 && door.statistics.commands > 600);
+    await until(() => appends.waiting > 0 && server.statistics.commands > 600);
     appends.release();
-    await until(() => door.connectionCount === 0);
-    expect(door.statistics.slowReadersDisconnected).toBe(1);
+    await until(() => server.connectionCount === 0);
+    expect(server.statistics.slowReadersDisconnected).toBe(1);
   });
 });
 
 test("long replies that wait for a write are limited, and arrive in order after it", async () => {
-  const { client, door, appends } = await openTestDoor({ limits: { outputPauseBytes: 64 * kibibyte } });
+  const { client, server, appends } = await openTestServer({ limits: { outputPauseBytes: 64 * kibibyte } });
   const caller = await client();
   appends.hold();
   const asked = 20;
   caller.lines("INCR a", ...Array.from({ length: asked }, () => "COMMAND DOCS"), "ECHO end");
   await until(() => appends.waiting > 0);
   for (let turn = 0; turn < 50; turn++) await new Promise((resolve) => setImmediate(resolve));
-  expect(door.statistics.commands).toBeLessThan(10);
+  expect(server.statistics.commands).toBeLessThan(10);
   appends.release();
   const replies = await caller.takeThrough("$3\r\nend\r\n");
   expect(replies.startsWith(":1\r\n*")).toBe(true);
@@ -61,7 +61,7 @@ test("long replies that wait for a write are limited, and arrive in order after 
 });
 
 test("the commands of a transaction share its steps, and those that need none are still executed", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   for (const prefix of "bcdefg") {
     await caller.ask(`MSET ${Array.from({ length: 5_000 }, (_, at) => `${prefix}${at} 1`).join(" ")}`);
@@ -80,7 +80,7 @@ test.each([
   { limit: "has at most 131072 words", start: ["EVAL", "return 0", "0"], max: 131_069 },
   { limit: "names at most 16384 keys", start: ["EXISTS"], max: 16_384 },
 ])("a command, or a transaction as a whole, $limit", async ({ limit, start, max }) => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   const refusal = `-ERR a command or a transaction ${limit}; send fewer keys at once\r\n`;
   const part = long(start, Math.ceil(max * 0.6));
@@ -90,14 +90,14 @@ test.each([
 });
 
 test("keys and fields also count inside other commands", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   caller.send(`${long(["Q.ONCE", "id", "DEL"], 16_385)}${long(["Q.ONCE", "id", "HDEL", "h"], 16_386)}PING\r\n`);
   expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR .* 16384 keys.*\r\n-ERR .* 16384 fields/);
 });
 
 test("the SCRIPT LOADs of a MULTI share the steps of one request", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   const load = `SCRIPT LOAD --${"x".repeat(50_000)}\r\n`;
   const replies = await caller.ask(`MULTI\r\n${load}${load}INCR a\r\nEXEC`);
@@ -105,7 +105,7 @@ test("the SCRIPT LOADs of a MULTI share the steps of one request", async () => {
 });
 
 test("the key of a hash counts once for each field, alone and in a transaction", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   const key = "k".repeat(50_000);
   for (const command of ["HMGET", "HDEL", "HSET", "HMSET", "Q.ONCE id HDEL"]) {
@@ -122,7 +122,7 @@ test("the key of a hash counts once for each field, alone and in a transaction",
 });
 
 test("patterns that no budget pays for are short", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   for (const command of ["CONFIG GET", "COMMAND LIST FILTERBY PATTERN"]) {
     expect(await caller.ask(`${command} ${"x".repeat(256)}`)).toBe("*0\r\n");
@@ -131,20 +131,20 @@ test("patterns that no budget pays for are short", async () => {
 });
 
 test("a pipeline of scripts reaches the log a few at a time", async () => {
-  const { client, door, appends } = await openTestDoor();
+  const { client, server, appends } = await openTestServer();
   const caller = await client();
   appends.hold();
   caller.lines(...Array.from({ length: 300 }, () => `EVAL "return redis.call('INCR', KEYS[1])" 1 a`));
   await until(() => appends.waiting > 0);
   for (let turn = 0; turn < 50; turn++) await new Promise((resolve) => setImmediate(resolve));
-  expect(door.statistics.commands).toBe(2);
+  expect(server.statistics.commands).toBe(2);
   appends.release();
   const replies = Array.from({ length: 300 }, (_, index) => `:${index + 1}\r\n`).join("");
   expect(await caller.take(replies)).toBe(replies);
 });
 
 test("a reply above 64 MiB is refused before it is created, and the connection stays open", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   await caller.ask(`SET big ${"x".repeat(60 * kibibyte)}`);
   const refused = await caller.ask(`MGET ${"big ".repeat(1_100)}`);
@@ -155,7 +155,7 @@ test("a reply above 64 MiB is refused before it is created, and the connection s
 
 describe("clients that disconnect", () => {
   test("a client that closes only its sending side still gets its replies", async () => {
-    const { client, appends, door } = await openTestDoor();
+    const { client, appends, server } = await openTestServer();
     const caller = await client();
     appends.hold();
     caller.lines("INCR a", "INCR a");
@@ -163,11 +163,11 @@ describe("clients that disconnect", () => {
     await until(() => appends.waiting > 0);
     appends.release();
     expect(await caller.closed()).toBe(":1\r\n:2\r\n");
-    await until(() => door.connectionCount === 0);
+    await until(() => server.connectionCount === 0);
   });
 
   test("a broken connection does not affect others, and its writes are executed", async () => {
-    const { client, appends, door } = await openTestDoor();
+    const { client, appends, server } = await openTestServer();
     const [going, staying] = [await client(), await client()];
     appends.hold();
     going.lines("INCR a");
@@ -176,20 +176,20 @@ describe("clients that disconnect", () => {
     staying.lines("INCR a");
     appends.release();
     expect(await staying.take(":2\r\n")).toBe(":2\r\n");
-    await until(() => door.connectionCount === 1);
+    await until(() => server.connectionCount === 1);
   });
 
   test("close() answers commands in progress", async () => {
-    const { client, door, appends } = await openTestDoor({ limits: { closeWaitMs: 10_000 } });
+    const { client, server, appends } = await openTestServer({ limits: { closeWaitMs: 10_000 } });
     const caller = await client();
     appends.hold();
     caller.lines("INCR a");
     await until(() => appends.waiting > 0);
-    const closed = door.close();
+    const closed = server.close();
     appends.release();
     expect(await caller.closed()).toBe(":1\r\n");
     await closed;
-    expect(door.connectionCount).toBe(0);
+    expect(server.connectionCount).toBe(0);
   });
 });
 
@@ -202,7 +202,7 @@ describe("malformed input", () => {
     ["*999999999\r\n", "-ERR Protocol error: invalid multibulk length\r\n"],
     [`SET a "b\r\n`, "-ERR Protocol error: unbalanced quotes in request\r\n"],
   ])("%j gets an error and ends the connection; others continue", async (input, reply) => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const [broken, sound] = [await client(), await client()];
     broken.send(`PING\r\n${input}PING\r\n`);
     expect(await broken.closed()).toBe(`+PONG\r\n${reply}`);
@@ -210,7 +210,7 @@ describe("malformed input", () => {
   });
 
   test("before AUTH, the tight limits of Redis apply", async () => {
-    const { client } = await openTestDoor({}, { adminSecret: "secret" });
+    const { client } = await openTestServer({}, { adminSecret: "secret" });
     const stranger = await client();
     stranger.send("*1\r\n$20000\r\n");
     expect(await stranger.closed()).toBe("-ERR Protocol error: unauthenticated bulk length\r\n");
@@ -219,7 +219,7 @@ describe("malformed input", () => {
 
 describe("named limits", () => {
   test("connections", async () => {
-    const { client } = await openTestDoor({ clients: { slots: new ClientSlots(2) } });
+    const { client } = await openTestServer({ clients: { slots: new ClientSlots(2) } });
     const [one, two] = [await client(), await client()];
     await one.ask("PING");
     await two.ask("PING");
@@ -228,7 +228,7 @@ describe("named limits", () => {
   });
 
   test("keys and values, on the fast and the normal path", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`;
     const key = bulk("k".repeat(64 * kibibyte + 1));
@@ -245,7 +245,7 @@ describe("named limits", () => {
   });
 
   test("commands and bytes of a MULTI", async () => {
-    const { client } = await openTestDoor({ limits: { queuedCommandsMax: 2, queuedBytesMax: 100 } });
+    const { client } = await openTestServer({ limits: { queuedCommandsMax: 2, queuedBytesMax: 100 } });
     const caller = await client();
     const refusal = "-OVERLOADED a transaction holds at most 2 commands and 100 bytes\r\n";
     caller.lines("MULTI", "INCR a", "INCR a", "INCR a", "EXEC", "MULTI", `SET a ${"x".repeat(100)}`, "EXEC", "GET a");
@@ -257,7 +257,7 @@ describe("named limits", () => {
   });
 
   test("watched keys", async () => {
-    const { client } = await openTestDoor({ limits: { watchedKeysMax: 2 } });
+    const { client } = await openTestServer({ limits: { watchedKeysMax: 2 } });
     const caller = await client();
     expect(await caller.ask("WATCH a b c")).toBe("-OVERLOADED a connection watches at most 2 keys\r\n");
     expect(await caller.ask("WATCH a b")).toBe("+OK\r\n");
@@ -267,7 +267,7 @@ describe("named limits", () => {
 
 describe("an overloaded replica", () => {
   /** The real replica with a switch for overload. */
-  function switchable(replica: ReplicaDoor, state: { isOverloaded: boolean }): ReplicaDoor {
+  function switchable(replica: ReplicaHandler, state: { isOverloaded: boolean }): ReplicaHandler {
     return changedReplica(replica, {
       get overloaded() {
         return state.isOverloaded || replica.overloaded;
@@ -277,12 +277,12 @@ describe("an overloaded replica", () => {
 
   test("writes wait in the socket until it accepts them again; reads continue", async () => {
     const state = { isOverloaded: false };
-    const { client, door } = await openTestDoor({}, { wrap: (replica) => switchable(replica, state) });
+    const { client, server } = await openTestServer({}, { wrap: (replica) => switchable(replica, state) });
     const [writer, reader] = [await client(), await client()];
     await writer.ask("INCR a");
     state.isOverloaded = true;
     writer.lines("INCR a", "GET a", "INCR a");
-    await until(() => door.statistics.overloadWaits === 1);
+    await until(() => server.statistics.overloadWaits === 1);
     expect(await reader.ask("GET a")).toBe("$1\r\n1\r\n");
     expect(writer.received).toBe("");
     state.isOverloaded = false;
@@ -291,7 +291,7 @@ describe("an overloaded replica", () => {
   });
 
   test("after a timeout, a write is passed to the replica, which refuses it in order", async () => {
-    const { client, replica } = await openTestDoor({ limits: { overloadWaitMs: 20 } });
+    const { client, replica } = await openTestServer({ limits: { overloadWaitMs: 20 } });
     const caller = await client();
     await caller.ask("INCR a");
     replica.close();

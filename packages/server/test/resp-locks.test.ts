@@ -1,8 +1,8 @@
 /** Locks and fenced writes over the Redis protocol. */
 import { encodeCommand } from "@quipu/protocol";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
-import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
+import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { beforeEach, describe, expect, test } from "vitest";
 
@@ -10,9 +10,9 @@ let caller: RawClient;
 let other: RawClient;
 let port: number;
 
-const doors = [
-  ["one shard", async () => (await openTestDoor()).port],
-  ["several shards", async () => (await openShardedDoor()).port],
+const servers = [
+  ["one shard", async () => (await openTestServer()).port],
+  ["several shards", async () => (await openShardedServer()).port],
 ] as const;
 
 async function connect(): Promise<RawClient> {
@@ -25,7 +25,7 @@ async function connect(): Promise<RawClient> {
 const waiting = async (count: number): Promise<void> =>
   await until(async () => (await caller.ask("Q.LOCKS")).split("waiting").length === count + 1);
 
-describe.each(doors)("%s", (_, open) => {
+describe.each(servers)("%s", (_, open) => {
   beforeEach(async () => {
     port = await open();
     [caller, other] = [await connect(), await connect()];

@@ -1,5 +1,5 @@
 /** Commands with expensive replies: other clients are served in the meantime, and each reply has a size limit. */
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 
@@ -8,11 +8,11 @@ const command = (...words: readonly string[]): string =>
 
 describe("EXEC with many commands that need no log", () => {
   test("lets other connections have their turns", async () => {
-    const { client, door } = await openTestDoor();
+    const { client, server } = await openTestServer();
     const [greedy, modest] = [await client(), await client()];
-    const { row } = door.statistics.byCommand;
+    const { row } = server.statistics.byCommand;
     const asked = 3_000;
-    const answered = (): number => row.call(door.statistics.byCommand, "command|list").calls;
+    const answered = (): number => row.call(server.statistics.byCommand, "command|list").calls;
     greedy.lines(
       "WATCH a",
       "MULTI",
@@ -29,7 +29,7 @@ describe("EXEC with many commands that need no log", () => {
   });
 
   test("is still one transaction: SELECT, WATCH and changes work as usual", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const [caller, other] = [await client(), await client()];
     const docs = "COMMAND DOCS\r\n".repeat(50);
     await caller.ask("WATCH a");
@@ -43,7 +43,7 @@ describe("EXEC with many commands that need no log", () => {
   });
 
   test("limits the length of its replies, and executes everything else", async () => {
-    const { client } = await openTestDoor({ limits: { transactionRepliesBytesMax: 10_000 } });
+    const { client } = await openTestServer({ limits: { transactionRepliesBytesMax: 10_000 } });
     const caller = await client();
     const long = "x".repeat(4_000);
     const replies = await caller.ask(`MULTI\r\n${`ECHO ${long}\r\n`.repeat(3)}SELECT 1\r\nINCR a\r\nEXEC`);
@@ -61,14 +61,14 @@ test.each([
   ["CLIENT", "KILL"],
   ["INFO"],
 ])("%s %s accepts a limited number of names", async (...words) => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   caller.send(command(...words, ...Array.from({ length: 1_000 }, () => "set")) + command("PING"));
   expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-OVERLOADED [^\r]* at most \d+ [^\r]*\r\n\+PONG\r\n$/);
 });
 
 test("SCAN visits a limited number of keys for any COUNT, also within one hash slot", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const caller = await client();
   const keys = 25_000;
   for (let from = 0; from < keys; from += 5_000) {

@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { hasRedis, startRedis } from "@quipu/testkit/fixtures/real-redis";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { createClient } from "redis";
 import { describe, expect, test } from "vitest";
 
@@ -20,7 +20,7 @@ async function infoField(client: RawClient, section: string, name: string): Prom
 }
 
 async function connected(): Promise<RawClient> {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   return await client();
 }
 
@@ -47,7 +47,7 @@ describe("CLIENT LIST", () => {
   });
 
   test("node-redis can parse all numbers", async () => {
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const client = createClient({ socket: { host: "127.0.0.1", port } });
     await client.connect();
     afterTest(() => client.destroy());
@@ -177,7 +177,7 @@ describe.skipIf(!hasRedis())("redis-cli (skipped where it is not installed)", ()
     ["--bigkeys", /Biggest +hash found '"large"' has 1000 fields/],
     ["--memkeys", /Biggest +hash found '"large"' has 7\d{4} bytes/],
   ])("%s finds the largest key", async (option, expected) => {
-    const { port, client } = await openTestDoor();
+    const { port, client } = await openTestServer();
     const caller = await client();
     await caller.ask("MSET a 1 b 22");
     await caller.ask(`SET long ${"x".repeat(300)}`);

@@ -1,11 +1,11 @@
 /** Replies arrive in the order of the commands, whether these wait for the log, for a tail, or not at all. */
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 
 describe("after unfinished writes", () => {
   test("reads return the connection's earlier writes, and local replies wait for their turn", async () => {
-    const { client, appends } = await openTestDoor();
+    const { client, appends } = await openTestServer();
     const caller = await client();
     appends.hold();
     caller.lines(
@@ -30,7 +30,7 @@ describe("after unfinished writes", () => {
   });
 
   test("errors, QUEUED and refused transactions stay in order too", async () => {
-    const { client, appends } = await openTestDoor();
+    const { client, appends } = await openTestServer();
     const caller = await client();
     appends.hold();
     caller.lines("INCR a", "FOO", "INCR a x", "MULTI", "INCR a", "GET a", "EXEC", "EXEC", "SELECT 1", "INCR a");
@@ -44,7 +44,7 @@ describe("after unfinished writes", () => {
   });
 
   test("commands after an EXEC with a SELECT use the selected database", async () => {
-    const { client, appends } = await openTestDoor();
+    const { client, appends } = await openTestServer();
     const caller = await client();
     appends.hold();
     caller.lines("SET a 1", "WATCH a", "SET a 2", "MULTI", "SELECT 1", "INCR a", "EXEC", "INCR a");
@@ -58,7 +58,7 @@ describe("after unfinished writes", () => {
   });
 
   test("HELLO changes the protocol only for later replies", async () => {
-    const { client, appends } = await openTestDoor();
+    const { client, appends } = await openTestServer();
     const caller = await client();
     appends.hold();
     caller.lines("INCR a", "GET nope", "HELLO 3", "GET nope");
@@ -69,7 +69,7 @@ describe("after unfinished writes", () => {
   });
 
   test("WAIT and QUIT reply when all earlier writes are durable", async () => {
-    const { client, appends } = await openTestDoor();
+    const { client, appends } = await openTestServer();
     const caller = await client();
     appends.hold();
     caller.lines("INCR a", "WAIT 1 0", "INCR a", "QUIT", "PING");
@@ -81,7 +81,7 @@ describe("after unfinished writes", () => {
   });
 
   test("WATCH and EXEC in one chunk: EXEC checks the versions that WATCH saw", async () => {
-    const { client, appends } = await openTestDoor();
+    const { client, appends } = await openTestServer();
     const [caller, other] = [await client(), await client()];
     appends.hold();
     caller.lines("SET a 1", "WATCH a b", "MULTI", "INCR a", "EXEC", "WATCH a");
@@ -97,7 +97,7 @@ describe("after unfinished writes", () => {
 
 /** Counter a is 1, and reads wait for the tail of the log. */
 async function withReadsHeld() {
-  const { client, tails, setTailKnown } = await openTestDoor();
+  const { client, tails, setTailKnown } = await openTestServer();
   const caller = await client();
   await caller.ask("SET a 1");
   setTailKnown(false);
@@ -129,7 +129,7 @@ describe("after waiting reads", () => {
   });
 
   test("a linearizable read returns changes acknowledged to another connection before it started", async () => {
-    const { client, setTailKnown } = await openTestDoor();
+    const { client, setTailKnown } = await openTestServer();
     const [writer, reader] = [await client(), await client()];
     setTailKnown(false);
     for (let count = 1; count <= 50; count++) {
@@ -141,7 +141,7 @@ describe("after waiting reads", () => {
   });
 
   test("a protocol error after them is reported after their replies, and then the connection ends", async () => {
-    const { client, tails, setTailKnown } = await openTestDoor();
+    const { client, tails, setTailKnown } = await openTestServer();
     const caller = await client();
     setTailKnown(false);
     tails.hold();
@@ -160,7 +160,7 @@ describe("read modes", () => {
   });
 
   test("session reads wait for the given position, and for everything that the connection has seen", async () => {
-    const { client, replica, tails, setTailKnown } = await openTestDoor();
+    const { client, replica, tails, setTailKnown } = await openTestServer();
     const caller = await client();
     await caller.ask("SET a 1");
     setTailKnown(false);
@@ -179,7 +179,7 @@ describe("read modes", () => {
   });
 
   test("malformed modes are refused", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     expect(await caller.ask("Q.READMODE eventual")).toBe("-ERR syntax error\r\n");
     expect(await caller.ask("Q.READMODE session x")).toBe("-ERR a position is written lsn-index\r\n");
@@ -188,7 +188,7 @@ describe("read modes", () => {
 
 describe("many connections", () => {
   test("pipelines longer than the limit for pending commands are answered completely and in order", async () => {
-    const { client } = await openTestDoor({ limits: { pendingCommandsMax: 16 } });
+    const { client } = await openTestServer({ limits: { pendingCommandsMax: 16 } });
     const clients = await Promise.all(Array.from({ length: 8 }, () => client()));
     const commands = 500;
     const replies = await Promise.all(

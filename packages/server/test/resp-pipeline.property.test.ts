@@ -1,7 +1,7 @@
 /** A pipeline, split anywhere and with random delays of the log and the tails, gets the same replies as single commands. */
 import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { turns } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
 
@@ -33,7 +33,7 @@ const stopReply = "$7\r\nthe-end\r\n";
 const withoutIds = (replies: string): string => replies.replaceAll(/(id\r\n:)\d+/g, "$1N");
 
 test("replies do not depend on timing", async () => {
-  const { client, appends, tails, setTailKnown } = await openTestDoor();
+  const { client, appends, tails, setTailKnown } = await openTestServer();
   const [piped, stepwise] = [await client(), await client()];
   const fresh = ["RESET", "CLIENT REPLY ON", "SELECT 0", "FLUSHALL"];
   await fc.assert(
@@ -83,7 +83,7 @@ test("replies do not depend on timing", async () => {
 });
 
 test("random bytes never affect other connections", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const sound = await client();
   const piece = fc.oneof(
     fc.string({ unit: "binary", maxLength: 20 }),

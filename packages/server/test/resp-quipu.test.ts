@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { effort } from "@quipu/processes/testing";
 import { encodeCommand } from "@quipu/protocol";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { Fifo } from "../src/common/fifo.ts";
@@ -11,7 +11,7 @@ import { timeOfUuid7 } from "../src/common/uuid7.ts";
 import { hotCommand, hotNone } from "../src/resp/base/hot-commands.ts";
 
 async function connected(): Promise<RawClient> {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   return client();
 }
 
@@ -201,7 +201,7 @@ describe("Q.SESSION and Q.BATCH", () => {
 
 describe("authentication", () => {
   test("before authentication, only AUTH, HELLO, RESET and QUIT work", async () => {
-    const { client } = await openTestDoor({}, { adminSecret: "secret" });
+    const { client } = await openTestServer({}, { adminSecret: "secret" });
     const caller = await client();
     const refused = "-NOAUTH Authentication required.\r\n";
     caller.lines(
@@ -229,7 +229,7 @@ describe("authentication", () => {
 
 describe("CLIENT", () => {
   test("KILL by id and by address, LIST by id", async () => {
-    const { client, door } = await openTestDoor();
+    const { client, server } = await openTestServer();
     const [killer, one, two] = [await client(), await client(), await client()];
     const id = (await one.ask("CLIENT ID")).slice(1, -2);
     expect(await killer.ask(`CLIENT LIST ID ${id}`)).toMatch(new RegExp(`^\\$\\d+\r\nid=${id} addr=127.0.0.1:`));
@@ -238,7 +238,7 @@ describe("CLIENT", () => {
     const address = /addr=(\S+)/.exec(await two.ask("CLIENT INFO"))?.[1] ?? "";
     expect(await killer.ask(`CLIENT KILL ${address}`)).toBe("+OK\r\n");
     await two.closed();
-    await until(() => door.connectionCount === 1);
+    await until(() => server.connectionCount === 1);
     killer.lines("CLIENT KILL TYPE normal SKIPME no");
     expect(await killer.closed()).toBe(":1\r\n");
   });
@@ -295,7 +295,7 @@ describe("the command table", () => {
 
 describe("FLUSHALL", () => {
   test("is refused unless allowed", async () => {
-    const { client } = await openTestDoor({ allowFlush: false });
+    const { client } = await openTestServer({ allowFlush: false });
     const caller = await client();
     await caller.ask("SET a 1");
     expect(await caller.ask("FLUSHALL")).toMatch(/^-NOPERM FLUSHALL is refused/);

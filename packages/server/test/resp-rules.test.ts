@@ -2,21 +2,21 @@
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, knownUsers, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, knownUsers, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { submit } from "../src/common/promise-caller.ts";
-import { startRespDoor } from "../src/resp/door.ts";
+import { startRespServer } from "../src/resp/resp-server.ts";
 import { keepRules } from "../src/rules/keep-rules.ts";
 
-type Open = () => Promise<{ readonly replica: CounterDoor; close(): void }>;
+type Open = () => Promise<{ readonly replica: RequestHandler; close(): void }>;
 
-const doors: Readonly<Record<string, Open>> = {
+const servers: Readonly<Record<string, Open>> = {
   "one shard": async () => {
     const replica = await memoryReplica();
     return { replica, close: () => replica.close() };
@@ -33,7 +33,7 @@ async function openClient(open: Open, adminSecret?: string): Promise<{ client: R
   const clock = new NodeClock();
   const options = { allowFlush: true, version: "0.1.0", limits: { closeWaitMs: 100 } };
   const random = new SeededRandom(1);
-  const door = await startRespDoor({
+  const server = await startRespServer({
     replica,
     users,
     clock,
@@ -43,18 +43,18 @@ async function openClient(open: Open, adminSecret?: string): Promise<{ client: R
     options,
     log: silentLog,
   });
-  const client = await RawClient.open(door.port);
+  const client = await RawClient.open(server.port);
   afterTest(async () => {
     client.destroy();
-    await door.close();
+    await server.close();
     close();
   });
-  return { client, port: door.port };
+  return { client, port: server.port };
 }
 
 const outOfBounds = /^-OUTOFBOUNDS /;
 
-describe.each(Object.entries(doors))("%s", (_, open) => {
+describe.each(Object.entries(servers))("%s", (_, open) => {
   test("no command takes stock below zero after Q.RULE SET stock: MIN 0", async () => {
     const { client } = await openClient(open);
     await client.ask("MSET stock:1 1 stock:2 2 elsewhere -9");
@@ -239,7 +239,7 @@ describe.each(Object.entries(doors))("%s", (_, open) => {
 });
 
 test("only admins change rules; who reads a prefix sees its rules", async () => {
-  const { users, client } = await openTestDoor({}, { adminSecret: "secret" });
+  const { users, client } = await openTestServer({}, { adminSecret: "secret" });
   const token = await users.put("shop", { read: [], write: ["stock:"], isAdmin: false });
   const admin = await client();
   await admin.ask("AUTH admin secret");

@@ -1,6 +1,6 @@
 /** The same conversations with several shards: clients notice no difference. */
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
-import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
+import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
 import { connect, type Step, type TransactionBuilder } from "quipudb-client";
 import { expect, test } from "vitest";
 import { redisReplies } from "./redis-replies.ts";
@@ -8,11 +8,11 @@ import { converse } from "./resp-conversation.ts";
 import { SlowClock } from "./slow-clock.ts";
 
 test.each(["strings", "transactions", "resp3"] as const)("%s: replies equal those of Redis 7.0.15", async (name) => {
-  expect(await converse((await openShardedDoor(new SlowClock())).client, name)).toEqual(redisReplies[name]);
+  expect(await converse((await openShardedServer(new SlowClock())).client, name)).toEqual(redisReplies[name]);
 });
 
 test("a transaction takes any command on keys, on whatever shards they are", async () => {
-  const { client } = await openShardedDoor();
+  const { client } = await openShardedServer();
   await client.ask("MSET a 1 b 2 c 3");
   expect(await client.ask("Q.TRANSACTION *4 SET a 5 KEEPTTL EXPIRE b 60 GETDEL c *4 DELEX a IFEQ 5 EXISTS a")).toBe(
     "*5\r\n+OK\r\n:1\r\n$1\r\n3\r\n:1\r\n:0\r\n",
@@ -23,13 +23,13 @@ test("a transaction takes any command on keys, on whatever shards they are", asy
 });
 
 test("a hash is refused by RENAME, as on one shard", async () => {
-  const { client } = await openShardedDoor();
+  const { client } = await openShardedServer();
   await client.ask("HSET a f 1");
   expect(await client.ask("RENAME a b")).toMatch(/^-WRONGTYPE/);
 });
 
 test("a transaction can choose its commit protocol, also if it has to wait for others", async () => {
-  const { client, port, protocols } = await openShardedDoor();
+  const { client, port, protocols } = await openShardedServer();
   const transaction = "ADD a 1 ADD b 1 ADD c 1";
   expect(await client.ask(`Q.TRANSACTION PROTOCOL 3PC ${transaction}`)).toBe("*3\r\n:1\r\n:1\r\n:1\r\n");
   expect(await client.ask(`Q.ONCE id Q.TRANSACTION protocol 2pc IF a EXISTS ${transaction}`)).toMatch(/^\*3/);

@@ -1,10 +1,10 @@
 /** CL.THROTTLE over the Redis protocol: exact when many clients ask at once, and in scripts and transactions. Its rules are tested in counters. */
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { Redis } from "ioredis";
 import { expect, test } from "vitest";
 
 test("of 200 requests at once over four connections, 31 pass, and each has its own number", async () => {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const clients = Array.from({ length: 4 }, () => new Redis({ port }));
   afterTest(() => clients.forEach((client) => client.disconnect()));
   const take = async (index: number): Promise<readonly number[]> =>
@@ -18,7 +18,7 @@ test("of 200 requests at once over four connections, 31 pass, and each has its o
 });
 
 test("in a transaction, once, and in a script; and what it refuses", async () => {
-  const client = await (await openTestDoor()).client();
+  const client = await (await openTestServer()).client();
   const taken = "*5\r\n:0\r\n:3\r\n:2\r\n:-1\r\n:60\r\n";
   expect(await client.ask("Q.ONCE k CL.THROTTLE a 2 1 60")).toBe(taken);
   expect(await client.ask("Q.ONCE k CL.THROTTLE a 2 1 60")).toBe(taken);

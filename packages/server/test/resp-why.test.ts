@@ -1,7 +1,7 @@
 /** `Q.WHY` and the SDK's `history()`: what clients get, in which order, and who has to wait. `history.deep.test.ts` has the real archive. */
 import { QuipuError } from "@quipu/core";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
-import { afterTest, openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
@@ -23,15 +23,15 @@ const stock: HistoryDocument = {
   ],
 };
 
-/** A door whose archive answers when the test wants it. */
-interface ArchivedDoor extends TestDoor {
+/** A server whose archive answers when the test wants it. */
+interface ArchivedServer extends TestServer {
   readonly questions: readonly HistoryQuestion[];
   /** Resolves when a question has come. */
   asked(): Promise<void>;
   answer(result: HistoryDocument | QuipuError): void;
 }
 
-async function openArchived(adminSecret?: string): Promise<ArchivedDoor> {
+async function openArchived(adminSecret?: string): Promise<ArchivedServer> {
   const questions: HistoryQuestion[] = [];
   const waiting: ((result: HistoryDocument | QuipuError) => void)[] = [];
   let heard = (): void => undefined;
@@ -41,9 +41,9 @@ async function openArchived(adminSecret?: string): Promise<ArchivedDoor> {
       waiting.push((result) => (result instanceof QuipuError ? reject(result) : resolve(result)));
       heard();
     });
-  const door = await openTestDoor({ history: { read } }, adminSecret === undefined ? {} : { adminSecret });
+  const server = await openTestServer({ history: { read } }, adminSecret === undefined ? {} : { adminSecret });
   return {
-    ...door,
+    ...server,
     questions,
     asked: async () => {
       if (waiting.length === 0) await new Promise<void>((resolve) => (heard = resolve));
@@ -53,12 +53,12 @@ async function openArchived(adminSecret?: string): Promise<ArchivedDoor> {
 }
 
 test("the reply is a map, in RESP2 a flat array; what a change does not have is left out", async () => {
-  const door = await openArchived();
-  const client = await door.client();
+  const server = await openArchived();
+  const client = await server.client();
   const ask = async (): Promise<string> => {
     client.lines("Q.WHY stock:7");
-    await door.asked();
-    door.answer(stock);
+    await server.asked();
+    server.answer(stock);
     const reply = await client.takeThrough("position\r\n:8\r\n");
     return reply.replaceAll(/\$\d+\r\n/g, "").replaceAll("\r\n", " ");
   };
@@ -73,35 +73,35 @@ test("the reply is a map, in RESP2 a flat array; what a change does not have is 
 });
 
 test("later commands of the connection wait for it, and other clients do not", async () => {
-  const door = await openArchived();
-  const [client, other] = [await door.client(), await door.client()];
+  const server = await openArchived();
+  const [client, other] = [await server.client(), await server.client()];
   client.lines("INCR a", "Q.WHY stock:7", "INCR a", "GET a");
-  await door.asked();
+  await server.asked();
   expect(await client.take(":1\r\n")).toBe(":1\r\n");
   expect(await other.ask("INCR a")).toBe(":2\r\n");
   expect(await other.ask("GET a")).toBe("$1\r\n2\r\n");
   expect(client.received).toBe("");
-  door.answer(new QuipuError("OVERLOADED", "the history takes longer than 60 s"));
+  server.answer(new QuipuError("OVERLOADED", "the history takes longer than 60 s"));
   const rest = "-OVERLOADED the history takes longer than 60 s\r\n:3\r\n$1\r\n3\r\n";
   expect(await client.take(rest)).toBe(rest);
 });
 
 test("times are written as how long ago, or in Unix time", async () => {
-  const door = await openArchived();
-  const client = await door.client();
+  const server = await openArchived();
+  const client = await server.client();
   client.lines("SELECT 3", "Q.WHY stock:7 since 1000 LIMIT 7 UNTIL 2000", "Q.WHY k SINCE 12h", "Q.WHY k");
   const questions: HistoryQuestion[] = [];
   for (let at = 0; at < 3; at++) {
-    await door.asked();
-    questions.push(door.questions[at] as HistoryQuestion);
-    door.answer(stock);
+    await server.asked();
+    questions.push(server.questions[at] as HistoryQuestion);
+    server.answer(stock);
   }
   const key = Buffer.from("stock:7");
   expect(questions[0]).toEqual({ database: 3, key: new Uint8Array(key), sinceMs: 1000, untilMs: 2000, limit: 7 });
   const hours = questions.slice(1).map(({ sinceMs }) => Math.round((Date.now() - sinceMs) / 3_600_000));
   expect(hours).toEqual([12, 7 * 24]);
 
-  const another = await door.client();
+  const another = await server.client();
   expect(await another.ask("Q.WHY")).toMatch(/^-ERR wrong number of arguments/);
   for (const words of ["SINCE", "SINCE 1 SINCE 2", "BEFORE 1"]) {
     expect(await another.ask(`Q.WHY k ${words}`), words).toBe("-ERR syntax error\r\n");
@@ -114,43 +114,43 @@ test("times are written as how long ago, or in Unix time", async () => {
   const refused = "+OK\r\n-ERR Command not allowed inside a transaction\r\n";
   another.lines("MULTI", "Q.WHY k");
   expect(await another.take(refused)).toBe(refused);
-  expect(door.questions).toHaveLength(3);
+  expect(server.questions).toHaveLength(3);
 });
 
 test("a hash has a history for each field, and the error says how to ask for it", async () => {
-  const door = await openArchived();
-  const client = await door.client();
+  const server = await openArchived();
+  const client = await server.client();
   await client.ask("HINCRBY cart:7 count 2");
   await client.ask("INCR a");
   expect(await client.ask("Q.WHY cart:7")).toMatch(/^-WRONGTYPE cart:7 is a hash, .*Q.WHY key FIELD name/);
   expect(await client.ask("Q.WHY a FIELD count")).toMatch(/^-WRONGTYPE a is no hash/);
-  expect(door.questions).toHaveLength(0);
+  expect(server.questions).toHaveLength(0);
   client.lines("Q.WHY cart:7 LIMIT 3 FIELD count");
-  await door.asked();
-  door.answer(stock);
+  await server.asked();
+  server.answer(stock);
   await client.takeThrough("position\r\n:8\r\n");
   const [key, field] = [new Uint8Array(Buffer.from("cart:7")), new Uint8Array(Buffer.from("count"))];
-  expect(door.questions).toMatchObject([{ database: 0, key, field, limit: 3 }]);
+  expect(server.questions).toMatchObject([{ database: 0, key, field, limit: 3 }]);
 });
 
 test("a node without an archive says so", async () => {
-  const client = await (await openTestDoor()).client();
+  const client = await (await openTestServer()).client();
   expect(await client.ask("Q.WHY stock:7")).toBe(
     "-ERR this node has no archive, so it knows no histories: start it with --archive\r\n",
   );
 });
 
 test("the SDK asks on a connection of its own, so that its other calls do not wait", async () => {
-  const door = await openArchived();
-  const client = await connect(`quipu://127.0.0.1:${door.port}`);
+  const server = await openArchived();
+  const client = await connect(`quipu://127.0.0.1:${server.port}`);
   afterTest(() => client.close());
   const counter = client.counter("stock:7");
   const found = counter.history({ sinceMs: 1000, limit: 2 });
-  await door.asked();
+  await server.asked();
   expect(await counter.add(5n)).toBe(5n);
-  door.answer(stock);
+  server.answer(stock);
   const history = await found;
-  expect(door.questions[0]).toMatchObject({ sinceMs: 1000, limit: 2 });
+  expect(server.questions[0]).toMatchObject({ sinceMs: 1000, limit: 2 });
   expect(history).toMatchObject({ key: "stock:7", value: 12n, held: 3n, before: null, fromMs: 1000, omitted: 4 });
   expect(history.changes).toMatchObject([
     { atMs: 2000, change: 20n, value: 20n, held: 0n, operation: "set", requests: 1, by: noAuthor },
@@ -162,22 +162,22 @@ test("the SDK asks on a connection of its own, so that its other calls do not wa
   expect(JSON.parse(JSON.stringify(history))).toMatchObject({ value: "12", changes: [{ change: "20" }, {}] });
 
   const abandoned = counter.history();
-  await door.asked();
+  await server.asked();
   await client.close();
   await expect(abandoned).rejects.toMatchObject({ code: "CONNECTION_LOST", outcome: "definite" });
-  door.answer(stock);
+  server.answer(stock);
 });
 
 test.each(["is removed", "loses its prefix"])(
   "a user that %s while the archive is read gets no history",
   async (change) => {
-    const door = await openArchived("secret");
-    const { users, replica } = door;
+    const server = await openArchived("secret");
+    const { users, replica } = server;
     const token = await users.put("shop", { read: ["stock:"], write: [], isAdmin: false });
-    const client = await door.client();
+    const client = await server.client();
     await client.ask(`AUTH ${token}`);
     client.lines("Q.WHY stock:7");
-    await door.asked();
+    await server.asked();
     const history = new HistoryReader(undefined);
     history.read = async () => {
       if (change === "is removed") await users.remove("shop");
@@ -190,7 +190,7 @@ test.each(["is removed", "loses its prefix"])(
       authorization: `Bearer ${token}`,
     });
     expect(status).toBe(change === "is removed" ? 401 : 403);
-    door.answer(stock);
+    server.answer(stock);
     expect(await client.takeThrough("\r\n")).toMatch(/^-NOPERM/);
   },
 );

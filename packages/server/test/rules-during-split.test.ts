@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ShardMap, SlotSet } from "@quipu/routing";
-import { Coordinator, type DoorRequest, Router, type ShardSet } from "@quipu/shard";
+import { Coordinator, type HandlerRequest, Router, type ShardSet } from "@quipu/shard";
 import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { expect, onTestFinished, test } from "vitest";
@@ -33,7 +33,7 @@ async function splittingShard(): Promise<{
     get map() {
       return map;
     },
-    door: (shard) => (shard === 0 ? old : split),
+    handler: (shard) => (shard === 0 ? old : split),
   };
   const identity = { node: 1, incarnation: 1 };
   const transactions = new Coordinator({ shards, clock, random: new SeededRandom(1), identity, protocol: "two" });
@@ -71,7 +71,7 @@ test("counters of a shard that is split off during the search get their windows"
   const { router, clock, replicas, divide } = await splittingShard();
   for (const replica of replicas) await submit(replica, { type: "adoptRules", database: null, list });
   const submitNow = router.submit.bind(router);
-  router.submit = (caller, tag, request: DoorRequest): void => {
+  router.submit = (caller, tag, request: HandlerRequest): void => {
     // The search has found api:a. It never comes to api:b, which leaves now.
     if (request.type === "write" && request.command.type === "enterWindows") divide();
     submitNow(caller, tag, request);

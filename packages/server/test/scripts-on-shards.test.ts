@@ -1,11 +1,11 @@
 /** EVALSHA and SCRIPT give the same replies on one shard and on several. */
 import { createHash } from "node:crypto";
-import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
+import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
-import { PassingDoor } from "../src/common/passing-door.ts";
+import { DelegatingHandler } from "../src/common/delegating-handler.ts";
 
 const hashOf = (source: string): string => createHash("sha1").update(source).digest("hex");
 const increment = "return redis.call('INCR', KEYS[1])";
@@ -24,8 +24,8 @@ async function multi(client: RawClient, lines: readonly string[], expected: stri
 }
 
 /** Answers like shards without room for the scripts of EVAL. To fill them really takes seconds: see scripts.test.ts. */
-class FullDoor extends PassingDoor {
-  override submit(caller: Caller, tag: number, request: DoorRequest): void {
+class FullServer extends DelegatingHandler {
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     const command = request.type === "write" ? request.command : undefined;
     if (command?.type !== "loadScript" || command.script?.isFromEval !== true) super.submit(caller, tag, request);
     else caller.deliver(tag, { type: "error", code: "OVERLOADED" });
@@ -36,9 +36,9 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
   async function open(isFull = false): Promise<() => Promise<RawClient>> {
     const cluster = shards === "one shard" ? undefined : await shardedReplica();
     afterTest(() => cluster?.close());
-    const wrap = (replica: CounterDoor) =>
-      isFull ? new FullDoor(cluster?.router ?? replica) : (cluster?.router ?? replica);
-    return (await openTestDoor({}, { wrap: wrap as never })).client;
+    const wrap = (replica: RequestHandler) =>
+      isFull ? new FullServer(cluster?.router ?? replica) : (cluster?.router ?? replica);
+    return (await openTestServer({}, { wrap: wrap as never })).client;
   }
 
   test("a MULTI has at most 16 commands that go to every shard", async () => {

@@ -1,16 +1,16 @@
 /** EVAL and its relatives, where we promise more than Redis, or something else. */
 import { createHash } from "node:crypto";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { describe, expect, test } from "vitest";
-import { guardedDoor } from "../src/users/guarded-door.ts";
+import { authorizingHandler } from "../src/users/authorizing-handler.ts";
 import { User } from "../src/users/rights.ts";
 import { redisReplies } from "./redis-replies.ts";
 import { SlowClock } from "./slow-clock.ts";
 
 async function open(): Promise<RawClient> {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   return client();
 }
 
@@ -135,7 +135,7 @@ function wordsOf(command: string): readonly string[] {
 }
 
 test("the commands of scripts read their words, and answer, as the same commands of clients", async () => {
-  const { client } = await openTestDoor({}, { clock: new SlowClock() });
+  const { client } = await openTestServer({}, { clock: new SlowClock() });
   const caller = await client();
   let called = 0;
   for (const [command, expected] of redisReplies.strings) {
@@ -159,7 +159,7 @@ describe("in a cluster with several shards", () => {
   async function openCluster(): Promise<RawClient> {
     const cluster = await shardedReplica();
     afterTest(() => cluster.close());
-    const { client } = await openTestDoor({}, { wrap: () => cluster.router as never });
+    const { client } = await openTestServer({}, { wrap: () => cluster.router as never });
     return client();
   }
 
@@ -195,7 +195,7 @@ describe("in a cluster with several shards", () => {
 
 test("a user runs scripts on keys that the user may change", async () => {
   const user = new User("shop", { read: ["price:"], write: ["stock:"], isAdmin: false }, undefined);
-  const { client } = await openTestDoor({}, { wrap: (replica) => guardedDoor(replica, user) as never });
+  const { client } = await openTestServer({}, { wrap: (replica) => authorizingHandler(replica, user) as never });
   const caller = await client();
   const get = `"return redis.call('GET', KEYS[1])" 1`;
   expect(await caller.ask(`EVAL "return redis.call('INCR', KEYS[1])" 1 stock:7`)).toBe(":1\r\n");
@@ -211,7 +211,7 @@ test.each([[[]], [["price:"]]])(
   "a user who may read %j and change nothing cannot fill the table of scripts",
   async (read) => {
     const user = new User("guest", { read, write: [], isAdmin: false }, undefined);
-    const { client } = await openTestDoor({}, { wrap: (replica) => guardedDoor(replica, user) as never });
+    const { client } = await openTestServer({}, { wrap: (replica) => authorizingHandler(replica, user) as never });
     const caller = await client();
     for (const words of ['SCRIPT LOAD "return 1"', 'EVAL "return 1" 0', 'Q.ONCE id EVAL "return 1" 0']) {
       expect(await caller.ask(words), words).toMatch(/^-NOPERM /);

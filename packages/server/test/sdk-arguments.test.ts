@@ -1,7 +1,7 @@
 /** The SDK as a user with prefixes on several shards: wrong arguments fail their own call, and holds work with their defaults. */
 import { keySlot } from "@quipu/routing";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
-import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
+import { openSecuredShards } from "@quipu/testkit/fixtures/sharded-server";
 import { type Client, type ClientOptions, connect, type TransactionBuilder } from "quipudb-client";
 import { expect, test } from "vitest";
 

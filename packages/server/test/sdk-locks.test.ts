@@ -1,6 +1,6 @@
 /** Locks of the SDK on a real port: they are renewed, and a process knows when it has lost one. */
-import { afterTest, openTestDoor, type TestDoor } from "@quipu/testkit/fixtures/resp-door";
-import { openShardedDoor } from "@quipu/testkit/fixtures/sharded-door";
+import { afterTest, openTestServer, type TestServer } from "@quipu/testkit/fixtures/resp-server";
+import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect, type Lock } from "quipudb-client";
 import { describe, expect, test } from "vitest";
@@ -21,8 +21,8 @@ async function taken(by: Client, options: Parameters<Client["lock"]>[1] = {}): P
 }
 
 describe.each([
-  ["one shard", async () => (await openTestDoor()).port],
-  ["five shards", async () => (await openShardedDoor()).port],
+  ["one shard", async () => (await openTestServer()).port],
+  ["five shards", async () => (await openShardedServer()).port],
 ])("%s", (_, open) => {
   test("others wait for it in line, and give up when they want", async () => {
     const port = await open();
@@ -65,16 +65,16 @@ describe.each([
 describe("the signal", () => {
   async function open(
     lockedForMs: number = forMs,
-  ): Promise<{ readonly door: TestDoor; readonly lock: Lock; readonly other: Client }> {
-    const door = await openTestDoor();
-    const lock = await taken(await client(door.port), { forMs: lockedForMs });
-    return { door, lock, other: await client(door.port) };
+  ): Promise<{ readonly server: TestServer; readonly lock: Lock; readonly other: Client }> {
+    const server = await openTestServer();
+    const lock = await taken(await client(server.port), { forMs: lockedForMs });
+    return { server, lock, other: await client(server.port) };
   }
 
   test("stays quiet while the lock is renewed", async () => {
     // Long enough for a machine that is busy.
-    const { door, lock } = await open(3_000);
-    const admin = await door.client();
+    const { server, lock } = await open(3_000);
+    const admin = await server.client();
     const endsAt = async (): Promise<number> => Number(/:(\d+)\r\n$/.exec(await admin.ask("Q.LOCKS"))?.[1]);
     const first = await endsAt();
     await until(async () => (await endsAt()) > first);
@@ -90,8 +90,8 @@ describe("the signal", () => {
   });
 
   test("aborts when no server can be reached, before the lock is free", async () => {
-    const { door, lock } = await open();
-    await door.door.close();
+    const { server, lock } = await open();
+    await server.server.close();
     const beganMs = performance.now();
     await until(() => lock.signal.aborted);
     expect(performance.now() - beganMs).toBeLessThan(forMs + 1_000);
@@ -100,7 +100,7 @@ describe("the signal", () => {
 });
 
 test("a client that is closed holds no lock, and no timer keeps the process alive", async () => {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const owner = await client(port);
   const lock = await taken(owner);
   await owner.close();
@@ -109,7 +109,7 @@ test("a client that is closed holds no lock, and no timer keeps the process aliv
 
 describe("a counter that lives as long as a process", () => {
   test("is renewed, belongs to one process at a time, and is deleted at the end", async () => {
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const [first, second] = [await client(port), await client(port)];
     const presence = await first.presence("online:anna", { forMs: 3_000, value: 7n });
     const endsAtMs = async (): Promise<number> => (await second.counter("online:anna").info())?.expiresAtMs ?? 0;
@@ -122,7 +122,7 @@ describe("a counter that lives as long as a process", () => {
   });
 
   test("is gone soon after the process died", async () => {
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const [first, second] = [await client(port), await client(port)];
     const presence = await first.presence("online:bob", { forMs });
     await first.close();
@@ -131,7 +131,7 @@ describe("a counter that lives as long as a process", () => {
   });
 
   test("of a process that was paused for too long is left to the next one", async () => {
-    const { port } = await openTestDoor();
+    const { port } = await openTestServer();
     const [first, second] = [await client(port), await client(port)];
     const presence = await first.presence("online:eve", { forMs: 60_000 });
     await second.run(["Q.UNLOCK", "online:eve", "1"]);
@@ -142,7 +142,7 @@ describe("a counter that lives as long as a process", () => {
 });
 
 test("one process leads, and the next one continues when it stops or loses the lock", async () => {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const clients = [await client(port), await client(port), await client(port)];
   const stop = new AbortController();
   const terms: bigint[] = [];

@@ -1,5 +1,5 @@
 /** `Q.EVENTS`, and `client.watch()`, which uses it. */
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { type Client, connect, type WatchEvent, type WatchOptions } from "quipudb-client";
 import { expect, test } from "vitest";
@@ -23,7 +23,7 @@ function reading(
 }
 
 test("the SDK gets each change, and goes on after a position, until it is told to stop", async () => {
-  const { port, events } = await openTestDoor();
+  const { port, events } = await openTestServer();
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   await client.counter("stock:1").set(5n);
@@ -50,7 +50,7 @@ test("the SDK gets each change, and goes on after a position, until it is told t
 });
 
 test("warnings of rules come after the change, also to a reader that was away", async () => {
-  const { port, events } = await openTestDoor();
+  const { port, events } = await openTestServer();
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   await client.setRule("stock:", { min: 0, max: 100, warnBelow: 10, warnAbove: "90%" });
@@ -95,7 +95,7 @@ test("warnings of rules come after the change, also to a reader that was away", 
 });
 
 test("a connection waits for a change as long as it wants, and its position says where to go on", async () => {
-  const { client, events } = await openTestDoor();
+  const { client, events } = await openTestServer();
   const [watching, changing] = [await client(), await client()];
   const position = /^\*2\r\n\$\d+\r\n(0:\d+@7c1f09aa2be4)\r\n\*0\r\n$/.exec(
     await watching.ask("Q.EVENTS a PREFIX"),
@@ -116,7 +116,7 @@ test("a connection waits for a change as long as it wants, and its position says
 });
 
 test("a client that connects anew for each page gets every change, and needs no WAIT", async () => {
-  const { client } = await openTestDoor();
+  const { client } = await openTestServer();
   const changing = await client();
   const begin = /0:\d+@\w+/.exec(await changing.ask("Q.EVENTS big: PREFIX"))?.[0] ?? "";
   const keys = Array.from({ length: 150 }, (_, at) => `big:${at}`);

@@ -1,17 +1,17 @@
 /** Everything that the SDK can ask of a server, on the real state machine, with one shard and with several. */
 import { SeededRandom } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { type Client, connect, failureCodes, isFailureOf, type Method } from "quipudb-client";
 import { describe, expect, test } from "vitest";
-import { startRespDoor } from "../src/resp/door.ts";
+import { startRespServer } from "../src/resp/resp-server.ts";
 import { Users } from "../src/users/users.ts";
 
 async function portOf(shards: string): Promise<number> {
-  if (shards === "one shard") return (await openTestDoor()).port;
+  if (shards === "one shard") return (await openTestServer()).port;
   const cluster = await shardedReplica();
-  const door = await startRespDoor({
+  const server = await startRespServer({
     replica: cluster.router,
     users: new Users([]),
     clock: cluster.clock,
@@ -22,10 +22,10 @@ async function portOf(shards: string): Promise<number> {
     log: silentLog,
   });
   afterTest(async () => {
-    await door.close();
+    await server.close();
     cluster.close();
   });
-  return door.port;
+  return server.port;
 }
 
 async function open(shards = "one shard"): Promise<Client> {
@@ -208,11 +208,11 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
 });
 
 test("bounds are an exception from a rule until they return to it; what a rule forbids is refused at once", async () => {
-  const door = await openTestDoor();
-  const admin = await door.client();
+  const server = await openTestServer();
+  const admin = await server.client();
   expect(await admin.ask("Q.RULE SET stock: MIN 0")).not.toMatch(/^-/);
   expect(await admin.ask("Q.RULE SET invoice: ONLYUP")).not.toMatch(/^-/);
-  const client = await connect(`quipu://127.0.0.1:${door.port}`);
+  const client = await connect(`quipu://127.0.0.1:${server.port}`);
   afterTest(() => client.close());
   const stock = client.counter("stock:a");
   await expect(stock.add(-1n)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS" });
@@ -388,9 +388,9 @@ describe("each method fails with the codes that its type names", () => {
   };
 
   test.each(Object.keys(attempts) as Method[])("%s", async (method) => {
-    const door = await openTestDoor();
-    await (await door.client()).ask("Q.RULE SET up: ONLYUP");
-    const client = await connect(`quipu://127.0.0.1:${door.port}`);
+    const server = await openTestServer();
+    await (await server.client()).ask("Q.RULE SET up: ONLYUP");
+    const client = await connect(`quipu://127.0.0.1:${server.port}`);
     afterTest(() => client.close());
     const expected = failureCodes[method].filter((code) => code !== "CONFLICT");
     expect(Object.keys(attempts[method]).toSorted()).toEqual(expected.toSorted());

@@ -1,7 +1,7 @@
 /** A server with an administrator, for tests of users and of what they may see. */
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { TemporaryDirectory } from "@quipu/processes";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { Redis } from "ioredis";
 import { expect } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";

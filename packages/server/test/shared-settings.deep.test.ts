@@ -14,7 +14,7 @@ import { DirectoryStore } from "../src/backup/directory-store.ts";
 import { RestoreChoice } from "../src/backup/restore-choice.ts";
 import { restoreInto } from "../src/backup/restore-into.ts";
 import { loadConfiguration } from "../src/config/load.ts";
-import { openNode, type QuipuNode } from "../src/node/node.ts";
+import { openNode, type QuipuServer } from "../src/node/node.ts";
 import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
@@ -25,7 +25,7 @@ const webhookSecret = { "webhook-secret": `whsec_${Buffer.alloc(32, 7).toString(
 
 type Flags = Readonly<Record<string, unknown>>;
 
-async function start(name: string, flags: Flags): Promise<QuipuNode> {
+async function start(name: string, flags: Flags): Promise<QuipuServer> {
   const configuration = loadConfiguration({
     flags: { data: path.join(root, name), "resp-port": 0, ...flags },
     environment: {},
@@ -47,10 +47,10 @@ async function clusterFlags(): Promise<readonly [Flags, Flags]> {
   ];
 }
 
-const httpOf = ({ endpoints }: QuipuNode): string => `http://127.0.0.1:${endpoints.http.port}`;
-const sentenceOf = (node: QuipuNode): string => healthOf(node.status()).sentence;
+const httpOf = ({ endpoints }: QuipuServer): string => `http://127.0.0.1:${endpoints.http.port}`;
+const sentenceOf = (node: QuipuServer): string => healthOf(node.status()).sentence;
 
-async function connectTo({ endpoints }: QuipuNode, password?: string): Promise<(line: string) => Promise<string>> {
+async function connectTo({ endpoints }: QuipuServer, password?: string): Promise<(line: string) => Promise<string>> {
   const connection = await RawConnection.open(endpoints.resp.port);
   onTestFinished(() => connection.close());
   if (password !== undefined) await connection.ask("AUTH", password);
@@ -156,7 +156,7 @@ test("a node that has the archive only from its cluster keeps its log from the s
   writeFileSync(keyFile, "k".repeat(64), { mode: 0o600 });
   const withKey = { ...flags, "archive-key-file": keyFile };
   const first = await start("k1", { ...withKey, archive, "checkpoint-seconds": 3_600 });
-  const archiveNow = async (node: QuipuNode): Promise<string> =>
+  const archiveNow = async (node: QuipuServer): Promise<string> =>
     await (await fetch(`${httpOf(node)}/v1/counters/a/history`)).text();
   await archiveNow(first);
   await expect.poll(() => new DirectoryStore(archive).list("backups/"), patience).toHaveLength(1);

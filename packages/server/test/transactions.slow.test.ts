@@ -2,7 +2,7 @@
 import path from "node:path";
 import { SeededRandom } from "@quipu/core";
 import type { Caller } from "@quipu/shard";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect, QuipuError } from "quipudb-client";
 import { FaultyProxy } from "quipudb-client/testing";
@@ -12,7 +12,7 @@ import { changedReplica } from "./changed-replica.ts";
 
 describe("Q.TRANSACTION", () => {
   test("executes all operations or none", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     await caller.ask("SET stock 5");
     expect(await caller.ask("Q.TRANSACTION IF stock ATLEAST 3 ADD stock -3 ADD sold 3 GET sold")).toBe(
@@ -32,14 +32,14 @@ describe("Q.TRANSACTION", () => {
     ["IF a ATMOST 0", true],
     ["IF a ATMOST -1", false],
   ])("%s of an absent counter: %s", async (condition, holds) => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     expect(await caller.ask(`Q.TRANSACTION ${condition} SET b 1`)).toMatch(holds ? /^\*1\r\n\+OK/ : /^-CONFLICT /);
     expect(await caller.ask("EXISTS b")).toBe(holds ? ":1\r\n" : ":0\r\n");
   });
 
   test("accepts any command on keys, with options if the number of words is given", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     const command = "Q.TRANSACTION INCR a *4 SET a 5 KEEPTTL PEXPIRE a 60000 STRLEN a GETDEL a Q.CAS a ~ 7";
     expect(await caller.ask(command)).toBe("*6\r\n:1\r\n+OK\r\n:1\r\n:1\r\n$1\r\n5\r\n*2\r\n:1\r\n:7\r\n");
@@ -49,7 +49,7 @@ describe("Q.TRANSACTION", () => {
   });
 
   test("can have an idempotency key", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     for (let attempt = 1; attempt <= 2; attempt++) {
       expect(await caller.ask("Q.ONCE k Q.TRANSACTION ADD a 1 DEL b")).toBe("*2\r\n:1\r\n:0\r\n");
@@ -57,7 +57,7 @@ describe("Q.TRANSACTION", () => {
   });
 
   test("a session with an excessive lifetime is refused, because its entry would be stored that long", async () => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     const caller = await client();
     const id = `ffffffffffff-${"0".repeat(32)}`;
     expect(await caller.ask(`Q.BATCH ${id} 1 1 TXN ADD a 1`)).toMatch(/^-ERR a session lives /);
@@ -71,7 +71,7 @@ describe("Q.TRANSACTION", () => {
         caller.deliver(tag, { type: "error", code });
         caller.flush();
       };
-      const { client } = await openTestDoor({}, { wrap: (replica) => changedReplica(replica, { submit }) });
+      const { client } = await openTestServer({}, { wrap: (replica) => changedReplica(replica, { submit }) });
       const caller = await client();
       const [, id] = (await caller.ask("Q.SESSION 1000")).split("\r\n").slice(1);
       expect(await caller.ask(`Q.BATCH ${id} 1 1 TXN ADD a 1`)).toMatch(/^-(TRYAGAIN|OVERLOADED) /);
@@ -91,7 +91,7 @@ describe("Q.TRANSACTION", () => {
     ["Q.TRANSACTION ADD a", /^-ERR operation 0 of the transaction /],
     ["Q.TRANSACTION IF a", /^-ERR syntax error/],
   ])("refuses %s", async (command, reply) => {
-    const { client } = await openTestDoor();
+    const { client } = await openTestServer();
     expect(await (await client()).ask(command)).toMatch(reply);
   });
 });

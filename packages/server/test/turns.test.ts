@@ -1,5 +1,5 @@
 /** Fairness: a connection that sends more than it may process at once waits for the turns of others. */
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { describe, expect, test } from "vitest";
 import { Turns } from "../src/common/turns.ts";
@@ -51,31 +51,31 @@ describe("shares", () => {
 });
 
 test("pipelines of many clients do not fill the log's queue, so a later command does not wait for all of them", async () => {
-  const { client, door, appends } = await openTestDoor();
+  const { client, server, appends } = await openTestServer();
   const greedy = await Promise.all(Array.from({ length: 20 }, () => client()));
   const modest = await client();
   await modest.ask("INCR b");
   appends.hold();
   for (const caller of greedy) caller.send("INCR a\r\n".repeat(20_000));
-  await until(() => door.statistics.commands > 16_000);
+  await until(() => server.statistics.commands > 16_000);
   for (let turn = 0; turn < 200; turn++) await new Promise((resolve) => setImmediate(resolve));
   // The total capacity, and the minimum share of each.
-  expect(door.statistics.commands).toBeLessThan(32_768 + 22 * 64);
+  expect(server.statistics.commands).toBeLessThan(32_768 + 22 * 64);
   const answer = modest.ask("INCR b");
   appends.release();
   expect(await answer).toBe(":2\r\n");
-  await until(() => door.statistics.commands >= greedy.length * 20_000);
+  await until(() => server.statistics.commands >= greedy.length * 20_000);
 });
 
 test("slow commands end a turn early, also after a write", async () => {
-  const { client, door } = await openTestDoor();
+  const { client, server } = await openTestServer();
   const greedy = await client();
   const modest = await client();
   await modest.ask(`MSET ${Array.from({ length: 2_000 }, (_, index) => `k${index} 1`).join(" ")}`);
   const walks = 2_000;
   greedy.send(`INCR a\r\n${"KEYS none*\r\n".repeat(walks)}`);
-  await until(() => door.statistics.commands > 3);
+  await until(() => server.statistics.commands > 3);
   expect(await modest.ask("PING")).toBe("+PONG\r\n");
-  expect(door.statistics.commands).toBeLessThan(walks);
+  expect(server.statistics.commands).toBeLessThan(walks);
   greedy.destroy();
 });

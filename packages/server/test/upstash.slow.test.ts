@@ -1,6 +1,6 @@
 /** The REST protocol of Upstash: its SDK and its rate limiter unchanged, with exact counts, and what the protocol itself says. */
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { Ratelimit } from "@upstash/ratelimit";
 import { Redis } from "@upstash/redis";
 import { expect, test } from "vitest";
@@ -15,8 +15,8 @@ interface Reply {
 
 /** A server without users. */
 async function open() {
-  const { door, replica } = await openTestDoor();
-  const { application } = await testApplication(replica, undefined, door);
+  const { server: listener, replica } = await openTestServer();
+  const { application } = await testApplication(replica, undefined, listener);
   afterTest(() => application.close());
   const url = await application.listen({ host: "127.0.0.1", port: 0 });
   const ask = async (path: string, body?: string, headers: Readonly<Record<string, string>> = {}): Promise<Reply> => {
@@ -27,14 +27,14 @@ async function open() {
     });
     return { status: response.status, text: await response.text() };
   };
-  return { url, door, ask, redis: new Redis({ url, token: "any", ...quiet }) };
+  return { url, listener, ask, redis: new Redis({ url, token: "any", ...quiet }) };
 }
 
 const atOnce = <Result>(count: number, run: () => Promise<Result>): Promise<readonly Result[]> =>
   Promise.all(Array.from({ length: count }, run));
 
 test("@upstash/redis: commands, pipelines, transactions and scripts", async () => {
-  const { redis, door } = await open();
+  const { redis, listener } = await open();
   const counts = await atOnce(100, () => redis.incr("visits"));
   expect(new Set(counts)).toEqual(new Set(Array.from({ length: 100 }, (_, index) => index + 1)));
   expect(await redis.set("text", "Grüße, OK", { ex: 60 })).toBe("OK");
@@ -51,7 +51,7 @@ test("@upstash/redis: commands, pipelines, transactions and scripts", async () =
   expect([await sell(), await sell()]).toEqual([3, 3]);
   await expect(redis.incr("text")).rejects.toThrow("ERR value is not an integer or out of range");
   await expect(redis.lpush("list", 1)).rejects.toThrow("ERR unknown command");
-  expect(door.connectionCount).toBe(0);
+  expect(listener.connectionCount).toBe(0);
 });
 
 test("@upstash/ratelimit: of 60 requests at once, 20 pass", async () => {
@@ -168,15 +168,15 @@ test("Idempotency-Key and Quipu-Fence hold for the command, and are refused wher
 });
 
 test("a client that does not wait for a lock any more leaves the line", async () => {
-  const { ask, url, door } = await open();
+  const { ask, url, listener } = await open();
   expect(await ask("/q.lock/job/60000")).toMatchObject({ text: '{"result":1}' });
   const leaving = new AbortController();
   const headers = { authorization: "Bearer any" };
   const waiting = fetch(`${url}/q.lock/job/60000/WAIT/50000`, { headers, signal: leaving.signal });
-  await expect.poll(() => door.connectionCount).toBe(1);
+  await expect.poll(() => listener.connectionCount).toBe(1);
   leaving.abort();
   await expect(waiting).rejects.toThrow("aborted");
-  await expect.poll(() => door.connectionCount).toBe(0);
+  await expect.poll(() => listener.connectionCount).toBe(0);
 });
 
 test("users have their own rights", async () => {

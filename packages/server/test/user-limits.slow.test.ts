@@ -6,19 +6,19 @@ import { encodeUtf8 } from "@quipu/protocol";
 import { ShardMap } from "@quipu/routing";
 import {
   Coordinator,
-  type CounterDoor,
-  type OneShardDoor,
+  type RequestHandler,
+  type ShardHandler,
   type Replica,
   Router,
   searchShard,
-  ShardDoor,
+  StableHandler,
   type ShardSearch,
 } from "@quipu/shard";
 import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
 import { heldReplica } from "@quipu/testkit/fixtures/held-replica";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
-import { afterTest, knownUsers } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import { turns, until } from "@quipu/testkit/fixtures/until";
 import { expect, test } from "vitest";
 import { submit } from "../src/common/promise-caller.ts";
@@ -40,7 +40,7 @@ function hold(id: string): Operation {
 
 class World {
   readonly clock = new HandClock();
-  readonly replica: CounterDoor;
+  readonly replica: RequestHandler;
   readonly users: Users;
   /** How often the keys of the second shard were counted. */
   keySearches = 0;
@@ -48,7 +48,7 @@ class World {
   keySearchEnd: () => Promise<void> = () => Promise.resolve();
 
   constructor(first: Replica, second: Replica) {
-    const search: OneShardDoor["search"] = async (asked: ShardSearch) => {
+    const search: ShardHandler["search"] = async (asked: ShardSearch) => {
       const result = await searchShard(
         { machine: second.machine, clock: this.clock, run: () => Promise.resolve() },
         asked,
@@ -58,7 +58,7 @@ class World {
       await this.keySearchEnd();
       return result;
     };
-    const hidden: Partial<OneShardDoor> = {
+    const hidden: Partial<ShardHandler> = {
       machine: undefined,
       summary: second.machine,
       readableNow: () => undefined,
@@ -70,18 +70,21 @@ class World {
       stampNowMs: () => second.stampNowMs(),
       deliveringLsn: lsn(0),
     };
-    const shards = { map: ShardMap.even(2), door: (shard: number) => (shard === 0 ? first : (guest as OneShardDoor)) };
-    const door = new ShardDoor<CounterDoor>(
+    const shards = {
+      map: ShardMap.even(2),
+      handler: (shard: number) => (shard === 0 ? first : (guest as ShardHandler)),
+    };
+    const handler = new StableHandler<RequestHandler>(
       () => first.machine,
       () => lsn(0),
-      () => new QuipuError("NOT_READY", "no door"),
+      () => new QuipuError("NOT_READY", "no handler"),
     );
     const [clock, random, identity] = [new NodeClock(), new SeededRandom(1), { node: 1, incarnation: 1 }];
     const transactions = new Coordinator({ shards, clock, random, identity, protocol: "two" });
     afterTest(() => transactions.close());
-    door.target = new Router({ shards, transactions, clock });
-    this.replica = door;
-    this.users = knownUsers(door, "secret");
+    handler.target = new Router({ shards, transactions, clock });
+    this.replica = handler;
+    this.users = knownUsers(handler, "secret");
   }
 
   /** It has the user `a`, and its shards have room for 100 keys. */

@@ -2,7 +2,7 @@
 import { silentLog } from "@quipu/platform/process/log";
 import { defaultLimits } from "@quipu/state";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { until } from "@quipu/testkit/fixtures/until";

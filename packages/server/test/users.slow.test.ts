@@ -2,7 +2,7 @@
 import path from "node:path";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";

@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { until } from "@quipu/testkit/fixtures/until";
 import { connect } from "quipudb-client";

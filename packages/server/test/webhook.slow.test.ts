@@ -10,7 +10,7 @@ import { silentLog } from "@quipu/platform/process/log";
 import { type Operation, systemDatabase, type Warning } from "@quipu/state";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
-import { afterTest } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { TimerClock } from "@quipu/testkit/fixtures/timer-clock";
 import { until } from "@quipu/testkit/fixtures/until";
@@ -18,7 +18,7 @@ import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { submit } from "../src/common/promise-caller.ts";
 import { loadConfiguration } from "../src/config/load.ts";
-import type { QuipuNode } from "../src/node/node.ts";
+import type { QuipuServer } from "../src/node/node.ts";
 import { SendingTurn } from "../src/webhook/sending-turn.ts";
 import { headersOf } from "../src/webhook/warning-message.ts";
 import { parseWebhookSecrets } from "../src/webhook/webhook-secrets.ts";
@@ -89,7 +89,7 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
   const directory = temporaryDirectory();
   const receiver = await openReceiver();
   const webhook = { url: `http://127.0.0.1:${receiver.port}/warnings`, secrets };
-  let node: QuipuNode | undefined;
+  let node: QuipuServer | undefined;
   const run = async (commands: readonly (readonly [key: string, value: bigint])[]): Promise<void> => {
     const client = await connect(`quipu://127.0.0.1:${node?.endpoints.resp.port}`);
     await client.setRule("stock:", { max: 100, warnBelow: 10, warnAbove: "90%" });

@@ -6,13 +6,13 @@ import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { memoryReplica } from "@quipu/testkit/fixtures/memory-replica";
-import { afterTest, openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 import { readSecretFile } from "../src/config/cluster-settings.ts";
 import { HeldPort } from "../src/http/held-port.ts";
-import { startHttpDoor } from "../src/http/http-door.ts";
+import { startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import { open } from "../src/mod.ts";
 import type { NodeStatus } from "../src/status/node-status.ts";
@@ -22,7 +22,7 @@ import { Users } from "../src/users/users.ts";
 async function openHttp(bind = "127.0.0.1"): Promise<number> {
   const replica = await memoryReplica();
   afterTest(() => replica.close());
-  const door = await startHttpDoor(
+  const server = await startHttpServer(
     {
       replica,
       users: new Users([]),
@@ -35,12 +35,12 @@ async function openHttp(bind = "127.0.0.1"): Promise<number> {
     },
     await HeldPort.open(bind, 0),
   );
-  afterTest(() => door.close());
-  return door.port;
+  afterTest(() => server.close());
+  return server.port;
 }
 
 test.each(["GET", "POST", "PUT"])("a client that sends %s learns the right port", async (method) => {
-  const { port } = await openTestDoor();
+  const { port } = await openTestServer();
   const response = await fetch(`http://127.0.0.1:${port}/v1/counters/a`, { method });
   expect([response.status, await response.json()]).toMatchObject([
     400,

@@ -58,18 +58,18 @@ export { storeVoided, VoidedCommands, voidedKey } from "./replica/voided-command
 export {
   type AddRequest,
   type Caller,
-  type CounterDoor,
-  type DoorRequest,
+  type RequestHandler,
+  type HandlerRequest,
   machinesOf,
   type OnceAddRequest,
-  type OneShardDoor,
+  type ShardHandler,
   presentMsOf,
-  type ReplicaDoor,
+  type ReplicaHandler,
   type ShardPositions,
   type ShardSummary,
   summariesOf,
 } from "./requests/caller.ts";
-export { ShardDoor } from "./requests/shard-door.ts";
+export { StableHandler } from "./requests/stable-handler.ts";
 export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";
 export type { ShardSet } from "./requests/shard-set.ts";
 export { type Admitted, WriteGate } from "./requests/write-gate.ts";

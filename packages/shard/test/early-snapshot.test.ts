@@ -43,7 +43,7 @@ test("a state store that is recent enough is not replaced, even if a snapshot is
   };
   const logBefore = new ClusterLog(common);
   const before = await start(logBefore);
-  before.door.submit(new RecordingCaller(), 1, {
+  before.handler.submit(new RecordingCaller(), 1, {
     type: "add",
     database: 0,
     bytes: text("a"),

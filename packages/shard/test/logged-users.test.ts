@@ -3,7 +3,7 @@ import { lsn, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu/state";
 import { expect, test } from "vitest";
-import { Coordinator, type CounterDoor, Router } from "../src/mod.ts";
+import { Coordinator, type RequestHandler, Router } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { GuestWorld } from "./forwarding/guest-world.ts";
 import { memoryShards } from "./memory-shards.ts";
@@ -12,12 +12,12 @@ import { text } from "./replica-world.ts";
 const add = (key: string, delta: number): Operation => ({ type: "add", database: 0, key: text(key), delta });
 
 function send(
-  door: Pick<CounterDoor, "submit">,
+  handler: Pick<RequestHandler, "submit">,
   user: string | undefined,
   commands: readonly Command[],
 ): RecordingCaller {
   const caller = Object.assign(new RecordingCaller(), { user });
-  for (const command of commands) door.submit(caller, 0, { type: "write", command });
+  for (const command of commands) handler.submit(caller, 0, { type: "write", command });
   return caller;
 }
 

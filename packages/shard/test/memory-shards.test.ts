@@ -9,7 +9,7 @@ test("each shard has its own log and state", async () => {
   for (const text of ["a", "b", "c", "d", "e", "f"]) {
     const key = new TextEncoder().encode(text);
     shards
-      .door(shards.map.shardOf(keySlot(key)))
+      .handler(shards.map.shardOf(keySlot(key)))
       .submit(caller, 0, { type: "add", database: 0, bytes: key, start: 0, end: key.length, delta: 1 });
   }
   await shards.clock.settle();

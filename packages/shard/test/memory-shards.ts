@@ -15,7 +15,7 @@ export interface MemoryShards extends ShardSet {
   readonly logs: readonly ScriptedLog[];
   /** Broken invariants; tests expect none. */
   readonly fatal: readonly unknown[];
-  door(shard: number): Replica;
+  handler(shard: number): Replica;
   /** Appends a split of the shard to its log. */
   split(shard: number, leaving: SlotSet): void;
   /** The router: gets what was on its way when a shard was split. */
@@ -30,7 +30,7 @@ export interface MemoryShardsOptions {
 }
 
 /** Keeps what comes before there is a replica. */
-class WaitingDoor {
+class WaitingHandler {
   readonly #waiting: (() => void)[] = [];
   #replica: Replica | undefined;
 
@@ -61,7 +61,7 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
   const fatal: unknown[] = [];
   const logs = Array.from({ length: count }, () => new ScriptedLog());
   const machines = logs.map(() => new CounterMachine(options.machine));
-  const doors: (Replica | WaitingDoor)[] = [];
+  const handlers: (Replica | WaitingHandler)[] = [];
   let map = ShardMap.even(count);
 
   const replicaOf = (shard: number): Replica =>
@@ -76,11 +76,11 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
       onFatal: (error) => fatal.push(error),
     });
   const replicas = logs.map((_, shard) => replicaOf(shard));
-  doors.push(...replicas);
+  handlers.push(...replicas);
 
   const divided = ({ split: { child, base, leaving, staying }, takenBack, child: state }: SplitApplied): void => {
-    const door = new WaitingDoor();
-    doors[child] = door;
+    const handler = new WaitingHandler();
+    handlers[child] = handler;
     map = map.divide(child);
     shards.sendAgain(takenBack, leaving.with(staying));
     void state.then(async (machine) => {
@@ -91,7 +91,7 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
       replicas[child] = replica;
       await replica.start();
       log.automatic = logs[0]?.automatic ?? true;
-      door.open(replica);
+      handler.open(replica);
     });
   };
 
@@ -104,7 +104,7 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
     machines,
     logs,
     fatal,
-    door: (shard) => doors[shard] as Replica,
+    handler: (shard) => handlers[shard] as Replica,
     split(shard, leaving) {
       const staying = map.slotsOf(shard).without(leaving);
       map = map.announce(shard, leaving);

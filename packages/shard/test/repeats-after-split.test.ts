@@ -36,7 +36,7 @@ async function world(random = new SeededRandom(1), limits = {}) {
     const id = bytes(`request ${number}`);
     const once = { type: "once", id, retentionMs: 3_600_000, bornAtMs: null, ...terms, command } as const;
     // As in a node, the router comes with the first split.
-    (shards.map.shards.length === 1 ? shards.door(0) : router).submit(caller, 0, { type: "write", command: once });
+    (shards.map.shards.length === 1 ? shards.handler(0) : router).submit(caller, 0, { type: "write", command: once });
     for (let turn = 0; turn < 2_000 && caller.replies.length === 0; turn++) {
       await shards.clock.settle();
       shards.clock.advance(1);

@@ -4,7 +4,7 @@ import { lsn } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
 import { type Command, fieldName, type Operation, type ReadOperation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import { type DoorRequest, Router } from "../src/mod.ts";
+import { type HandlerRequest, Router } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { GuestWorld } from "./forwarding/guest-world.ts";
 import { memoryShards } from "./memory-shards.ts";
@@ -16,9 +16,9 @@ const database = 0;
 const add = (name: string, delta: number): Operation => ({ type: "add", database, key: text(name), delta });
 const field = (name: string) => fieldName(database, text("h"), text(name));
 const addToField = (name: string, delta: number): Operation => ({ type: "add", ...field(name), delta });
-const write = (command: Command): DoorRequest => ({ type: "write", command });
-const read = (operation: ReadOperation): DoorRequest => ({ type: "read", operation });
-const inOrder = (operation: ReadOperation): DoorRequest => ({ type: "readInOrder", operation });
+const write = (command: Command): HandlerRequest => ({ type: "write", command });
+const read = (operation: ReadOperation): HandlerRequest => ({ type: "read", operation });
+const inOrder = (operation: ReadOperation): HandlerRequest => ({ type: "readInOrder", operation });
 const inBatch = (expiresAtMs: number, ...operations: Operation[]): Command => ({
   type: "session",
   session: text("session"),
@@ -35,14 +35,14 @@ async function world() {
   shards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
   const deadlineMs = router.stampNowMs() + 60_000;
   const step = (command: Command, shard = 0): void =>
-    shards.door(shard).submit(new RecordingCaller(), 0, { type: "write", command });
+    shards.handler(shard).submit(new RecordingCaller(), 0, { type: "write", command });
   return {
     shards,
     router,
     deadlineMs,
     step,
     /** Sends a pipeline. Returns its replies, to which later ones are added. */
-    async send(...requests: DoorRequest[]): Promise<readonly string[]> {
+    async send(...requests: HandlerRequest[]): Promise<readonly string[]> {
       const caller = new RecordingCaller();
       for (const [tag, request] of requests.entries()) router.submit(caller, tag, request);
       await shards.clock.settle();

@@ -3,7 +3,7 @@ import { keySlot } from "@quipu/routing";
 import { type Command, type Operation } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { Router } from "../src/mod.ts";
-import type { OneShardDoor } from "../src/requests/caller.ts";
+import type { ShardHandler } from "../src/requests/caller.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { shareHold } from "../src/transactions/hold-shares.ts";
 import { memoryShards } from "./memory-shards.ts";
@@ -15,7 +15,7 @@ const release = (id: string): Operation => ({ type: "release", database: 0, key:
 /** Makes holds, each on one counter. `hasReplicas` false: the router cannot look into the shards, as on a guest. */
 async function world(hasReplicas: boolean, holds: Readonly<Record<string, string>>) {
   const shards = await memoryShards(4);
-  const logged = (slot: number): OneShardDoor => shards.door(shards.map.shardOf(slot));
+  const logged = (slot: number): ShardHandler => shards.handler(shards.map.shardOf(slot));
   for (const [id, counter] of Object.entries(holds)) {
     const amounts = [{ key: text(counter), delta: 1 }];
     const terms = { lifetimeMs: 60_000, owner: null, upTo: false, spread: null };
@@ -25,14 +25,14 @@ async function world(hasReplicas: boolean, holds: Readonly<Record<string, string
     }
   }
   await shards.clock.settle();
-  const door = (shard: number): OneShardDoor => {
-    const replica = shards.door(shard);
+  const handler = (shard: number): ShardHandler => {
+    const replica = shards.handler(shard);
     const guest = { submit: replica.submit.bind(replica), stampNowMs: () => replica.stampNowMs() };
-    return hasReplicas ? replica : (guest as OneShardDoor);
+    return hasReplicas ? replica : (guest as ShardHandler);
   };
   const running: (() => void)[] = [];
   const router = new Router({
-    shards: { map: shards.map, door },
+    shards: { map: shards.map, handler },
     transactions: { run: (_, answer) => void running.push(() => answer({ type: "integer", value: 1 })) },
     clock: shards.clock,
   });

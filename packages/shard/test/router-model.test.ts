@@ -7,7 +7,7 @@ import { effort } from "@quipu/processes/testing";
 import { keySlot, SlotSet } from "@quipu/routing";
 import type { Command, Operation, ReadOperation } from "@quipu/state";
 import { expect, test } from "vitest";
-import { Coordinator, type CounterDoor, Router } from "../src/mod.ts";
+import { Coordinator, type RequestHandler, Router } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { memoryShards, type MemoryShards } from "./memory-shards.ts";
 import { ScratchRunner } from "./scratch-runner.ts";
@@ -122,9 +122,9 @@ class Steps {
   }
 }
 
-function submit(door: CounterDoor, caller: RecordingCaller, tag: number, database: number, step: Step): void {
+function submit(handler: RequestHandler, caller: RecordingCaller, tag: number, database: number, step: Step): void {
   if (step.type === "add")
-    door.submit(caller, tag, {
+    handler.submit(caller, tag, {
       type: "add",
       database,
       bytes: step.key,
@@ -132,9 +132,9 @@ function submit(door: CounterDoor, caller: RecordingCaller, tag: number, databas
       end: step.key.length,
       delta: step.delta,
     });
-  else if (step.type === "ride") door.submit(caller, tag, { type: "ride" });
-  else if (step.type === "write") door.submit(caller, tag, { type: "write", command: step.command });
-  else door.submit(caller, tag, { type: "readInOrder", operation: step.operation });
+  else if (step.type === "ride") handler.submit(caller, tag, { type: "ride" });
+  else if (step.type === "write") handler.submit(caller, tag, { type: "write", command: step.command });
+  else handler.submit(caller, tag, { type: "readInOrder", operation: step.operation });
 }
 
 /** The seed chooses which shard makes progress, so they answer in any order. */
@@ -161,7 +161,7 @@ test.each(Array.from({ length: seeds }, (_, seed) => seed))("seed %i", async (se
     for (const { database, steps, actual, expected } of each) {
       const step = steps.next();
       submit(router, actual, tag, database, step);
-      submit(one.door(0), expected, tag, database, step);
+      submit(one.handler(0), expected, tag, database, step);
     }
     if (random.chance(1, 4)) await shuffle(shards, random);
   }
@@ -200,7 +200,7 @@ test.each(Array.from({ length: 2 * seeds }, (_, seed) => seed))("splits, seed %i
     for (const { database, steps, actual, expected } of each) {
       const step = readsInOrder(steps.next());
       submit(router, actual, tag, database, step);
-      submit(one.door(0), expected, tag, database, step);
+      submit(one.handler(0), expected, tag, database, step);
     }
     if (tag === 20 || random.chance(1, 12)) {
       const slot = keySlot(text(`key${random.below(6)}`));

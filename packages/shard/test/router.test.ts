@@ -344,36 +344,36 @@ describe("whole databases", () => {
     const caller = new RecordingCaller();
     for (let number = 0; number < 200; number++) add(caller, 0, `key:${number}`);
     await shards.clock.settle();
-    const doors = [[0, 3], [1], [4, 2]].map((asked) => router.askingOnly(() => new Set(asked)));
-    const ask = async (door: Router, operation: ReadOperation): Promise<string> => {
+    const handlers = [[0, 3], [1], [4, 2]].map((asked) => router.askingOnly(() => new Set(asked)));
+    const ask = async (handler: Router, operation: ReadOperation): Promise<string> => {
       const asking = new RecordingCaller();
-      door.submit(asking, 0, { type: "read", operation });
+      handler.submit(asking, 0, { type: "read", operation });
       await shards.clock.settle();
       return asking.replies.join();
     };
-    const walk = async (door: Router): Promise<readonly string[]> => {
+    const walk = async (handler: Router): Promise<readonly string[]> => {
       const found: string[] = [];
       let cursor = 0;
       do {
-        const page = await ask(door, { type: "scan", database: 0, cursor, count: 7, pattern: null });
+        const page = await ask(handler, { type: "scan", database: 0, cursor, count: 7, pattern: null });
         cursor = Number(/^0:\[(\d+)/.exec(page)?.[1]);
         found.push(...(page.match(/key:\d+/g) ?? []));
       } while (cursor !== 0);
       return found;
     };
     const told: string[] = [];
-    for (const door of doors) {
-      const keys = (await ask(door, { type: "keys", database: 0, pattern: text("*") })).match(/key:\d+/g) ?? [];
+    for (const handler of handlers) {
+      const keys = (await ask(handler, { type: "keys", database: 0, pattern: text("*") })).match(/key:\d+/g) ?? [];
       expect(keys.length).toBeGreaterThan(0);
-      expect(await ask(door, { type: "databaseSize", database: 0 })).toBe(`0:${keys.length}`);
-      expect((await walk(door)).toSorted()).toEqual(keys.toSorted());
+      expect(await ask(handler, { type: "databaseSize", database: 0 })).toBe(`0:${keys.length}`);
+      expect((await walk(handler)).toSorted()).toEqual(keys.toSorted());
       told.push(...keys);
     }
     expect([told.length, new Set(told).size]).toEqual([200, 200]);
     // A node that leads no shard reports all keys, like a replica.
     const ofNone = router.askingOnly(() => new Set());
     expect(await ask(ofNone, { type: "databaseSize", database: 0 })).toBe("0:200");
-    doors[1]?.submit(caller, 1, { type: "write", command: { type: "flush", database: 0 } });
+    handlers[1]?.submit(caller, 1, { type: "write", command: { type: "flush", database: 0 } });
     await shards.clock.settle();
     expect(await ask(ofNone, { type: "databaseSize", database: 0 })).toBe("0:0");
   });

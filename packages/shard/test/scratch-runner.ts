@@ -76,7 +76,7 @@ export class ScratchRunner implements TransactionRunner {
         flush: () => undefined,
       };
       this.#shards
-        .door(this.#shards.map.shardOf(keySlot(key as Uint8Array)))
+        .handler(this.#shards.map.shardOf(keySlot(key as Uint8Array)))
         .submit(caller, 0, { type: "write", command: operation });
     });
   }

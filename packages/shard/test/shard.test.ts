@@ -91,7 +91,7 @@ class Node {
   }
 
   async add(key: string, caller: RecordingCaller = new RecordingCaller(), tag = 1): Promise<RecordingCaller> {
-    this.shard.door.submit(caller, tag, {
+    this.shard.handler.submit(caller, tag, {
       type: "add",
       database: 0,
       bytes: text(key),
@@ -134,23 +134,23 @@ describe("restarts of a shard", () => {
     expect([...one.fatal, ...two.fatal]).toEqual([]);
   });
 
-  test("callers keep their door: they get errors in order while there is no replica, and are served afterwards", async () => {
+  test("callers keep their handler: they get errors in order while there is no replica, and are served afterwards", async () => {
     const { world, two } = await oneBehind();
     const caller = new RecordingCaller();
     world.links.passes = () => false;
-    const { door } = two.shard;
-    door.submit(caller, 1, { type: "add", database: 0, bytes: text("a"), start: 0, end: 1, delta: 1 });
+    const { handler } = two.shard;
+    handler.submit(caller, 1, { type: "add", database: 0, bytes: text("a"), start: 0, end: 1, delta: 1 });
     await world.clock.settle(); // Appended, and lost.
-    door.submit(caller, 2, { type: "add", database: 0, bytes: text("a"), start: 0, end: 1, delta: 1 });
+    handler.submit(caller, 2, { type: "add", database: 0, bytes: text("a"), start: 0, end: 1, delta: 1 });
     two.log.connected = true;
     two.log.deliver();
-    door.submit(caller, 3, { type: "ride" });
+    handler.submit(caller, 3, { type: "ride" });
     await two.add("a", caller, 4);
     expect(two.shard.status.phase).toBe("fetching");
-    expect(door.overloaded).toBe(true);
-    expect(door.readableNow()).toBeUndefined();
-    door.submit(caller, 5, { type: "read", operation: { type: "get", database: 0, key: text("a") } });
-    door.submit(caller, 6, {
+    expect(handler.overloaded).toBe(true);
+    expect(handler.readableNow()).toBeUndefined();
+    handler.submit(caller, 5, { type: "read", operation: { type: "get", database: 0, key: text("a") } });
+    handler.submit(caller, 6, {
       type: "readAfter",
       position: two.shard.machine.appliedLsn,
       operation: { type: "get", database: 0, key: text("a") },

@@ -28,7 +28,7 @@ export async function benchmarkForwarding({ pairs, scale }: BenchOptions): Promi
   const cluster = await startCluster(4, undefined, 2);
   try {
     await cluster.moveShard(1, ["n1", "n2", "n3"]);
-    const doors = [
+    const entryNodes = [
       { name: "n1", what: "leader" },
       { name: "n2", what: "replica" },
       { name: "n4", what: "no replica" },
@@ -39,15 +39,15 @@ export async function benchmarkForwarding({ pairs, scale }: BenchOptions): Promi
     );
     print("|---|---|--:|--:|--:|--:|");
     for (const load of loads) {
-      const samples = doors.map((): Sample[] => []);
+      const samples = entryNodes.map((): Sample[] => []);
       // In turns, so that all have the same conditions; the first round is a warm-up.
       for (let round = 0; round <= pairs; round++) {
-        for (const [at, { name }] of doors.entries()) {
+        for (const [at, { name }] of entryNodes.entries()) {
           const sample = await measure(cluster, name, load, secondsPerRun * scale);
           if (round > 0) samples[at]?.push(sample);
         }
       }
-      for (const [at, { what }] of doors.entries()) {
+      for (const [at, { what }] of entryNodes.entries()) {
         const of = (field: keyof Sample, digits: number): string =>
           withRange(spread((samples[at] ?? []).map((sample) => sample[field])), digits);
         const figures = [of("perSecond", 0), of("p50Ms", 2), of("nodeMs", 0), of("othersMs", 0)];

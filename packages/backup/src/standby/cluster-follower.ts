@@ -1,12 +1,12 @@
 /**
  * Follows another cluster (decision 0048): reads the logs of its shards over and over, applies them, and stores them like an archive.
  *
- * Clients read through {@link ClusterFollower.clientsDoor}. Its shards are those of the other cluster, and are split when that one splits them.
+ * Clients read through {@link ClusterFollower.clientsHandler}. Its shards are those of the other cluster, and are split when that one splits them.
  */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
-import { type BackupMutation, type CounterDoor, Recurring, Router, type ShardSet } from "@quipu/shard";
+import { type BackupMutation, type RequestHandler, Recurring, Router, type ShardSet } from "@quipu/shard";
 import { isRead } from "@quipu/state";
 import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import type { Chunks, FollowedCluster, StoredBackup } from "../format/backup.ts";
@@ -47,7 +47,7 @@ export interface ClusterFollowerOptions {
   /** What clients are told that want to change something. */
   readonly readOnly: () => QuipuError;
   /** A shard was split: clients use another door. */
-  readonly onDoor: (door: CounterDoor) => void;
+  readonly onHandler: (handler: RequestHandler) => void;
   /** The other cluster cannot be reached. Called again and again; `undefined`: it is back. */
   readonly onAway: (error: QuipuError | undefined) => void;
   /** Nothing more can be applied or stored: the log was trimmed too early, or the disk is full. The follower stands still. */
@@ -155,8 +155,8 @@ export class ClusterFollower implements ShardSet {
     return this.#options.clock.monotonicMs() - Math.min(...this.#upToDateMs.values());
   }
 
-  /** The present one: see {@link ClusterFollowerOptions.onDoor}. */
-  get clientsDoor(): CounterDoor {
+  /** The present one: see {@link ClusterFollowerOptions.onHandler}. */
+  get clientsHandler(): RequestHandler {
     const [only] = this.#shards.values();
     return this.#shards.size === 1 && only !== undefined ? only : this.#routerNow();
   }
@@ -180,7 +180,7 @@ export class ClusterFollower implements ShardSet {
     return this.#map;
   }
 
-  door(shard: number): FollowedShard {
+  handler(shard: number): FollowedShard {
     const found = this.#shards.get(shard);
     invariant(found !== undefined, `there is no shard ${shard}`);
     return found;
@@ -289,7 +289,7 @@ export class ClusterFollower implements ShardSet {
   }
 
   async #divide(shard: FollowedShard): Promise<void> {
-    const { clock, onDoor } = this.#options;
+    const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
     shard.beginDivision();
     const born = await divided(shard.shard, shard.machine, clock);
@@ -297,9 +297,9 @@ export class ClusterFollower implements ShardSet {
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
     const router = this.#routerNow();
-    onDoor(router);
+    onHandler(router);
     router.sendAgain(shard.endDivision(), slots);
-    if (this.#storing !== undefined) this.#poll(this.door(born.shard), pauseMsMin);
+    if (this.#storing !== undefined) this.#poll(this.handler(born.shard), pauseMsMin);
   }
 
   // Storing

@@ -3,10 +3,10 @@ import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
   Answerer,
   type Caller,
-  type DoorRequest,
+  type HandlerRequest,
   HeldReads,
   ReadQueue,
-  type ReplicaDoor,
+  type ReplicaHandler,
   type TakenBack,
 } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
@@ -28,7 +28,7 @@ export interface FollowedShardOptions {
   readonly readOnly: () => QuipuError;
 }
 
-export class FollowedShard implements ReplicaDoor {
+export class FollowedShard implements ReplicaHandler {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly #options: FollowedShardOptions;
@@ -88,9 +88,9 @@ export class FollowedShard implements ReplicaDoor {
     this.#reads.close(error);
   }
 
-  // ReplicaDoor
+  // ReplicaHandler
 
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (this.#held !== undefined) return void this.#held.push({ caller, tag, request });
     switch (request.type) {
       case "read":

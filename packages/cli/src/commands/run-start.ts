@@ -4,7 +4,7 @@ import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
 import { readConfigurationFile } from "quipudb/config/configuration-file";
 import { loadConfiguration } from "quipudb/config/load";
-import { openNode, type QuipuNode } from "quipudb/node/node";
+import { openNode, type QuipuServer } from "quipudb/node/node";
 import { version } from "quipudb/version";
 import { describeError, exitFailure } from "./exit.ts";
 import { type EndingSignal, handleSignals } from "./signals.ts";
@@ -53,7 +53,7 @@ function endAtOnce(log: Log, error: unknown): void {
   process.exit(exitFailure);
 }
 
-function stopOnSignals(opening: Promise<QuipuNode>, log: Log, abortion: AbortController): void {
+function stopOnSignals(opening: Promise<QuipuServer>, log: Log, abortion: AbortController): void {
   let isOpen = false;
   opening.then(
     () => (isOpen = true),

@@ -182,7 +182,7 @@ export class SplitKeeper {
         ride: () => undefined,
         flush: () => undefined,
       };
-      this.#options.shards.of(shard).door.submit(caller, 0, { type: "write", command });
+      this.#options.shards.of(shard).handler.submit(caller, 0, { type: "write", command });
     });
   }
 

@@ -1,5 +1,5 @@
 /**
- * A node without its front doors: everything from the disk up to the doors of its shards, wired together. The server and the
+ * A node without its protocol servers: everything from the disk up to the doors of its shards, wired together. The server and the
  * simulator build on this.
  *
  *   home: the cluster's groups, or a service → virtual logs ─┐
@@ -10,7 +10,7 @@
 import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
-import { type ReplicaDoor, type Shard, type ShardSet, type ShardStatus, VoidedCommands } from "@quipu/shard";
+import { type ReplicaHandler, type Shard, type ShardSet, type ShardStatus, VoidedCommands } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { NodeHome } from "../backends/node-home.ts";
 import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
@@ -430,8 +430,8 @@ export class ClusterNode {
     return this.#shards.of(0);
   }
 
-  get door(): ReplicaDoor {
-    return this.shard.door;
+  get handler(): ReplicaHandler {
+    return this.shard.handler;
   }
 
   get machine(): CounterMachine {

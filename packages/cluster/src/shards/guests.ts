@@ -6,7 +6,7 @@ import type { NodeHome } from "../backends/node-home.ts";
 /** What guests need to know of the node's shards. */
 interface ShardsOfNode {
   readonly map: ShardMap;
-  doorsChanged(): void;
+  handlersChanged(): void;
   find(shard: number): Pick<Shard, "isServing" | "parts"> | undefined;
   /** A host has refused these, because the shard was split since `epoch`. */
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void;
@@ -58,7 +58,7 @@ export class Guests {
       },
       onReplaced: () => {
         this.#guests.delete(shard);
-        shards()?.doorsChanged();
+        shards()?.handlersChanged();
       },
     });
     this.#guests.set(shard, guest);

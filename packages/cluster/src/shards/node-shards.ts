@@ -14,7 +14,7 @@ import {
   isStateRejected,
   isStateStored,
   KeySampler,
-  type OneShardDoor,
+  type ShardHandler,
   removeState,
   Shard,
   type ShardOptions,
@@ -164,7 +164,7 @@ export class NodeShards implements ShardSet {
       if (!this.#arriving.delete(shard) || replica === undefined || !this.#splits.isUpToDate(shard)) return false;
       replica.adopt(batches, () => guest.seen);
       this.#elsewhere.delete(shard);
-      this.doorsChanged();
+      this.handlersChanged();
       return true;
     });
   }
@@ -180,7 +180,7 @@ export class NodeShards implements ShardSet {
       const { machine } = replica;
       void this.#options.guests.of(shard).followReplica(replica.flush(), () => machine.appliedLsn);
     }
-    this.doorsChanged();
+    this.handlersChanged();
   }
 
   /** Stops the replica, which others do not need any more. Its state stays in the store. */
@@ -189,7 +189,7 @@ export class NodeShards implements ShardSet {
     this.#shards.delete(shard);
     this.#elsewhere.delete(shard);
     this.#arriving.delete(shard);
-    this.doorsChanged();
+    this.handlersChanged();
     this.#splits.closed(shard);
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
   }
@@ -288,11 +288,11 @@ export class NodeShards implements ShardSet {
   }
 
   /** What the clients of this node use: its own replica, or those of other nodes. */
-  door(shard: number): OneShardDoor {
-    const held = this.#splits.doorOf(shard);
+  handler(shard: number): ShardHandler {
+    const held = this.#splits.handlerOf(shard);
     if (held !== undefined) return held;
     const replica = this.#elsewhere.has(shard) ? undefined : this.#shards.get(shard);
-    return replica?.door ?? this.#options.guests.of(shard);
+    return replica?.handler ?? this.#options.guests.of(shard);
   }
 
   hasReplica(shard: number): boolean {
@@ -323,8 +323,8 @@ export class NodeShards implements ShardSet {
   }
 
   /** The router asks for the doors again. */
-  doorsChanged(): void {
-    this.#splits.doorsChanged();
+  handlersChanged(): void {
+    this.#splits.handlersChanged();
   }
 
   /** No other node has a replica of any shard. */

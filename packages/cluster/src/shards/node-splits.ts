@@ -9,7 +9,7 @@ import type { Clock } from "@quipu/core";
 import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
 import {
   type ClusterMutation,
-  type OneShardDoor,
+  type ShardHandler,
   refuseAll,
   type Shard,
   type ShardSplits,
@@ -19,7 +19,7 @@ import {
 } from "@quipu/shard";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import type { Guests } from "./guests.ts";
-import { HeldDoor } from "./held-door.ts";
+import { BufferingHandler } from "./buffering-handler.ts";
 import { NewbornStates } from "./newborn-states.ts";
 
 /** `slots`: those that the shard had before. */
@@ -50,7 +50,7 @@ export class NodeSplits {
   /** As the cluster's metadata have it. */
   #register: ShardMap;
   /** Of new shards whose replica on this node does not serve yet. */
-  readonly #held = new Map<number, HeldDoor>();
+  readonly #held = new Map<number, BufferingHandler>();
   /** Shards whose guest finishes what it has under way. */
   readonly #retiring = new Set<number>();
   /** Refused by hosts, and not sent again yet. */
@@ -79,7 +79,7 @@ export class NodeSplits {
 
   stop(): void {
     this.#isStopped = true;
-    for (const door of this.#held.values()) door.close(stopping());
+    for (const handler of this.#held.values()) handler.close(stopping());
     this.#held.clear();
     for (const shard of this.#map.shards) this.#states.closed(shard);
     for (const { child } of this.#map.splits) this.#states.closed(child);
@@ -105,7 +105,7 @@ export class NodeSplits {
   }
 
   /** The router asks for the doors again. */
-  doorsChanged(): void {
+  handlersChanged(): void {
     this.#map = this.#map.copy();
   }
 
@@ -197,11 +197,11 @@ export class NodeSplits {
     const { shardOf, clock, elsewhere, guests } = this.#options;
     elsewhere.delete(child);
     if (shardOf(child)?.isServing === true) return;
-    const door = new HeldDoor(clock, () => shardOf(parent)?.door.stampNowMs() ?? 0);
-    this.#held.set(child, door);
+    const handler = new BufferingHandler(clock, () => shardOf(parent)?.handler.stampNowMs() ?? 0);
+    this.#held.set(child, handler);
     const releaseLate = (): void => {
       clock.setTimer(heldMsMax, () => {
-        if (this.#held.get(child) !== door || this.#isStopped) return;
+        if (this.#held.get(child) !== handler || this.#isStopped) return;
         const guest = guests.of(child);
         // A server that is alone has only its own replica.
         if (!guest.hasHosts) return releaseLate();
@@ -213,12 +213,12 @@ export class NodeSplits {
     void divided.then(releaseLate);
   }
 
-  #release(child: number, target?: OneShardDoor): void {
-    const door = this.#held.get(child);
-    if (door === undefined) return;
+  #release(child: number, target?: ShardHandler): void {
+    const handler = this.#held.get(child);
+    if (handler === undefined) return;
     this.#held.delete(child);
-    door.release(target ?? this.#options.guests.of(child));
-    this.doorsChanged();
+    handler.release(target ?? this.#options.guests.of(child));
+    this.handlersChanged();
   }
 
   /** The replica of a new shard on this node is waited for. */
@@ -227,13 +227,13 @@ export class NodeSplits {
   }
 
   /** Of a shard that {@link NodeSplits.isAwaited}. */
-  doorOf(shard: number): OneShardDoor | undefined {
+  handlerOf(shard: number): ShardHandler | undefined {
     return this.#held.get(shard);
   }
 
   /** The replica of a new shard serves. */
-  serves(child: number, { door }: Pick<Shard, "door">): void {
-    if (this.#held.has(child)) this.#release(child, door);
+  serves(child: number, { handler }: Pick<Shard, "handler">): void {
+    if (this.#held.has(child)) this.#release(child, handler);
     else this.#options.serveHere(child);
   }
 

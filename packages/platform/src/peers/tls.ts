@@ -26,7 +26,7 @@ const bindingBytes = 32;
 const unexpectedMessageAlert = Uint8Array.of(0x15, 0x03, 0x03, 0, 2, 2, 10);
 const nothing = new Uint8Array(0);
 
-export interface DoorHandlers {
+export interface HubHandlers {
   onSocket(socket: Socket): void;
   /** A TLS handshake failed. */
   onTlsFailure(error: Error, socket: Socket): void;
@@ -35,7 +35,7 @@ export interface DoorHandlers {
 export function createPeerServer(
   settings: PeerTlsSettings | undefined,
   handshakeTimeout: number,
-  handlers: DoorHandlers,
+  handlers: HubHandlers,
 ): Server {
   if (settings === undefined) return net.createServer((socket) => handlers.onSocket(socket));
   const current = (): tls.TlsOptions => {

@@ -1,7 +1,7 @@
 /** What operators have told the planner and the autoscaler, and what the autoscaler remembers: a document of the cluster. */
 import { slotsPerDay, type Wish } from "@quipu/cluster";
 import { nodeNumberMax } from "@quipu/consensus";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../common/system-entry.ts";
@@ -68,6 +68,6 @@ export function planningOf(machine: CounterMachine): Planning {
   return entry.knownTo(machine) ?? noPlanning;
 }
 
-export function changePlanning(door: CounterDoor, change: (planning: Planning) => Planning): Promise<Planning> {
-  return entry.change(door, change, noPlanning);
+export function changePlanning(handler: RequestHandler, change: (planning: Planning) => Planning): Promise<Planning> {
+  return entry.change(handler, change, noPlanning);
 }

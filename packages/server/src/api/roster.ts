@@ -7,7 +7,7 @@
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
-import type { ReplicaDoor } from "@quipu/shard";
+import type { ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine, KeyName } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../common/system-entry.ts";
@@ -56,12 +56,12 @@ export function nodeNamed(roster: Roster | undefined, name: string): RosterNode 
 }
 
 /** Writes the first roster, where there is none. */
-export function foundRoster(door: ReplicaDoor, nodes: readonly RosterNode[]): Promise<void> {
+export function foundRoster(handler: ReplicaHandler, nodes: readonly RosterNode[]): Promise<void> {
   const nextNode = 1 + nodes.reduce((highest, { node }) => Math.max(highest, node), 0);
-  return entry.create(door, { nodes, nextNode });
+  return entry.create(handler, { nodes, nextNode });
 }
 
 /** `change` may be called several times; what it throws leaves everything as it was. */
-export function changeRoster(door: ReplicaDoor, change: (roster: Roster) => Roster): Promise<Roster> {
-  return entry.change(door, change);
+export function changeRoster(handler: ReplicaHandler, change: (roster: Roster) => Roster): Promise<Roster> {
+  return entry.change(handler, change);
 }

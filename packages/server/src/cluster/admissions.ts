@@ -8,7 +8,7 @@ import type { PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-tran
 import type { AdmitRequest, ClusterAnswer } from "../api/cluster-requests.ts";
 import { formatAddress } from "../config/cluster-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { CoreSettings } from "../core/core-start.ts";
+import type { RuntimeSettings } from "../core/runtime-start.ts";
 import type { RosterKeeper } from "./roster-keeper.ts";
 
 export interface AdmissionsOptions {
@@ -16,7 +16,7 @@ export interface AdmissionsOptions {
   readonly roster: RosterKeeper;
   readonly transport: PeerTransport;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly settings: CoreSettings | undefined;
+  readonly settings: RuntimeSettings | undefined;
   /** Has the leader carry it out. */
   readonly ask: (request: AdmitRequest) => Promise<ClusterAnswer>;
 }

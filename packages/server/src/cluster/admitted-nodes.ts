@@ -14,9 +14,9 @@ export function admittedNodes(node: () => ClusterNode | undefined): AdmittedNode
       return roster?.nodes.some((each) => each.node === number) ?? false;
     },
     readList: async () => {
-      const door = node()?.openShard?.door;
-      if (door === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-      await readNow(door, { type: "get", ...rosterName });
+      const handler = node()?.openShard?.handler;
+      if (handler === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+      await readNow(handler, { type: "get", ...rosterName });
     },
   });
 }

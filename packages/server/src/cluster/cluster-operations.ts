@@ -170,7 +170,7 @@ export class ClusterOperations {
 
   async #add(name: string, address: PeerAddress): Promise<ClusterAnswer> {
     this.#members.leading();
-    const roster = await changeRoster(this.#node.door, (present) => {
+    const roster = await changeRoster(this.#node.handler, (present) => {
       const known = nodeNamed(present, name);
       if (known !== undefined && !isSameAddress(known.address, address)) {
         throw refuse(
@@ -210,7 +210,7 @@ export class ClusterOperations {
     const isRunning = ({ node }: RosterNode): boolean =>
       isActive(node) || nowMs - (this.#admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
     let admission: Admission | undefined;
-    const roster = await changeRoster(this.#node.door, (present) => {
+    const roster = await changeRoster(this.#node.handler, (present) => {
       admission = admit(present, request, isRunning);
       return admission.roster;
     });
@@ -267,7 +267,7 @@ export class ClusterOperations {
 
   async #strikeOff(node: number): Promise<void> {
     const nodes = (present: Roster): readonly RosterNode[] => present.nodes.filter((each) => each.node !== node);
-    await changeRoster(this.#node.door, (present) => ({ ...present, nodes: nodes(present) }));
+    await changeRoster(this.#node.handler, (present) => ({ ...present, nodes: nodes(present) }));
   }
 
   #pause(): Promise<void> {
@@ -276,7 +276,7 @@ export class ClusterOperations {
 
   async #move(name: string, address: PeerAddress): Promise<ClusterAnswer> {
     this.#members.leading();
-    await changeRoster(this.#node.door, (present) => {
+    await changeRoster(this.#node.handler, (present) => {
       if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
       return moved(present, name, address);
     });
@@ -316,7 +316,7 @@ export class ClusterOperations {
     if (address !== undefined && roster !== undefined) requireFree(roster, name, address);
     await this.#members.takeOut(node, untilMs);
     // Only now, as in `remove`.
-    if (address !== undefined) await changeRoster(this.#node.door, (present) => moved(present, name, address));
+    if (address !== undefined) await changeRoster(this.#node.handler, (present) => moved(present, name, address));
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
     return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
   }
@@ -352,7 +352,10 @@ export class ClusterOperations {
     if (split !== undefined) {
       throw new QuipuError("OVERLOADED", `shard ${split.shard} is being split; switch the engine when that is done`);
     }
-    const logs = shards.map.shards.map((shard) => ({ log: this.#node.logOf(shard).log, door: shards.door(shard) }));
+    const logs = shards.map.shards.map((shard) => ({
+      log: this.#node.logOf(shard).log,
+      handler: shards.handler(shard),
+    }));
     const [first] = logs;
     return logs.length === 1 && first !== undefined
       ? await switchEngine({ ...first, clock: this.#clock }, request)

@@ -18,8 +18,8 @@ import type { NodeReport } from "../api/node-report.ts";
 import type { WorkReport } from "../api/work-report.ts";
 import type { OwnClusterSettings } from "../config/cluster-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
-import type { CoreSettings } from "../core/core-start.ts";
-import type { DoorAddress } from "../resp/base/connection-face.ts";
+import type { RuntimeSettings } from "../core/runtime-start.ts";
+import type { NodeAddress } from "../resp/base/connection-face.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
 import { Admissions } from "./admissions.ts";
 import { ControlChannel, type ReachedPeer } from "./control-channel.ts";
@@ -33,7 +33,7 @@ export interface NeighboursOptions {
   readonly log: Log;
   /** For people: what is waited for. */
   readonly onWaiting: (text: string) => void;
-  readonly settings: CoreSettings | undefined;
+  readonly settings: RuntimeSettings | undefined;
   /** Undefined: there is nothing to tell yet. */
   readonly ownReport: () => NodeReport | undefined;
   /** A broken invariant. */
@@ -201,7 +201,7 @@ export class Neighbours {
   }
 
   /** RESP doors of others that serve. */
-  get doors(): readonly DoorAddress[] {
+  get nodeAddresses(): readonly NodeAddress[] {
     return this.peers.flatMap((peer) => {
       const report = this.reports.get(peer.name);
       if (report?.ready !== true || !peer.reachable) return [];

@@ -172,7 +172,7 @@ export class RosterKeeper {
       const labels = this.#labels.get(name) ?? [];
       nodes.push({ name, address: name === this.name ? this.#address : address, node: index + 1, labels });
     }
-    this.#write(foundRoster(node.door, nodes));
+    this.#write(foundRoster(node.handler, nodes));
   }
 
   /** The leader writes down other addresses at which it has found nodes, and other labels that they have. */
@@ -192,7 +192,7 @@ export class RosterKeeper {
       const changed = { ...known, address, labels, isNew: known.isNew === true && !hasServed ? true : undefined };
       const what = isSame ? "a new node serves" : "a node has another address or other labels";
       log.info({ peer: known.name, address: formatAddress(address), labels }, what);
-      this.#write(changeRoster(node.door, (present) => withChange(present, known, changed)));
+      this.#write(changeRoster(node.handler, (present) => withChange(present, known, changed)));
       return;
     }
   }

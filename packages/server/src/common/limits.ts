@@ -1,13 +1,13 @@
-/** The limits of the RESP front door, each with its reason. */
+/** The limits of the RESP server, each with its reason. */
 
 const kibibyte = 1024;
 const mebibyte = 1024 * kibibyte;
 
-export interface RespDoorLimits {
+export interface RespServerLimits {
   /** Commands of one connection that wait for the log. The rest of a longer pipeline waits in the socket. */
   readonly pendingCommandsMax: number;
   /**
-   * Unsent replies of a connection; above it, the door reads no more commands from it. Much more than the replies of
+   * Unsent replies of a connection; above it, the server reads no more commands from it. Much more than the replies of
    * one turn.
    */
   readonly outputPauseBytes: number;
@@ -31,7 +31,7 @@ export interface RespDoorLimits {
   readonly closeWaitMs: number;
 }
 
-export const respDoorLimits: RespDoorLimits = {
+export const respServerLimits: RespServerLimits = {
   pendingCommandsMax: 16_384,
   outputPauseBytes: 256 * kibibyte,
   outputHeldBytesMax: 48 * mebibyte,

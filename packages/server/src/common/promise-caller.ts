@@ -1,6 +1,6 @@
 /** Submits a request and returns a promise of its outcome and log position. */
 import { type Int64, type Lsn, QuipuError } from "@quipu/core";
-import type { Caller, CounterDoor } from "@quipu/shard";
+import type { Caller, RequestHandler } from "@quipu/shard";
 import type { Command, OutcomeValue, ReadOperation } from "@quipu/state";
 
 export interface Answer {
@@ -14,12 +14,12 @@ export interface Answer {
 class PromiseCaller implements Caller {
   /** Used by the router if there are several shards. */
   routing: Caller["routing"];
-  readonly #door: CounterDoor;
+  readonly #handler: RequestHandler;
   readonly #resolve: (answer: Answer) => void;
   readonly #reject: (error: QuipuError) => void;
 
-  constructor(door: CounterDoor, resolve: (answer: Answer) => void, reject: (error: QuipuError) => void) {
-    this.#door = door;
+  constructor(handler: RequestHandler, resolve: (answer: Answer) => void, reject: (error: QuipuError) => void) {
+    this.#handler = handler;
     this.#resolve = resolve;
     this.#reject = reject;
   }
@@ -29,7 +29,7 @@ class PromiseCaller implements Caller {
   }
 
   deliver(_tag: number, outcome: OutcomeValue): void {
-    const { deliveringLsn: position, deliveringShard: shard = 0 } = this.#door;
+    const { deliveringLsn: position, deliveringShard: shard = 0 } = this.#handler;
     this.#resolve({ outcome, position, shard });
   }
 
@@ -42,14 +42,14 @@ class PromiseCaller implements Caller {
   flush(): void {}
 }
 
-export function submit(replica: CounterDoor, command: Command): Promise<Answer> {
+export function submit(replica: RequestHandler, command: Command): Promise<Answer> {
   return new Promise((resolve, reject) => {
     replica.submit(new PromiseCaller(replica, resolve, reject), 0, { type: "write", command });
   });
 }
 
 /** A linearizable read. */
-export function readNow(replica: CounterDoor, operation: ReadOperation): Promise<Answer> {
+export function readNow(replica: RequestHandler, operation: ReadOperation): Promise<Answer> {
   const machine = replica.readableNow();
   if (machine !== undefined) {
     return Promise.resolve({ outcome: machine.read(operation), position: machine.appliedLsn, shard: 0 });

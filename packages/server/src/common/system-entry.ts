@@ -3,7 +3,7 @@
  * Changes use compare-and-set on its version. Like all other state, it is in snapshots and checkpoints, and on every node.
  */
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import {
   type CounterMachine,
   type KeyName,
@@ -39,18 +39,18 @@ export class SystemEntry<T> {
   }
 
   /** Writes the first version. Does nothing if there is one. */
-  async create(door: CounterDoor, value: T): Promise<void> {
-    await submit(door, this.#set(value, "ifAbsent"));
+  async create(handler: RequestHandler, value: T): Promise<void> {
+    await submit(handler, this.#set(value, "ifAbsent"));
   }
 
   /**
    * Replaces the document by what `change` makes of it. `change` may be called several times; if it throws, nothing changes. `initial`:
    * what it gets if there is none yet; without it, such a change is refused (OVERLOADED).
    */
-  async change(door: CounterDoor, change: (value: T) => T, initial?: T): Promise<T> {
+  async change(handler: RequestHandler, change: (value: T) => T, initial?: T): Promise<T> {
     const at = { database: systemDatabase, key: this.#key };
     for (let attempt = 0; attempt < attemptsMax; attempt++) {
-      const { outcome } = await readNow(door, { type: "describe", ...at });
+      const { outcome } = await readNow(handler, { type: "describe", ...at });
       const isPresent = outcome.type === "array";
       if (!isPresent && initial === undefined) {
         throw new QuipuError("OVERLOADED", `the cluster has no ${this.#name} yet; retry in a moment`);
@@ -59,7 +59,7 @@ export class SystemEntry<T> {
       if (present === undefined)
         throw new QuipuError("STORE_CORRUPT", `the ${this.#name} of the cluster does not decode`);
       const next = change(present);
-      const { outcome: answer } = await submit(door, {
+      const { outcome: answer } = await submit(handler, {
         type: "transaction",
         watches: isPresent ? [{ ...at, version: positionOf(outcome.items[1]) }] : [],
         conditions: isPresent ? [] : [{ type: "exists", expected: false, ...at }],

@@ -4,13 +4,13 @@ import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { Closers } from "@quipu/platform/process/closers";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { type Client, type ClientOptions, connect, type ConnectSocket } from "quipudb-client";
-import { openClusterCore } from "../cluster/cluster-core.ts";
+import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import { shareClients } from "../clients/shared-clients.ts";
 import { loadConfiguration } from "../config/load.ts";
 import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { startFailure } from "../node/node.ts";
-import { embeddedRespDoor } from "../resp/door.ts";
+import { embeddedRespServer } from "../resp/resp-server.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { Users } from "../users/users.ts";
 import { version } from "../version.ts";
@@ -49,10 +49,10 @@ export async function open({ data, log = silentLog, onFailure, ...options }: Ope
       fail(error);
     };
     const watch = new DirectoryWatch(clock, log);
-    const core = await openClusterCore({ configuration, log, ports, onFatal, closers, watch });
+    const core = await openClusterRuntime({ configuration, log, ports, onFatal, closers, watch });
     await core.serving;
-    const door = embeddedRespDoor({
-      replica: core.door,
+    const server = embeddedRespServer({
+      replica: core.handler,
       users: new Users([]),
       clock,
       random: new CryptoRandom(),
@@ -61,12 +61,12 @@ export async function open({ data, log = silentLog, onFailure, ...options }: Ope
       options: { version, clients: shareClients(configuration, log, clock) },
       log,
     });
-    closers.add("the rules", keepRules({ replica: core.door, clock }));
-    closers.add("the connections of this process", () => door.close());
+    closers.add("the rules", keepRules({ replica: core.handler, clock }));
+    closers.add("the connections of this process", () => server.close());
     const connectSocket: ConnectSocket = (_endpoint, events) => {
       const socket = new InProcessSocket(events);
       queueMicrotask(() => {
-        door.accept(socket);
+        server.accept(socket);
         events.opened();
       });
       return socket.client;

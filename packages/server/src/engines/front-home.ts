@@ -64,7 +64,7 @@ export class FrontHome {
         "it can move to etcd, zookeeper or postgresql; for other engines, start a cluster (--cluster-secret-file)";
       throw new QuipuError("INVALID_ARGUMENT", `${what}: ${how}`);
     }
-    return await switchEngine({ log: node.log, door: node.door, clock }, request);
+    return await switchEngine({ log: node.log, handler: node.handler, clock }, request);
   }
 
   async close(): Promise<void> {

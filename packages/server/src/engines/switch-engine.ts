@@ -4,7 +4,7 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
 import type { ClusterAnswer } from "../api/cluster-requests.ts";
 import { submit } from "../common/promise-caller.ts";
@@ -13,7 +13,7 @@ import type { EngineRequest } from "./service-engines.ts";
 
 export interface SwitchParts {
   readonly log: VirtualLog;
-  readonly door: CounterDoor;
+  readonly handler: RequestHandler;
   readonly clock: Clock;
 }
 
@@ -86,9 +86,9 @@ export async function switchShards(
   return { text: `${count} ${count === 1 ? "shard" : "shards"} of ${shards.length} switched to ${engine}; ${gap}` };
 }
 
-async function switchLog({ log, door, clock }: SwitchParts, request: SwitchRequest): Promise<Switched> {
+async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRequest): Promise<Switched> {
   const from = log.chain().segments.at(-1)?.engine;
-  const probe = new WriteProbe(door, clock);
+  const probe = new WriteProbe(handler, clock);
   try {
     const { engine, endpoints, prefix } = request;
     const words = isServiceEngine(engine) ? JSON.stringify({ endpoints, prefix }) : undefined;
@@ -123,15 +123,15 @@ async function untilComplete(log: VirtualLog, clock: Clock): Promise<void> {
 /** Writes to its own key, one write at a time, and records the longest time between two successes. */
 class WriteProbe {
   readonly #clock: Clock;
-  readonly #door: CounterDoor;
+  readonly #handler: RequestHandler;
   readonly #running: Promise<void>;
   #lastMs: number;
   #longestGapMs = 0;
   #writes = 0;
   #isStopped = false;
 
-  constructor(door: CounterDoor, clock: Clock) {
-    this.#door = door;
+  constructor(handler: RequestHandler, clock: Clock) {
+    this.#handler = handler;
     this.#clock = clock;
     this.#lastMs = clock.monotonicMs();
     this.#running = this.#run();
@@ -152,12 +152,12 @@ class WriteProbe {
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#running;
-    await submit(this.#door, { type: "delete", database: systemDatabase, keys: [probeKey] }).catch(() => undefined);
+    await submit(this.#handler, { type: "delete", database: systemDatabase, keys: [probeKey] }).catch(() => undefined);
   }
 
   async #run(): Promise<void> {
     while (!this.#isStopped) {
-      const isWritten = await submit(this.#door, {
+      const isWritten = await submit(this.#handler, {
         type: "add",
         database: systemDatabase,
         key: probeKey,

@@ -1,6 +1,6 @@
 /** `GET /v1/counters/{key}/available`: how much can be taken of a counter, how much is held, and which rules say so. */
 import { QuipuError } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { integerText, itemsOf, textOf } from "../common/outcome-values.ts";
@@ -8,7 +8,7 @@ import { readNow } from "../common/promise-caller.ts";
 import { ruleLines } from "../resp/commands/rules.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import { type CounterReply, counterReply, databaseQuery, keyParameters } from "./schemas.ts";
 
 interface AmountsReply {
@@ -41,7 +41,7 @@ const amountsReply: z.ZodType<AmountsReply> = z
   })
   .meta({ id: "CounterAmounts" });
 
-export function registerCounterAmounts(application: HttpApplication, replica: CounterDoor): void {
+export function registerCounterAmounts(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "GET",
     url: "/v1/counters/:key/available",
@@ -56,12 +56,12 @@ export function registerCounterAmounts(application: HttpApplication, replica: Co
     handler: async (request) => {
       const name = counterName(request.query.database, request.params.key);
       const { database, key, text } = name;
-      const door = doorOf(request, replica);
-      const answer = await readNow(door, { type: "info", database, key });
+      const handler = handlerOf(request, replica);
+      const answer = await readNow(handler, { type: "info", database, key });
       if (answer.outcome.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${text}`);
       const counter = describeCounter(name, answer.outcome, answer);
       const [held, available, adding, room, holds] = itemsOf(answer.outcome).slice(5).map(integerText);
-      const { outcome } = await readNow(door, { type: "ruleOf", database, key });
+      const { outcome } = await readNow(handler, { type: "ruleOf", database, key });
       return {
         counter,
         held: held ?? "0",

@@ -3,7 +3,7 @@
  * the Redis protocol, so a retry may come through either door.
  */
 import { invariant } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { problems } from "../clients/http-problem.ts";
@@ -15,7 +15,7 @@ import type { HttpApplication } from "./application.ts";
 import { type Changed, counterName, expiryWords, makeChange, planCommand } from "./counter-commands.ts";
 import { type IntegerOutcome, markReplay, sendChanged } from "./counters.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import {
   addedWithinReply,
   addWithinBody,
@@ -35,7 +35,7 @@ import {
 /** What all these routes have. */
 const common = { tags: ["counters"], params: keyParameters, querystring: databaseQuery } as const;
 
-export function registerCounterChanges(application: HttpApplication, replica: CounterDoor): void {
+export function registerCounterChanges(application: HttpApplication, replica: RequestHandler): void {
   registerAddWithin(application, replica);
   registerBounds(application, replica);
   registerExpire(application, replica);
@@ -43,7 +43,7 @@ export function registerCounterChanges(application: HttpApplication, replica: Co
   registerRename(application, replica);
 }
 
-function registerAddWithin(application: HttpApplication, replica: CounterDoor): void {
+function registerAddWithin(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::addWithin",
@@ -66,14 +66,14 @@ function registerAddWithin(application: HttpApplication, replica: CounterDoor): 
         ...expiryWords(expiry),
         ...(onlyIfNoExpiry ? ["ENX"] : []),
       ]);
-      const changed = await makeChange(doorOf(request, replica), name, operation, request.headers);
+      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
       const [value, applied] = integersOf(changed);
       return { ...sendChanged(reply, name, value ?? "", changed), applied: applied ?? "" };
     },
   });
 }
 
-function registerBounds(application: HttpApplication, replica: CounterDoor): void {
+function registerBounds(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::bound",
@@ -94,7 +94,7 @@ function registerBounds(application: HttpApplication, replica: CounterDoor): voi
         ...(max === undefined ? [] : ["MAX", max ?? "NONE"]),
         ...(force ? ["FORCE"] : []),
       ]);
-      const changed = await makeChange(doorOf(request, replica), name, operation, request.headers);
+      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
       markReplay(reply, changed);
       const [minimum = null, maximum = null] = integersOf(changed);
       return { key: name.text, min: minimum, max: maximum, ...placeOf(changed.answer) };
@@ -109,7 +109,7 @@ const expiryConditions: Readonly<Record<NonNullable<ExpireBody["onlyIf"]>, strin
   earlier: "LT",
 };
 
-function registerExpire(application: HttpApplication, replica: CounterDoor): void {
+function registerExpire(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::expire",
@@ -133,13 +133,13 @@ function registerExpire(application: HttpApplication, replica: CounterDoor): voi
       return sendWhether(
         reply,
         name.text,
-        await makeChange(doorOf(request, replica), name, operation, request.headers),
+        await makeChange(handlerOf(request, replica), name, operation, request.headers),
       );
     },
   });
 }
 
-function registerPersist(application: HttpApplication, replica: CounterDoor): void {
+function registerPersist(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::persist",
@@ -156,13 +156,13 @@ function registerPersist(application: HttpApplication, replica: CounterDoor): vo
       return sendWhether(
         reply,
         name.text,
-        await makeChange(doorOf(request, replica), name, operation, request.headers),
+        await makeChange(handlerOf(request, replica), name, operation, request.headers),
       );
     },
   });
 }
 
-function registerRename(application: HttpApplication, replica: CounterDoor): void {
+function registerRename(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::rename",
@@ -184,7 +184,7 @@ function registerRename(application: HttpApplication, replica: CounterDoor): voi
       const fences = fencesOf(request.headers, database);
       const fenced = withFences(operation, fences);
       const command = header === undefined ? fenced : { ...onceOf(parseIdempotencyKey(header)), command: fenced };
-      const answer = await submit(doorOf(request, replica), command);
+      const answer = await submit(handlerOf(request, replica), command);
       if (answer.outcome.type === "error") throw errorOf(answer.outcome);
       return { key: to, changed: isDone(onlyOutcome(answer.outcome, fences)), ...placeOf(answer) };
     },

@@ -5,7 +5,7 @@
  * Preconditions are checked where the change is applied.
  */
 import { QuipuError } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import {
   type Condition,
   fieldName,
@@ -100,7 +100,7 @@ export interface Changed {
  * protocol.
  */
 export async function makeChange(
-  door: CounterDoor,
+  handler: RequestHandler,
   name: CounterName,
   change: Operation,
   headers: ChangeHeaders,
@@ -109,11 +109,14 @@ export async function makeChange(
   const guarded = guard(name, change, preconditionOf(headers), fencesOf(headers, name.database));
   const header = headers["idempotency-key"];
   if (header === undefined) {
-    const answer = await submit(door, { ...asTransaction(guarded), operations: [...operationsOf(guarded), describe] });
+    const answer = await submit(handler, {
+      ...asTransaction(guarded),
+      operations: [...operationsOf(guarded), describe],
+    });
     const [outcome, description] = itemsOf(answer.outcome, 2) as [OutcomeValue, OutcomeValue];
     return { outcome: done(outcome), description, isReplay: false, answer };
   }
-  const answer = await submit(door, { ...onceOf(parseIdempotencyKey(header)), describes: true, command: guarded });
+  const answer = await submit(handler, { ...onceOf(parseIdempotencyKey(header)), describes: true, command: guarded });
   const [outcome, description, replayed] = itemsOf(answer.outcome, describedItems) as [
     OutcomeValue,
     OutcomeValue,

@@ -1,5 +1,5 @@
 /** `GET /v1/counters/{key}/history`: why a counter has its value. */
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { askHistory } from "../history/ask-history.ts";
@@ -10,7 +10,7 @@ import type { Users } from "../users/users.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
-import { doorOf, requireReading, userOf } from "./request-user.ts";
+import { handlerOf, requireReading, userOf } from "./request-user.ts";
 import { keyParameters } from "./schemas.ts";
 
 const timeMsMax = 8.64e15;
@@ -33,7 +33,7 @@ const query = z.strictObject({
 /** `reader` undefined: the node has no archive. */
 export function registerCounterHistory(
   application: HttpApplication,
-  replica: CounterDoor,
+  replica: RequestHandler,
   users: Users,
   reader: HistoryReader | undefined,
 ): void {
@@ -53,7 +53,7 @@ export function registerCounterHistory(
       const { key } = counterName(database, request.params.key);
       const field = fieldText === undefined ? undefined : encodeText(fieldText);
       const question = { database, key, field, sinceMs, untilMs, limit };
-      const history = await askHistory(doorOf(request, replica), userOf(request).owner, reader, question);
+      const history = await askHistory(handlerOf(request, replica), userOf(request).owner, reader, question);
       // That took a while, and rights can change.
       requireReading(request, users, key);
       return history;

@@ -1,7 +1,7 @@
 /** Several counters in one request: `GET /v1/counters` finds them by prefix, `POST /v1/counters:read` reads given ones. */
 import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { problems } from "../clients/http-problem.ts";
 import { scanCountMax } from "../common/limits.ts";
@@ -11,7 +11,7 @@ import { readNow } from "../common/promise-caller.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
 import { encodeText } from "./encoding.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import {
   type CounterReply,
   databaseQuery,
@@ -29,7 +29,7 @@ const scansMax = 16;
 /** Enough for the maximum of keys with some hundred bytes each. */
 const bodyBytesMax = 256 * 1024;
 
-export function registerCounterLists(application: HttpApplication, replica: CounterDoor): void {
+export function registerCounterLists(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "GET",
     url: "/v1/counters",
@@ -40,7 +40,7 @@ export function registerCounterLists(application: HttpApplication, replica: Coun
       querystring: listQuery,
       response: { 200: listReply, ...problems },
     },
-    handler: (request) => readPage(doorOf(request, replica), request.query),
+    handler: (request) => readPage(handlerOf(request, replica), request.query),
   });
   application.route({
     method: "POST",
@@ -58,7 +58,7 @@ export function registerCounterLists(application: HttpApplication, replica: Coun
       const { database } = request.query;
       const names = request.body.keys.map((key) => counterName(database, key));
       const operation = { type: "getMany", database, keys: names.map(({ key }) => key) } as const;
-      const { outcome } = await readNow(doorOf(request, replica), operation);
+      const { outcome } = await readNow(handlerOf(request, replica), operation);
       if (outcome.type === "error") throw errorOf(outcome);
       if (outcome.type !== "array") throw unexpected(outcome);
       return { values: names.map(({ text }, index) => ({ key: text, value: valueOf(text, outcome.items[index]) })) };
@@ -74,7 +74,7 @@ function valueOf(key: string, outcome: OutcomeValue | undefined): string | null 
 }
 
 async function readPage(
-  door: CounterDoor,
+  handler: RequestHandler,
   { database, prefix, contains, cursor, limit }: ListQuery,
 ): Promise<ListReply> {
   const wanted = prefixPattern(prefix) + (contains === "" ? "" : prefixPattern(contains));
@@ -86,7 +86,7 @@ async function readPage(
     // As many as it takes if the other keys have the prefix as often as those before.
     const count = Math.min(scanCountMax, Math.ceil(((limit - keys.length) * (checked + 1)) / (keys.length + 1)));
     checked += count;
-    const { outcome } = await readNow(door, { type: "scan", database, cursor: next, count, pattern });
+    const { outcome } = await readNow(handler, { type: "scan", database, cursor: next, count, pattern });
     if (outcome.type === "error") throw errorOf(outcome);
     const [end, found] = outcome.type === "array" ? outcome.items : [];
     if (end?.type !== "integer" || found?.type !== "array") throw unexpected(outcome);
@@ -94,21 +94,25 @@ async function readPage(
     next = Number(end.value);
     if (next === 0) break;
   }
-  const counters = await Promise.all(keys.map((key) => readCounter(door, database, key)));
+  const counters = await Promise.all(keys.map((key) => readCounter(handler, database, key)));
   return { counters: counters.filter((counter) => counter !== undefined), cursor: next === 0 ? null : String(next) };
 }
 
 const decoder = new TextDecoder("utf-8", { fatal: true });
 
 /** Undefined: it was deleted since, or is no counter that has an address over HTTP. */
-async function readCounter(door: CounterDoor, database: number, key: Uint8Array): Promise<CounterReply | undefined> {
+async function readCounter(
+  handler: RequestHandler,
+  database: number,
+  key: Uint8Array,
+): Promise<CounterReply | undefined> {
   let text: string;
   try {
     text = decoder.decode(key);
   } catch {
     return undefined;
   }
-  const answer = await readNow(door, { type: "describe", database, key });
+  const answer = await readNow(handler, { type: "describe", database, key });
   const { outcome } = answer;
   const isCounter = outcome.type === "error" || (outcome.type === "array" && outcome.items[0]?.type === "integer");
   return isCounter ? describeCounter({ database, key, text }, outcome, answer) : undefined;

@@ -1,6 +1,6 @@
 /** /v1/counters: read, add, set, delete. */
 import { int64Format } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
@@ -21,7 +21,7 @@ import {
   versionText,
 } from "./counter-commands.ts";
 import { isKnown } from "./preconditions.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import {
   addBody,
   changedReply,
@@ -38,7 +38,7 @@ import {
 const changeReplies = { 200: changedReply, ...problems } as const;
 const tags: readonly string[] = ["counters"];
 
-export function registerCounters(application: HttpApplication, replica: CounterDoor): void {
+export function registerCounters(application: HttpApplication, replica: RequestHandler): void {
   registerRead(application, replica);
   registerCounterAmounts(application, replica);
   registerAdd(application, replica);
@@ -55,7 +55,7 @@ function nameOf({ query, params }: CounterRequest): CounterName {
   return counterName(query.database, params.key, query.field);
 }
 
-function registerRead(application: HttpApplication, replica: CounterDoor): void {
+function registerRead(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "GET",
     url: "/v1/counters/:key",
@@ -74,7 +74,7 @@ function registerRead(application: HttpApplication, replica: CounterDoor): void 
     },
     handler: async (request, reply) => {
       const name = nameOf(request);
-      const answer = await readNow(doorOf(request, replica), {
+      const answer = await readNow(handlerOf(request, replica), {
         type: "describe",
         database: name.database,
         key: name.key,
@@ -87,7 +87,7 @@ function registerRead(application: HttpApplication, replica: CounterDoor): void 
   });
 }
 
-function registerAdd(application: HttpApplication, replica: CounterDoor): void {
+function registerAdd(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::add",
@@ -104,13 +104,13 @@ function registerAdd(application: HttpApplication, replica: CounterDoor): void {
     handler: async (request, reply) => {
       const name = nameOf(request);
       const { operation } = planAdd(name, request.body.delta);
-      const changed = await makeChange(doorOf(request, replica), name, operation, request.headers);
+      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
       return sendChanged(reply, name, int64Format((changed.outcome as IntegerOutcome).value), changed);
     },
   });
 }
 
-function registerSet(application: HttpApplication, replica: CounterDoor): void {
+function registerSet(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "PUT",
     url: "/v1/counters/:key",
@@ -128,13 +128,13 @@ function registerSet(application: HttpApplication, replica: CounterDoor): void {
       const name = nameOf(request);
       const { value, ...expiry } = request.body;
       const { operation } = planSet(name, value, expiry);
-      const changed = await makeChange(doorOf(request, replica), name, operation, request.headers);
+      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
       return sendChanged(reply, name, value, changed);
     },
   });
 }
 
-function registerDelete(application: HttpApplication, replica: CounterDoor): void {
+function registerDelete(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "DELETE",
     url: "/v1/counters/:key",
@@ -150,7 +150,7 @@ function registerDelete(application: HttpApplication, replica: CounterDoor): voi
     handler: async (request, reply) => {
       const name = nameOf(request);
       const { operation } = planDelete(name);
-      const changed = await makeChange(doorOf(request, replica), name, operation, request.headers);
+      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
       markReplay(reply, changed);
       const { shard, position } = changed.answer;
       const deleted = (changed.outcome as IntegerOutcome).value === 1;

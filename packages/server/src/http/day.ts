@@ -1,5 +1,5 @@
 /** `GET /v1/overview/day` and `GET /v1/counters/{key}/curve`: what the node remembers of the last day, for charts. */
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { readNow } from "../common/promise-caller.ts";
@@ -7,7 +7,7 @@ import type { Point } from "../page/curve.ts";
 import type { Day } from "../page/day.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, describeCounter } from "./counter-commands.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import { database, keyParameters } from "./schemas.ts";
 
 const points = (figures: string): z.ZodType<readonly (readonly (number | null)[])[]> =>
@@ -25,7 +25,7 @@ const after = z.coerce.number().int().min(0).default(0).describe("Only points af
 
 const later = (all: readonly Point[], afterMs: number): readonly Point[] => all.filter(([atMs]) => atMs > afterMs);
 
-export function registerDay(application: HttpApplication, replica: CounterDoor, day: Day): void {
+export function registerDay(application: HttpApplication, replica: RequestHandler, day: Day): void {
   application.route({
     method: "GET",
     url: "/v1/overview/day",
@@ -61,7 +61,7 @@ export function registerDay(application: HttpApplication, replica: CounterDoor, 
       const { database: number } = request.query;
       const name = counterName(number, request.params.key);
       const { key } = name;
-      const answer = await readNow(doorOf(request, replica), { type: "describe", database: number, key });
+      const answer = await readNow(handlerOf(request, replica), { type: "describe", database: number, key });
       // Refuses what does not exist, or is no integer.
       describeCounter(name, answer.outcome, answer);
       const curve = day.counters.curveOf({ database: number, key });

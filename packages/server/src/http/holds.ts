@@ -1,5 +1,5 @@
 /** /v1/holds: takes amounts of counters for a while. Each request is one command of the Redis protocol. */
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { listedHold } from "../api/listed-hold.ts";
 import { problems } from "../clients/http-problem.ts";
 import { integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
@@ -19,7 +19,7 @@ import {
   settleBody,
   settledReply,
 } from "./hold-schemas.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader } from "./schemas.ts";
 
@@ -27,7 +27,7 @@ const tags: readonly string[] = ["holds"];
 /** What all commands on one hold have. */
 const ofHold = { tags, params: holdParameters, querystring: databaseQuery } as const;
 
-export function registerHolds(application: HttpApplication, replica: CounterDoor): void {
+export function registerHolds(application: HttpApplication, replica: RequestHandler): void {
   registerHold(application, replica);
   registerSettle(application, replica);
   registerRelease(application, replica);
@@ -35,7 +35,7 @@ export function registerHolds(application: HttpApplication, replica: CounterDoor
   registerList(application, replica);
 }
 
-function registerHold(application: HttpApplication, replica: CounterDoor): void {
+function registerHold(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/holds",
@@ -59,7 +59,7 @@ function registerHold(application: HttpApplication, replica: CounterDoor): void 
   });
 }
 
-function registerSettle(application: HttpApplication, replica: CounterDoor): void {
+function registerSettle(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/holds/:id(.+)::settle",
@@ -87,7 +87,7 @@ function registerSettle(application: HttpApplication, replica: CounterDoor): voi
   });
 }
 
-function registerRelease(application: HttpApplication, replica: CounterDoor): void {
+function registerRelease(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/holds/:id(.+)::release",
@@ -105,7 +105,7 @@ function registerRelease(application: HttpApplication, replica: CounterDoor): vo
   });
 }
 
-function registerExtend(application: HttpApplication, replica: CounterDoor): void {
+function registerExtend(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/holds/:id(.+)::extend",
@@ -126,7 +126,7 @@ function registerExtend(application: HttpApplication, replica: CounterDoor): voi
   });
 }
 
-function registerList(application: HttpApplication, replica: CounterDoor): void {
+function registerList(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "GET",
     url: "/v1/holds",
@@ -139,7 +139,7 @@ function registerList(application: HttpApplication, replica: CounterDoor): void 
     },
     handler: async (request) => {
       const { database, counter, owner, olderMs, limit } = request.query;
-      const { outcome } = await readNow(doorOf(request, replica), {
+      const { outcome } = await readNow(handlerOf(request, replica), {
         type: "holdsList",
         database,
         counter: counter === undefined ? null : counterName(database, counter).key,

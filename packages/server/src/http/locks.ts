@@ -1,6 +1,6 @@
 /** /v1/locks: one client at a time. Each request is one command of the Redis protocol. */
 import type { Clock } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply } from "fastify";
 import { problems } from "../clients/http-problem.ts";
@@ -25,20 +25,20 @@ import {
   unlockBody,
   unlockedReply,
 } from "./lock-schemas.ts";
-import { doorOf, userOf } from "./request-user.ts";
+import { handlerOf, userOf } from "./request-user.ts";
 import { runCommand } from "./run-command.ts";
 import { databaseQuery, keyHeader, onceHeader } from "./schemas.ts";
 
 const tags: readonly string[] = ["locks"];
 
-export function registerLocks(application: HttpApplication, replica: CounterDoor, users: Users, clock: Clock): void {
+export function registerLocks(application: HttpApplication, replica: RequestHandler, users: Users, clock: Clock): void {
   registerLock(application, replica, users, clock);
   registerRenew(application, replica);
   registerUnlock(application, replica);
   registerList(application, replica);
 }
 
-function registerLock(application: HttpApplication, replica: CounterDoor, users: Users, clock: Clock): void {
+function registerLock(application: HttpApplication, replica: RequestHandler, users: Users, clock: Clock): void {
   application.route({
     method: "POST",
     url: "/v1/locks",
@@ -55,7 +55,7 @@ function registerLock(application: HttpApplication, replica: CounterDoor, users:
       const { operation } = planCommand(request.query.database, lockWords(request.body));
       const header = request.headers["idempotency-key"];
       const client = {
-        door: doorOf(request, replica),
+        handler: handlerOf(request, replica),
         clock,
         onLeave: (left: () => void) => onLeave(reply, left),
         mayLock: (name: Uint8Array) => users.renewed(userOf(request))?.mayWrite(name) === true,
@@ -84,7 +84,7 @@ function lockWords({ name, forMs, waitMs, permits, isShared, owner, delayMs }: L
   ];
 }
 
-function registerRenew(application: HttpApplication, replica: CounterDoor): void {
+function registerRenew(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/locks/:name(.+)::renew",
@@ -106,7 +106,7 @@ function registerRenew(application: HttpApplication, replica: CounterDoor): void
   });
 }
 
-function registerUnlock(application: HttpApplication, replica: CounterDoor): void {
+function registerUnlock(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/locks/:name(.+)::unlock",
@@ -128,7 +128,7 @@ function registerUnlock(application: HttpApplication, replica: CounterDoor): voi
   });
 }
 
-function registerList(application: HttpApplication, replica: CounterDoor): void {
+function registerList(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "GET",
     url: "/v1/locks",
@@ -141,7 +141,7 @@ function registerList(application: HttpApplication, replica: CounterDoor): void 
     },
     handler: async (request) => {
       const { database, match, owner, limit } = request.query;
-      const { outcome } = await readNow(doorOf(request, replica), {
+      const { outcome } = await readNow(handlerOf(request, replica), {
         type: "locksList",
         database,
         pattern: match === undefined ? null : encodeText(match),

@@ -1,15 +1,15 @@
 /** Which user sent a request, and what the user may ask of this port. Rights on keys are checked by the user's door. */
 import type { Socket } from "node:net";
 import { invariant, QuipuError } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { guardedDoor } from "../users/guarded-door.ts";
-import { namedDoor } from "../users/named-door.ts";
+import { authorizingHandler } from "../users/authorizing-handler.ts";
+import { namingHandler } from "../users/naming-handler.ts";
 import { everyone, type User } from "../users/rights.ts";
 import { tooManyConnections } from "../users/user-connections.ts";
 import type { Users } from "../users/users.ts";
 import { bearerToken } from "./bearer-token.ts";
-import { tracedDoor } from "./traces.ts";
+import { tracedHandler } from "./traces.ts";
 
 /** Open without a token: probes have none, nor has a browser that reads the documentation. */
 export const openPaths: ReadonlySet<string> = new Set(["/healthz", "/readyz", "/docs", "/openapi.json"]);
@@ -54,9 +54,9 @@ export function hasUser(request: FastifyRequest): boolean {
 }
 
 /** The door through which the user of `request` reaches the counters. */
-export function doorOf(request: FastifyRequest, door: CounterDoor): CounterDoor {
+export function handlerOf(request: FastifyRequest, handler: RequestHandler): RequestHandler {
   const user = userOf(request);
-  return tracedDoor(namedDoor(guardedDoor(door, user), user), request);
+  return tracedHandler(namingHandler(authorizingHandler(handler, user), user), request);
 }
 
 /** Finds the user of a request. Returns why the request is refused: no valid token, or the user may not ask this. */

@@ -1,7 +1,7 @@
 /** /v1/rules: what holds for all counters with a prefix. Everyone reads the rules of their keys; admins change them. */
 import type { Clock } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { decodeRules } from "@quipu/state";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
@@ -10,7 +10,7 @@ import { readNow } from "../common/promise-caller.ts";
 import { applyRules, type RuleDifference } from "../rules/apply-rules.ts";
 import { documentOf, type RuleDocument, ruleSchema } from "../rules/rule-document.ts";
 import type { HttpApplication } from "./application.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import { databaseQuery } from "./schemas.ts";
 
 const tags: readonly string[] = ["rules"];
@@ -51,7 +51,7 @@ export interface RuleChangesReply {
 /** Rules of 1,000 prefixes. */
 const bodyBytesMax = 1024 * 1024;
 
-export function registerRules(application: HttpApplication, door: CounterDoor, clock: Clock): void {
+export function registerRules(application: HttpApplication, handler: RequestHandler, clock: Clock): void {
   application.route({
     method: "GET",
     url: "/v1/rules",
@@ -65,7 +65,7 @@ export function registerRules(application: HttpApplication, door: CounterDoor, c
     handler: async (request): Promise<z.infer<typeof listSchema>> => {
       const { database, prefix } = request.query;
       const operation = { type: "listRules", database, prefix: encodeUtf8(prefix) } as const;
-      const { outcome } = await readNow(doorOf(request, door), operation);
+      const { outcome } = await readNow(handlerOf(request, handler), operation);
       if (outcome.type === "error") throw errorOf(outcome);
       if (outcome.type !== "bytes") throw unexpected(outcome);
       return { rules: decodeRules(outcome.value).rules.map(documentOf) };
@@ -84,7 +84,7 @@ export function registerRules(application: HttpApplication, door: CounterDoor, c
       response: { 200: changesSchema, ...problems },
     },
     handler: async ({ query: { database }, body }): Promise<z.infer<typeof changesSchema>> => ({
-      changes: [...(await applyRules({ replica: door, clock }, database, body))],
+      changes: [...(await applyRules({ replica: handler, clock }, database, body))],
     }),
   });
 }

@@ -1,5 +1,5 @@
 /** Requests that are one command of the Redis protocol, such as those on holds and locks. */
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyRequest } from "fastify";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
@@ -7,12 +7,12 @@ import { errorOf } from "../common/outcome-error.ts";
 import { submit } from "../common/promise-caller.ts";
 import { planCommand } from "./counter-commands.ts";
 import { fencesOf, onlyOutcome, withFences } from "./fence.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 
 /** Runs a command, with an idempotency key only once. */
 export async function runCommand(
   request: FastifyRequest,
-  replica: CounterDoor,
+  replica: RequestHandler,
   database: number,
   words: readonly (string | Uint8Array)[],
 ): Promise<OutcomeValue> {
@@ -21,7 +21,7 @@ export async function runCommand(
   const fences = typeof fence === "string" ? fencesOf({ "quipu-fence": fence }, database) : [];
   const fenced = withFences(operation, fences);
   const command = typeof header === "string" ? { ...onceOf(parseIdempotencyKey(header)), command: fenced } : fenced;
-  const { outcome } = await submit(doorOf(request, replica), command);
+  const { outcome } = await submit(handlerOf(request, replica), command);
   if (outcome.type === "error") throw errorOf(outcome);
   return onlyOutcome(outcome, fences);
 }

@@ -2,14 +2,14 @@
  * /v1/counters/{key}:throttle: CL.THROTTLE of the Redis protocol. Its reply has the headers with which a service tells its clients about
  * their limit, so that they can be passed on (draft-ietf-httpapi-ratelimit-headers-10).
  */
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { z } from "zod";
 import { problems } from "../clients/http-problem.ts";
 import { integerText, itemsOf } from "../common/outcome-values.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, makeChange, planCommand } from "./counter-commands.ts";
 import { markReplay } from "./counters.ts";
-import { doorOf } from "./request-user.ts";
+import { handlerOf } from "./request-user.ts";
 import { changeHeaders, databaseQuery, int64Text, keyParameters } from "./schemas.ts";
 
 interface ThrottleBody {
@@ -56,7 +56,7 @@ const throttledReply: z.ZodType<ThrottledReply> = z
   })
   .meta({ id: "Throttled" });
 
-export function registerThrottle(application: HttpApplication, replica: CounterDoor): void {
+export function registerThrottle(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/counters/:key(.+)::throttle",
@@ -75,7 +75,7 @@ export function registerThrottle(application: HttpApplication, replica: CounterD
       const name = counterName(request.query.database, request.params.key);
       const words = ["CL.THROTTLE", name.key, maxBurst, count, periodSeconds, quantity];
       const { operation } = planCommand(name.database, words);
-      const changed = await makeChange(doorOf(request, replica), name, operation, request.headers);
+      const changed = await makeChange(handlerOf(request, replica), name, operation, request.headers);
       markReplay(reply, changed);
       const numbers = itemsOf(changed.outcome).map((item) => integerText(item) ?? "");
       const [limited = "", limit = "", remaining = "", retryAfter = "", resetAfter = ""] = numbers;

@@ -5,11 +5,11 @@
  */
 import { propagation, ROOT_CONTEXT, type Span, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
 import type { Int64, QuipuError } from "@quipu/core";
-import type { Caller, CounterDoor, DoorRequest, RecordTimes, WriteStage } from "@quipu/shard";
+import type { Caller, RequestHandler, HandlerRequest, RecordTimes, WriteStage } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
-import { PassingDoor } from "../common/passing-door.ts";
+import { DelegatingHandler } from "../common/delegating-handler.ts";
 import { version } from "../version.ts";
 
 const spans = new WeakMap<FastifyRequest, Span>();
@@ -38,9 +38,9 @@ export function endTrace(request: FastifyRequest, reply: FastifyReply): void {
 }
 
 /** The same door, which adds the stages of writes to the trace of the request, if it has one. */
-export function tracedDoor(door: CounterDoor, request: FastifyRequest): CounterDoor {
+export function tracedHandler(handler: RequestHandler, request: FastifyRequest): RequestHandler {
   const span = spans.get(request);
-  return span === undefined ? door : new TracedDoor(door, span);
+  return span === undefined ? handler : new TracedHandler(handler, span);
 }
 
 function addStages(parent: Span, { openedMs, submittedMs, committedMs }: RecordTimes): void {
@@ -58,30 +58,30 @@ function addStages(parent: Span, { openedMs, submittedMs, committedMs }: RecordT
   }
 }
 
-class TracedDoor extends PassingDoor {
-  readonly #door: CounterDoor;
+class TracedHandler extends DelegatingHandler {
+  readonly #handler: RequestHandler;
   readonly #span: Span;
 
-  constructor(door: CounterDoor, span: Span) {
-    super(door);
-    this.#door = door;
+  constructor(handler: RequestHandler, span: Span) {
+    super(handler);
+    this.#handler = handler;
     this.#span = span;
   }
 
-  override submit(caller: Caller, tag: number, request: DoorRequest): void {
-    this.#door.submit(new TracedCaller(caller, this.#door, this.#span), tag, request);
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
+    this.#handler.submit(new TracedCaller(caller, this.#handler, this.#span), tag, request);
   }
 }
 
 class TracedCaller implements Caller {
   routing: Caller["routing"];
   readonly #caller: Caller;
-  readonly #door: CounterDoor;
+  readonly #handler: RequestHandler;
   readonly #span: Span;
 
-  constructor(caller: Caller, door: CounterDoor, span: Span) {
+  constructor(caller: Caller, handler: RequestHandler, span: Span) {
     this.#caller = caller;
-    this.#door = door;
+    this.#handler = handler;
     this.#span = span;
   }
 
@@ -109,7 +109,7 @@ class TracedCaller implements Caller {
 
   /** A read has none, nor has a transaction over several shards, whose steps are records of their own. */
   #addStages(): void {
-    const times = this.#door.deliveringTimes;
+    const times = this.#handler.deliveringTimes;
     if (times !== undefined) addStages(this.#span, times);
   }
 }

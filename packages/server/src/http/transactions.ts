@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { invariant } from "@quipu/core";
 import { type ReplyValue, replyText, RespReplyParser, RespWriter } from "@quipu/protocol";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import {
   type Condition,
   fingerprintOf,
@@ -18,13 +18,13 @@ import { errorOf, unexpected } from "../common/outcome-error.ts";
 import { submit } from "../common/promise-caller.ts";
 import type { Plan } from "../resp/base/plan.ts";
 import { type PlannedReply, plannedReplyOf, writeReplies } from "../resp/base/planned-reply.ts";
-import { namedDoor } from "../users/named-door.ts";
+import { namingHandler } from "../users/naming-handler.ts";
 import type { User } from "../users/rights.ts";
 import type { HttpApplication } from "./application.ts";
 import { counterName, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
 import { parseInteger } from "./encoding.ts";
 import { fencesOf } from "./fence.ts";
-import { doorOf, userOf } from "./request-user.ts";
+import { handlerOf, userOf } from "./request-user.ts";
 import { keyHeader } from "./schemas.ts";
 import {
   type ConditionBody,
@@ -39,7 +39,7 @@ import {
 /** Enough for some ten thousand operations with keys of usual length. */
 const bodyBytesMax = 1024 * 1024;
 
-export function registerTransactions(application: HttpApplication, replica: CounterDoor): void {
+export function registerTransactions(application: HttpApplication, replica: RequestHandler): void {
   application.route({
     method: "POST",
     url: "/v1/transactions",
@@ -60,13 +60,13 @@ export function registerTransactions(application: HttpApplication, replica: Coun
         plans.map(({ operation }) => operation),
         fencesOf(request.headers, 0),
       );
-      const door = doorOf(request, replica);
+      const handler = handlerOf(request, replica);
       const header = request.headers["idempotency-key"];
-      if (header === undefined) return replyOf(body, plans, (await submit(door, command)).outcome);
+      if (header === undefined) return replyOf(body, plans, (await submit(handler, command)).outcome);
       const key = parseIdempotencyKey(header);
-      const claim = await submit(namedDoor(replica, userOf(request)), claimOf(command, key, userOf(request)));
+      const claim = await submit(namingHandler(replica, userOf(request)), claimOf(command, key, userOf(request)));
       if (claim.outcome.type === "error") throw errorOf(claim.outcome);
-      return replyOf(body, plans, (await submit(door, { ...onceOf(key), command })).outcome);
+      return replyOf(body, plans, (await submit(handler, { ...onceOf(key), command })).outcome);
     },
   });
 }

@@ -9,7 +9,7 @@ import type { CommandArguments } from "../arguments/command-arguments.ts";
 import { type Problem, withError } from "../clients/http-problem.ts";
 import { parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { findCommand } from "../resp/commands/command-table.ts";
-import type { RespDoor } from "../resp/door.ts";
+import type { RespServer } from "../resp/resp-server.ts";
 import { type Conversation, runCommands } from "../resp/run-commands.ts";
 import type { HttpApplication } from "./application.ts";
 import { fenceOf } from "./fence.ts";
@@ -21,7 +21,7 @@ const bodyBytesMax = 1024 * 1024;
 
 type Handler = (request: FastifyRequest, reply: FastifyReply) => Promise<unknown>;
 
-export async function registerUpstash(application: HttpApplication, door: Pick<RespDoor, "accept">): Promise<void> {
+export async function registerUpstash(application: HttpApplication, server: Pick<RespServer, "accept">): Promise<void> {
   // In a scope of its own, because the body of a path is a value of any type.
   await application.register((scope, _options, done) => {
     scope.removeAllContentTypeParsers();
@@ -37,24 +37,24 @@ export async function registerUpstash(application: HttpApplication, door: Pick<R
         },
       });
     };
-    addRoutes(route, door);
+    addRoutes(route, server);
     done();
   });
 }
 
 function addRoutes(
   route: (method: "GET" | "POST", url: string, handler: Handler) => void,
-  door: Pick<RespDoor, "accept">,
+  server: Pick<RespServer, "accept">,
 ): void {
-  route("POST", "/", (request, reply) => answerOne(request, reply, door, wordsOf(parseBody(bodyOf(request)))));
+  route("POST", "/", (request, reply) => answerOne(request, reply, server, wordsOf(parseBody(bodyOf(request)))));
   route("POST", "/pipeline", async (request, reply) => {
     refuseForSeveral(request);
     const commands = commandsOf(request);
-    return sendAll(request, reply, await runCommands(conversation(request, reply, door), commands));
+    return sendAll(request, reply, await runCommands(conversation(request, reply, server), commands));
   });
   route("POST", "/multi-exec", async (request, reply) => {
     const commands = [[encodeUtf8("MULTI")], ...commandsOf(request), [...guardsOf(request), encodeUtf8("EXEC")]];
-    const replies = await runCommands(conversation(request, reply, door), commands);
+    const replies = await runCommands(conversation(request, reply, server), commands);
     const result = replies.at(-1) as ReplyValue;
     if (Array.isArray(result)) return sendAll(request, reply, result);
     // EXEC only says that there was an error.
@@ -67,7 +67,7 @@ function addRoutes(
         const words = wordsOfPath(request.url, request.body === undefined ? undefined : bodyOf(request));
         const { entry, container } = findCommand(words);
         if (entry === undefined && container === undefined) return reply.callNotFound();
-        return answerOne(request, reply, door, words);
+        return answerOne(request, reply, server, words);
       });
     }
   }
@@ -76,11 +76,11 @@ function addRoutes(
 async function answerOne(
   request: FastifyRequest,
   reply: FastifyReply,
-  door: Pick<RespDoor, "accept">,
+  server: Pick<RespServer, "accept">,
   words: CommandArguments,
 ): Promise<unknown> {
   refuseWithoutConnection(words);
-  const [result] = await runCommands(conversation(request, reply, door), [[...guardsOf(request), ...words]]);
+  const [result] = await runCommands(conversation(request, reply, server), [[...guardsOf(request), ...words]]);
   return send(request, reply, result as ReplyValue);
 }
 
@@ -110,14 +110,14 @@ function refuseForSeveral({ headers }: FastifyRequest): void {
  * A page in a browser can make it send a GET, for example for an image, but not with a token. So there has to be one, even if the server
  * would not ask for it.
  */
-function conversation(request: FastifyRequest, reply: FastifyReply, door: Pick<RespDoor, "accept">): Conversation {
+function conversation(request: FastifyRequest, reply: FastifyReply, server: Pick<RespServer, "accept">): Conversation {
   if (!/^Bearer +\S/i.test(request.headers.authorization ?? "")) {
     throw new QuipuError(
       "UNAUTHENTICATED",
       "send Authorization: Bearer <token>; a server without users accepts any token",
     );
   }
-  return { door, user: userOf(request), onLeave: (left) => void reply.raw.once("close", left) };
+  return { server, user: userOf(request), onLeave: (left) => void reply.raw.once("close", left) };
 }
 
 function bodyOf({ body }: FastifyRequest): Uint8Array {

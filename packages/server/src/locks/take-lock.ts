@@ -5,7 +5,7 @@
  * node or a shard fails meanwhile, the same place is asked for again.
  */
 import { type Clock, QuipuError } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { defaultLimits, type Operation, type OnceCommand, type OutcomeValue } from "@quipu/state";
 import { errorOf } from "../common/outcome-error.ts";
 import { submit } from "../common/promise-caller.ts";
@@ -13,7 +13,7 @@ import { submit } from "../common/promise-caller.ts";
 export type TakeLock = Extract<Operation, { readonly type: "lock" }>;
 
 export interface LockClient {
-  readonly door: CounterDoor;
+  readonly handler: RequestHandler;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Calls `left` if the client goes away. Returns a function that ends this. */
   readonly onLeave: (left: () => void) => () => void;
@@ -38,7 +38,7 @@ export async function takeWaitedLock(
   request: TakeLock,
   once?: Omit<OnceCommand, "command">,
 ): Promise<number | undefined> {
-  const { door, onLeave } = client;
+  const { handler, onLeave } = client;
   const name = { database: request.database, key: request.key.slice() };
   let hasLeft = false;
   let token: number | undefined;
@@ -46,11 +46,11 @@ export async function takeWaitedLock(
     hasLeft = true;
     // If this fails, the place in line or the lease ends by itself.
     if (token !== undefined && once === undefined)
-      submit(door, { type: "unlock", ...name, token }).catch(() => undefined);
+      submit(handler, { type: "unlock", ...name, token }).catch(() => undefined);
   };
   const stop = onLeave(leave);
   try {
-    const { outcome } = await submit(door, once === undefined ? request : { ...once, command: request });
+    const { outcome } = await submit(handler, once === undefined ? request : { ...once, command: request });
     token = tokenOf(outcome);
     if (token === undefined) return undefined;
     if (hasLeft) leave();
@@ -94,15 +94,15 @@ export async function awaitPlace(client: LockClient, place: LockPlace): Promise<
 }
 
 async function untilHeld(client: LockClient, place: LockPlace, hasLeft: () => boolean): Promise<boolean> {
-  const { door, clock } = client;
+  const { handler, clock } = client;
   let answeredMs = clock.monotonicMs();
   while (!hasLeft()) {
     try {
-      const { outcome } = await submit(door, { type: "awaitLock", ...place });
+      const { outcome } = await submit(handler, { type: "awaitLock", ...place });
       answeredMs = clock.monotonicMs();
       if (!client.mayLock(place.key)) {
         // The door has the rights from before. If this fails, the place in line or the lease ends by itself.
-        await submit(door, { type: "unlock", ...place }).catch(() => undefined);
+        await submit(handler, { type: "unlock", ...place }).catch(() => undefined);
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this lock while it waited");
       }
       if (outcome.type === "error") throw errorOf(outcome);

@@ -3,7 +3,7 @@ import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientMemory } from "../clients/client-memory.ts";
-import type { DoorStatistics } from "../resp/base/statistics.ts";
+import type { ServerStatistics } from "../resp/base/statistics.ts";
 import type { Users } from "../users/users.ts";
 import { type Family, type Sample, single } from "./families.ts";
 
@@ -12,7 +12,7 @@ type Totals = "connectionsReceived" | "connectionsRefused" | "commands" | "input
 
 export interface RespFigures {
   readonly connectionCount: number;
-  readonly statistics: Pick<DoorStatistics, Totals | "errorsByReason">;
+  readonly statistics: Pick<ServerStatistics, Totals | "errorsByReason">;
 }
 
 export interface ClientFigures {

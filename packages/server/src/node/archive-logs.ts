@@ -10,7 +10,7 @@ import type { BackupKey } from "../backup/part-format.ts";
 import { openPlace, readKey } from "../backup/place.ts";
 import { RestorePointWatch } from "../backup/restore-point.ts";
 import type { ArchiveSettings } from "../config/settings.ts";
-import type { NodeCore } from "../core/node-core.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
 
 /** A store that is away is reported once, and when it is back. */
@@ -58,22 +58,22 @@ export class Archive {
    * logs of its own at present. `endMs`: when the cluster has ended, because another one took over; the list of clusters then shows that.
    */
   follow(
-    core: NodeCore,
+    runtime: NodeRuntime,
     log: Log,
     cluster: BackupSource,
     endMs: () => number,
     clock: Clock,
   ): FollowedArchive | undefined {
-    const { backup } = core;
+    const { backup } = runtime;
     if (backup === undefined) return undefined;
     const { place } = this.#settings;
     const outage = new Outage(log, place);
     const ofPlace = { blobs: this.#blobs, key: this.#key };
-    const sink = new ArchiveFiles({ ...ofPlace, cluster: backup.clusterId }).sink(core.status().node);
+    const sink = new ArchiveFiles({ ...ofPlace, cluster: backup.clusterId }).sink(runtime.status().node);
     const base = new BaseBackup({
       ...{ place: ofPlace, cluster: backup.clusterId, log },
       source: new OwnClusterSource(backup, cluster),
-      isMaker: () => core.leads(0),
+      isMaker: () => runtime.leads(0),
     });
     const archiver = backup.archive({
       sink: {

@@ -2,31 +2,31 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { submit } from "../common/promise-caller.ts";
 import type { Configuration } from "../config/settings.ts";
-import type { NodeCore } from "../core/node-core.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
 import { frontHomeOf } from "../engines/front-home.ts";
 import { SendingTurn } from "../webhook/sending-turn.ts";
 import type { WarnedMachine } from "../webhook/shard-delivery.ts";
 import type { WebhookOptions } from "../webhook/webhook.ts";
 
 export function warningsOf(
-  core: NodeCore,
+  runtime: NodeRuntime,
   configuration: Configuration,
   clock: Clock,
 ): Pick<WebhookOptions, "led" | "submit" | "isOurTurn"> {
-  const turn = frontHomeOf(configuration) && new SendingTurn(core.door, clock);
+  const turn = frontHomeOf(configuration) && new SendingTurn(runtime.handler, clock);
   return {
     isOurTurn: turn && (() => turn.isOurs()),
     led() {
       const led = new Map<number, WarnedMachine>();
-      for (const shard of core.watched?.map.shards ?? []) {
-        const machine = core.leads(shard) ? core.watched?.machineOf(shard) : undefined;
+      for (const shard of runtime.watched?.map.shards ?? []) {
+        const machine = runtime.leads(shard) ? runtime.watched?.machineOf(shard) : undefined;
         // Warnings leave the machine while it is divided.
         if (machine?.isDividing === false) led.set(shard, machine);
       }
       return led;
     },
     async submit(operation) {
-      const { outcome } = await submit(core.door, operation);
+      const { outcome } = await submit(runtime.handler, operation);
       if (outcome.type === "error") throw new QuipuError(outcome.code, "the shard did not note what was delivered");
     },
   };

@@ -8,15 +8,15 @@ import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
-import { openClusterCore } from "../cluster/cluster-core.ts";
+import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { possibleClients, shareClients, type SharedClients } from "../clients/shared-clients.ts";
 import { isLoopback } from "../config/loopback.ts";
 import type { Configuration } from "../config/settings.ts";
-import { type CoreOptions, gatherMsMax } from "../core/core-start.ts";
-import type { NodeCore } from "../core/node-core.ts";
+import { type CoreOptions, gatherMsMax } from "../core/runtime-start.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
 import { DirectoryWatch } from "../data-directory/directory-watch.ts";
 import { HeldPort } from "../http/held-port.ts";
-import type { HttpDoorOptions } from "../http/http-door.ts";
+import type { HttpServerOptions } from "../http/http-server.ts";
 import type { ClientFigures } from "../metrics/client-metrics.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
 import { Metrics } from "../metrics/metrics.ts";
@@ -31,7 +31,7 @@ import { Users } from "../users/users.ts";
 import { version } from "../version.ts";
 import { Archive } from "./archive-logs.ts";
 import { Outlets } from "./outlets.ts";
-import { openRespDoors, type RespDoors } from "./resp-doors.ts";
+import { openRespServers, type RespServers } from "./resp-servers.ts";
 
 export interface NodeOptions {
   readonly configuration: Configuration;
@@ -47,7 +47,7 @@ export interface NodeOptions {
   readonly signal?: AbortSignal;
 }
 
-export interface QuipuNode {
+export interface QuipuServer {
   readonly dataDirectory: string;
   readonly endpoints: NodeEndpoints;
   status(): NodeStatus;
@@ -62,7 +62,7 @@ export interface QuipuNode {
  * Resolves when the node serves. If the start fails, closes everything and rejects with a QuipuError that explains the
  * problem.
  */
-export async function openNode(options: NodeOptions): Promise<QuipuNode> {
+export async function openNode(options: NodeOptions): Promise<QuipuServer> {
   const closers = new Closers();
   try {
     return await open(options, closers);
@@ -89,7 +89,7 @@ const httpDelayMs = 250;
 /** State of the ports. The core has its own state. */
 type Phase = "starting" | "serving" | "stopping";
 
-async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> {
+async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer> {
   const { configuration, log, onFatal } = options;
   const startedMs = performance.now();
   const metrics = new Metrics();
@@ -100,70 +100,70 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuNode> 
   const opened = configuration.archive && (await Archive.open(configuration.archive));
   const settings = new SettingsKeeper(configuration, clock, log);
   const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
-  const core = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
-  const successor = new SuccessorWatch(core, gate, clock);
+  const runtime = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
+  const successor = new SuccessorWatch(runtime, gate, clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
   const at = (port: number): ListenAddress => ({ host: bind, port });
   // Updated when the ports are open.
   let endpoints: NodeEndpoints = { resp: at(respPort), http: at(held.port), cluster: at(clusterPort) };
-  const outlets = new Outlets({ ...options, core, settings, opened, metrics, successor, held, clock });
+  const outlets = new Outlets({ ...options, runtime, settings, opened, metrics, successor, held, clock });
   const { history } = outlets;
   const status = (isHashed = false): NodeStatus =>
-    withProblems(nodeStatus(core, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
+    withProblems(nodeStatus(runtime, endpoints, phase, startedMs, isHashed), successor, settings, outlets);
   metrics.watch(status);
-  metrics.watchDisk(new DiskUsage(core.dataDirectory, clock));
+  metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
-  const shared = { replica: core.door, users: new Users(configuration.adminSecrets), log };
-  const doors: { close(): Promise<void> }[] = [];
+  const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets), log };
+  const servers: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
-  closers.add("the doors", async () => void (await Promise.all(doors.map((door) => door.close()))));
-  const events = new KeyEvents({ shards: () => core.watched, clock });
+  closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
+  const events = new KeyEvents({ shards: () => runtime.watched, clock });
   const openHttp = async (): Promise<void> => {
-    const { startHttpDoor } = await import("../http/http-door.ts");
-    const operations = operationsOf(core, successor, settings, () => phase);
+    const { startHttpServer } = await import("../http/http-server.ts");
+    const operations = operationsOf(runtime, successor, settings, () => phase);
     const options = { ...shared, ...operations, status, metrics, clients, tls, history, events };
-    doors.push(await startHttpDoor({ ...options, resp: resp.plain }, held));
+    servers.push(await startHttpServer({ ...options, resp: resp.plain }, held));
   };
   // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health checks
   // would kill a node that does not answer.
-  const resp = await openRespDoors({
-    ...{ core, configuration, shared, clients, history, events, clock },
+  const resp = await openRespServers({
+    ...{ runtime, configuration, shared, clients, history, events, clock },
     random: new CryptoRandom(),
-    onOpen: (door) => doors.push(door),
+    onOpen: (server) => servers.push(server),
   });
-  metrics.watchClients(clientFigures(options, core, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
+  metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
-  core.announce(endpoints, false);
+  runtime.announce(endpoints, false);
   closers.add("the archive and the webhook", () => outlets.close());
   closers.add("the settings", () => settings.close());
-  const settled = core.serving.then(() =>
-    followSettings(core, settings, options, { ...shared, clients, resp, outlets }),
+  const settled = runtime.serving.then(() =>
+    followSettings(runtime, settings, options, { ...shared, clients, resp, outlets }),
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
-    tellLoaded(log, core, startedMs);
+    tellLoaded(log, runtime, startedMs);
     successor.follow(closers);
-    followState(core, shared, clock, closers);
+    followState(runtime, shared, clock, closers);
     resp.serve();
     phase = "serving";
   });
-  core.announce(endpoints, true);
+  runtime.announce(endpoints, true);
   const close = async (): Promise<void> => {
     phase = "stopping";
-    core.announce(endpoints, false);
+    runtime.announce(endpoints, false);
     await closers.closeAll();
     if (watch.lost !== undefined) throw watch.lost;
     log.info({}, "stopped; everything acknowledged is on disk");
   };
-  return { dataDirectory: core.dataDirectory, endpoints, status, close };
+  return { dataDirectory: runtime.dataDirectory, endpoints, status, close };
 }
 
-function openCore(options: CoreOptions): Promise<NodeCore> {
+function openCore(options: CoreOptions): Promise<NodeRuntime> {
   const { replicaOf, dataDirectory } = options.configuration;
   if (replicaOf !== undefined) return openReplicaCore(options, replicaOf);
   requireNoReplica(dataDirectory);
-  return openClusterCore(options);
+  return openClusterRuntime(options);
 }
 
 function withProblems(
@@ -184,13 +184,13 @@ function withProblems(
 interface Followers {
   readonly users: Users;
   readonly clients: SharedClients;
-  readonly resp: RespDoors;
+  readonly resp: RespServers;
   readonly outlets: Outlets;
 }
 
 /** Resolves when the settings of the cluster are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
 async function followSettings(
-  core: NodeCore,
+  runtime: NodeRuntime,
   settings: SettingsKeeper,
   { configuration, log }: NodeOptions,
   { users, clients, resp, outlets }: Followers,
@@ -199,14 +199,14 @@ async function followSettings(
   const apply = (): void => {
     const { values } = settings;
     users.useAdminHashes(values.login);
-    for (const door of [resp.plain, resp.cluster]) door.isFlushAllowed = values["allow-flush"] === true;
+    for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = values["allow-flush"] === true;
     const memory = values["client-memory-mebibytes"];
     clients.memory.limitTo(memory && memory * mebibyte);
     if (wanted === numberOf(values, "max-clients")) return;
     wanted = numberOf(values, "max-clients");
     clients.slots.max = possibleClients(wanted, configuration, log);
   };
-  await settings.settle(core);
+  await settings.settle(runtime);
   apply();
   settings.onChange = () => {
     apply();
@@ -217,23 +217,23 @@ async function followSettings(
 
 /** What operators ask of the core, and see of it. */
 function operationsOf(
-  core: NodeCore,
+  runtime: NodeRuntime,
   successor: SuccessorWatch,
   settings: SettingsKeeper,
   phase: () => Phase,
-): Pick<HttpDoorOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
+): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
   return {
     allowedHosts: () => settings.values["allowed-hosts"] ?? [],
-    isClosed: () => phase() === "starting" && (core.backup !== undefined || core.isServing),
-    operate: (request) => successor.operate(request) ?? core.operate(request),
-    transactions: () => transactionsOf(core, phase()),
-    backup: () => core.backup,
-    watched: () => core.watched,
+    isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
+    operate: (request) => successor.operate(request) ?? runtime.operate(request),
+    transactions: () => transactionsOf(runtime, phase()),
+    backup: () => runtime.backup,
+    watched: () => runtime.watched,
   };
 }
 
-function transactionsOf(core: NodeCore, phase: Phase): NodeCore["transactions"] {
-  if (phase === "serving") return core.transactions;
+function transactionsOf(runtime: NodeRuntime, phase: Phase): NodeRuntime["transactions"] {
+  if (phase === "serving") return runtime.transactions;
   // Do not answer with an empty list: other nodes may know of transactions.
   throw new QuipuError(
     "OVERLOADED",
@@ -243,25 +243,25 @@ function transactionsOf(core: NodeCore, phase: Phase): NodeCore["transactions"] 
 
 /** What the node does from time to time with what is in the replicated state. */
 function followState(
-  core: NodeCore,
+  runtime: NodeRuntime,
   { users, log }: { readonly users: Users; readonly log: Log },
   clock: NodePorts["clock"],
   closers: Closers,
 ): void {
-  const { door: replica } = core;
+  const { handler: replica } = runtime;
   closers.add("the users", users.follow(replica, clock));
-  const limits = new LimitController({ replica, clock, users, log, isInCharge: () => core.leads(0) });
+  const limits = new LimitController({ replica, clock, users, log, isInCharge: () => runtime.leads(0) });
   closers.add("the limits of users", () => limits.close());
   closers.add("the rules", keepRules({ replica, clock }));
 }
 
 function clientFigures(
   { configuration, log }: NodeOptions,
-  core: NodeCore,
+  runtime: NodeRuntime,
   shared: Pick<ClientFigures, "resp" | "slots" | "memory" | "users">,
 ): () => Omit<ClientFigures, "httpErrors"> {
   const certificates = certificatesOf(configuration);
-  return () => ({ ...shared, certificates, peers: core.peers, linesLost: log.linesLost?.() ?? 0 });
+  return () => ({ ...shared, certificates, peers: runtime.peers, linesLost: log.linesLost?.() ?? 0 });
 }
 
 /** By what they are for. */
@@ -284,8 +284,8 @@ function watchCertificates(configuration: Configuration, { clock }: NodePorts, l
   log.warn({ bind }, clientsWithoutTls);
 }
 
-function tellLoaded(log: Log, core: NodeCore, startedMs: number): void {
-  const machines = machinesOf(core.door);
+function tellLoaded(log: Log, runtime: NodeRuntime, startedMs: number): void {
+  const machines = machinesOf(runtime.handler);
   const keys = machines.reduce((sum, { statistics }) => sum + statistics.keys, 0);
   const positions = machines.map(({ appliedLsn }) => appliedLsn);
   log.info({ positions, keys, ms: since(startedMs) }, "the state is loaded and the log is replayed");
@@ -318,7 +318,7 @@ async function serveBothPorts(
 }
 
 function nodeStatus(
-  core: NodeCore,
+  runtime: NodeRuntime,
   endpoints: NodeEndpoints,
   phase: Phase,
   startedMs: number,
@@ -327,10 +327,10 @@ function nodeStatus(
   return {
     version,
     uptimeSeconds: since(startedMs) / 1000,
-    ready: phase === "serving" && core.isServing,
+    ready: phase === "serving" && runtime.isServing,
     stopping: phase === "stopping",
     endpoints,
-    ...core.status(isHashed),
+    ...runtime.status(isHashed),
     limits: { ...defaultLimits, ...defaultReplicaLimits, gatherMsMax },
   };
 }

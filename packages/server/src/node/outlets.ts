@@ -5,7 +5,7 @@ import { textOf } from "../backup/base-backup.ts";
 import { wholeCluster } from "../backup/own-cluster-source.ts";
 import { isAddress } from "../backup/place.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
-import type { NodeCore } from "../core/node-core.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
@@ -20,7 +20,7 @@ import { Archive, ServerArchive } from "./archive-logs.ts";
 import { warningsOf } from "./node-warnings.ts";
 
 export interface OutletsOptions {
-  readonly core: NodeCore;
+  readonly runtime: NodeRuntime;
   readonly configuration: Configuration;
   readonly settings: SettingsKeeper;
   /** That of the node's own `--archive`, which it has opened before its state. */
@@ -49,7 +49,7 @@ export class Outlets {
   constructor(options: OutletsOptions) {
     this.#options = options;
     this.history.archiveNow = async () => await this.#archive?.running.archiveNow();
-    this.history.cluster = () => options.core.backup?.clusterId;
+    this.history.cluster = () => options.runtime.backup?.clusterId;
   }
 
   /** Undefined: this node archives nothing. */
@@ -100,7 +100,7 @@ export class Outlets {
   }
 
   #updateWebhook(): void {
-    const { core, configuration, settings, metrics, clock, log } = this.#options;
+    const { runtime, configuration, settings, metrics, clock, log } = this.#options;
     const url = this.#mayRun("webhook") ? settings.values.webhook?.url : undefined;
     if (url === this.#webhook?.url) return;
     this.#webhook?.running.close();
@@ -108,12 +108,12 @@ export class Outlets {
     this.#webhook =
       url === undefined
         ? undefined
-        : { url, running: new Webhook({ url, ...common, ...warningsOf(core, configuration, clock) }) };
+        : { url, running: new Webhook({ url, ...common, ...warningsOf(runtime, configuration, clock) }) };
     metrics.watchWebhook(this.#webhook?.running);
   }
 
   async #updateArchive(): Promise<void> {
-    const { core, configuration, settings, opened, metrics, successor, clock, log } = this.#options;
+    const { runtime, configuration, settings, opened, metrics, successor, clock, log } = this.#options;
     const value = this.#mayRun("archive") ? settings.values.archive : undefined;
     const keyFile = value?.key === undefined ? undefined : archiveKeyFileOf(configuration);
     const wanted = value && { place: value.place, keyFile };
@@ -126,7 +126,7 @@ export class Outlets {
     if (wanted === undefined) return;
     const archive = (areEqual(value, settings.own.values.archive) ? opened : undefined) ?? (await Archive.open(wanted));
     const endMs = (): number => successor.lastChangeMs;
-    const running = new ServerArchive(() => archive.follow(core, log, this.#wholeCluster(), endMs, clock), clock);
+    const running = new ServerArchive(() => archive.follow(runtime, log, this.#wholeCluster(), endMs, clock), clock);
     this.#archive = { settings: wanted, running };
     this.history.archive = wanted;
     metrics.watchArchive(running);

@@ -1,6 +1,6 @@
 /** Finds the counters that run out next, also while no page is open: rarely, a little at a time, and only if something has changed. */
 import type { Clock } from "@quipu/core";
-import { type CounterDoor, machinesOf } from "@quipu/shard";
+import { type RequestHandler, machinesOf } from "@quipu/shard";
 import { type KeyName, LeastLeftSearch } from "@quipu/state";
 import { SearchRound } from "./search-round.ts";
 
@@ -11,7 +11,7 @@ const everyMs = 60_000;
 const lookMsMax = 2;
 
 export interface ScarceCountersOptions {
-  readonly door: CounterDoor;
+  readonly handler: RequestHandler;
   readonly clock: Pick<Clock, "monotonicMs">;
 }
 
@@ -29,7 +29,7 @@ export class ScarceCounters {
     this.#options = options;
     this.#round = new SearchRound(
       options.clock,
-      () => machinesOf(options.door),
+      () => machinesOf(options.handler),
       () => new LeastLeftSearch(eachMax),
     );
   }
@@ -41,10 +41,10 @@ export class ScarceCounters {
   }
 
   look(): void {
-    const { clock, door } = this.#options;
+    const { clock, handler } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#searching === undefined) {
-      const positions = machinesOf(door).reduce((sum, { appliedLsn }) => sum + appliedLsn, 0);
+      const positions = machinesOf(handler).reduce((sum, { appliedLsn }) => sum + appliedLsn, 0);
       if (nowMs < this.#nextAtMs || positions === this.#searched) return;
       this.#searching = positions;
       this.#nextAtMs = nowMs + everyMs;

@@ -2,7 +2,7 @@
 import { type Clock, int64Format } from "@quipu/core";
 import type { BusyCounter, CountersSection, HoldsSection, OpenHold, ScarceCounter } from "@quipu/page";
 import { keySlot } from "@quipu/routing";
-import { type BusyKey, type CounterDoor, machinesOf, summariesOf, type WatchedShards } from "@quipu/shard";
+import { type BusyKey, type RequestHandler, machinesOf, summariesOf, type WatchedShards } from "@quipu/shard";
 import { LeastLeftSearch, type LeftOfCounter, type OldHold, OldestHoldsSearch } from "@quipu/state";
 import { listedHold } from "../api/listed-hold.ts";
 import { integerText } from "../common/outcome-values.ts";
@@ -21,7 +21,7 @@ const lookMsMax = 4;
 const wantedMsMax = 10_000;
 
 export interface SurveyOptions {
-  readonly door: CounterDoor;
+  readonly handler: RequestHandler;
   readonly watched: () => WatchedShards | undefined;
   readonly clock: Pick<Clock, "monotonicMs">;
 }
@@ -59,11 +59,11 @@ export class Survey {
     kind: string,
     begin: () => Search,
   ): Search | undefined {
-    const { clock, door } = this.#options;
+    const { clock, handler } = this.#options;
     const nowMs = clock.monotonicMs();
     let round = rounds.get(kind);
     if (round === undefined || nowMs - round.wantedAtMs > wantedMsMax) {
-      round = new SearchRound(clock, () => machinesOf(door), begin);
+      round = new SearchRound(clock, () => machinesOf(handler), begin);
       rounds.set(kind, round);
       // Most nodes have so few counters that this is all.
       round.look(nowMs + lookMsMax);
@@ -89,8 +89,8 @@ export class Survey {
   }
 
   holds(user: User): HoldsSection {
-    const { door } = this.#options;
-    const summaries = summariesOf(door);
+    const { handler } = this.#options;
+    const summaries = summariesOf(handler);
     const open = summaries.reduce((sum, { statistics }) => sum + statistics.openHolds, 0);
     const isWanted = (key: Uint8Array): boolean => user.mayRead(key);
     const search = mayReadAll(user)
@@ -98,7 +98,7 @@ export class Survey {
       : this.#find(this.#holds, JSON.stringify(user.readable), () => new OldestHoldsSearch(holdsMax, isWanted));
     if (search === undefined) return { open, oldest: [], isWhole: false };
     // Other nodes may have shards without a replica here.
-    const hasAllShards = machinesOf(door).length === summaries.length;
+    const hasAllShards = machinesOf(handler).length === summaries.length;
     return { open, oldest: wholeHolds(search.found), isWhole: hasAllShards && search.found.length < holdsMax };
   }
 }

@@ -7,19 +7,19 @@ import { QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { Closers } from "@quipu/platform/process/closers";
-import { type CounterDoor, Recurring } from "@quipu/shard";
+import { type RequestHandler, Recurring } from "@quipu/shard";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { ClientEnvironment } from "../api/endpoint.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { serviceIdPrefix } from "../cluster/backup-source.ts";
-import { openClusterCore } from "../cluster/cluster-core.ts";
+import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import type { Configuration } from "../config/settings.ts";
-import { type CoreOptions, CoreStart } from "../core/core-start.ts";
-import type { CoreStatus, NodeCore } from "../core/node-core.ts";
+import { type CoreOptions, RuntimeStart } from "../core/runtime-start.ts";
+import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
 import { takeDataDirectory, type TakenDirectory } from "../data-directory/data-directory.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
-import type { DoorAddress } from "../resp/base/connection-face.ts";
+import type { NodeAddress } from "../resp/base/connection-face.ts";
 import type { NodeEndpoints } from "../status/node-status.ts";
 import { shardStatus } from "../status/shard-status.ts";
 import { FirstCluster, reasonOf } from "./first-cluster.ts";
@@ -37,15 +37,15 @@ const skip = 1_000;
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 
 /** `endpoints`: HTTP addresses of the other cluster. */
-export async function openReplicaCore(options: CoreOptions, endpoints: readonly string[]): Promise<NodeCore> {
+export async function openReplicaCore(options: CoreOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
   const { configuration, log } = options;
   const files = new ReplicaFiles(configuration.dataDirectory);
   const taken = await takeDataDirectory(configuration.dataDirectory, files.isTakingOver);
   const { owner } = files;
   if (owner === "replica" || owner === "none") {
-    const core = new ReplicaCore(options, endpoints, taken, files);
-    core.open();
-    return core;
+    const runtime = new ReplicaCore(options, endpoints, taken, files);
+    runtime.open();
+    return runtime;
   }
   await taken.release();
   if (owner === "own") {
@@ -56,9 +56,9 @@ export async function openReplicaCore(options: CoreOptions, endpoints: readonly 
     {},
     "this cluster has taken over from the one that it followed, so --replica-of has no effect: leave it out",
   );
-  const core = await openClusterCore(options);
+  const runtime = await openClusterRuntime(options);
   await tellReplaced(options, endpoints, files);
-  return core;
+  return runtime;
 }
 
 /** Throws if a server without --replica-of would begin with no counters on the directory of a replica. */
@@ -96,21 +96,21 @@ function environmentOf({ adminSecrets }: Configuration): ClientEnvironment {
   return { QUIPU_TOKEN: process.env["QUIPU_TOKEN"] ?? adminSecrets[0] };
 }
 
-class ReplicaCore implements NodeCore {
+class ReplicaCore implements NodeRuntime {
   readonly dataDirectory: string;
   readonly #options: CoreOptions;
   readonly #endpoints: readonly string[];
   readonly #files: ReplicaFiles;
   readonly #source: RemoteSource;
   readonly #first: FirstCluster;
-  readonly #start: CoreStart;
+  readonly #start: RuntimeStart;
   /** Released while another part of the process holds the directory. */
   #taken: TakenDirectory | undefined;
   #follower: ClusterFollower | undefined;
   /** The cluster that it follows. */
   #followed: string | undefined;
   /** Since this cluster has taken over. */
-  #successor: NodeCore | undefined;
+  #successor: NodeRuntime | undefined;
   /** Of the successor: the ports for clients close before it, as if it had been there from the start. */
   readonly #closers = new Closers();
   #announced: { readonly endpoints: NodeEndpoints; readonly isReady: boolean } | undefined;
@@ -142,7 +142,7 @@ class ReplicaCore implements NodeCore {
       environment,
       clock: options.ports.clock,
     });
-    this.#start = new CoreStart(`the state of ${endpoints[0]}`);
+    this.#start = new RuntimeStart(`the state of ${endpoints[0]}`);
     options.closers.add("the data directory", () => this.#taken?.release());
     options.closers.add("the replica", () => this.#close());
   }
@@ -180,7 +180,7 @@ class ReplicaCore implements NodeCore {
     const follower: ClusterFollower = await ClusterFollower.load(stored, {
       ...{ source: this.#source.ofCluster(cluster), sink: this.#files.sink(cluster), clock: ports.clock, random },
       readOnly: () => this.#readOnly(),
-      onDoor: (door) => this.#start.serve(door),
+      onHandler: (handler) => this.#start.serve(handler),
       onAway: (error) => this.#tellAway(error),
       onStopped: (error) => {
         this.#copyingAgain = this.#copyAgain(follower, cluster, error)
@@ -192,7 +192,7 @@ class ReplicaCore implements NodeCore {
     const before = this.#follower;
     this.#follower = follower;
     this.#followed = cluster ?? undefined;
-    this.#start.serve(follower.clientsDoor);
+    this.#start.serve(follower.clientsHandler);
     follower.start();
     await before?.close(this.#start.refusal());
     this.#copiedAtBytes = 0;
@@ -358,21 +358,21 @@ class ReplicaCore implements NodeCore {
     await this.#files.endTakeOver(backup.description.cluster);
     if (this.#isClosed) return;
     const options = { ...this.#options, closers: this.#closers };
-    const core = await openClusterCore(options);
-    this.#successor = core;
-    if (this.#announced !== undefined) core.announce(this.#announced.endpoints, this.#announced.isReady);
-    await core.serving;
-    this.#start.serve(core.door);
+    const runtime = await openClusterRuntime(options);
+    this.#successor = runtime;
+    if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.isReady);
+    await runtime.serving;
+    this.#start.serve(runtime.handler);
     await this.#follower?.close(stopping());
     this.#follower = undefined;
     log.info({ keys, skipped: skipped.length }, "this cluster has taken over, and accepts changes");
     await tellReplaced(options, this.#endpoints, this.#files);
   }
 
-  // NodeCore
+  // NodeRuntime
 
-  get door(): CounterDoor {
-    return this.#start.door;
+  get handler(): RequestHandler {
+    return this.#start.handler;
   }
 
   get serving(): Promise<void> {
@@ -383,7 +383,7 @@ class ReplicaCore implements NodeCore {
     return this.#successor?.isServing ?? this.#start.hasServed;
   }
 
-  status(isHashed: boolean = false): CoreStatus {
+  status(isHashed: boolean = false): RuntimeStatus {
     if (this.#successor?.isServing === true) return this.#successor.status(isHashed);
     const shards = this.#follower?.shards ?? [];
     return {
@@ -415,19 +415,19 @@ class ReplicaCore implements NodeCore {
     return this.#successor?.peers ?? [];
   }
 
-  doors(): readonly DoorAddress[] | undefined {
-    return this.#successor?.doors?.();
+  nodeAddresses(): readonly NodeAddress[] | undefined {
+    return this.#successor?.nodeAddresses?.();
   }
 
   redisCluster(): RedisClusterView | undefined {
     return this.#successor?.redisCluster?.();
   }
 
-  get transactions(): NodeCore["transactions"] {
+  get transactions(): NodeRuntime["transactions"] {
     return this.#successor?.transactions;
   }
 
-  get backup(): NodeCore["backup"] {
+  get backup(): NodeRuntime["backup"] {
     return this.#successor?.backup;
   }
 
@@ -436,10 +436,10 @@ class ReplicaCore implements NodeCore {
     return this.#successor?.leads(shard) === true;
   }
 
-  get watched(): NodeCore["watched"] {
+  get watched(): NodeRuntime["watched"] {
     const follower = this.#follower;
     if (follower === undefined) return this.#successor?.watched;
-    return { map: follower.map, cluster: this.#followed, machineOf: (shard) => follower.door(shard).machine };
+    return { map: follower.map, cluster: this.#followed, machineOf: (shard) => follower.handler(shard).machine };
   }
 }
 

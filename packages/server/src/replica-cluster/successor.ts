@@ -8,7 +8,7 @@ import { machinesOf, type WriteGate } from "@quipu/shard";
 import { z } from "zod";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import { SystemEntry } from "../common/system-entry.ts";
-import type { NodeCore } from "../core/node-core.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
 
 interface Successor {
   /** The cluster that was replaced. A restored copy of its state has another id, and is not meant. */
@@ -32,14 +32,14 @@ const knownToAllMs = 1_000;
 const drainMsMax = 4_000;
 
 export class SuccessorWatch {
-  readonly #core: NodeCore;
+  readonly #runtime: NodeRuntime;
   readonly #gate: WriteGate;
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
   #sinceMs: number | undefined;
 
-  constructor(core: NodeCore, gate: WriteGate, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
+  constructor(runtime: NodeRuntime, gate: WriteGate, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
     this.#clock = clock;
-    this.#core = core;
+    this.#runtime = runtime;
     this.#gate = gate;
   }
 
@@ -65,9 +65,9 @@ export class SuccessorWatch {
   }
 
   #look(): void {
-    const [first] = machinesOf(this.#core.door);
+    const [first] = machinesOf(this.#runtime.handler);
     const successor = first === undefined ? undefined : entry.knownTo(first);
-    const isReplaced = (successor?.sinceMs ?? null) !== null && successor?.cluster === this.#core.backup?.clusterId;
+    const isReplaced = (successor?.sinceMs ?? null) !== null && successor?.cluster === this.#runtime.backup?.clusterId;
     if (isReplaced === (this.#gate.replaced !== undefined)) return;
     this.#sinceMs = isReplaced ? (successor?.sinceMs ?? 0) : undefined;
     this.#gate.replaced = this.#sinceMs === undefined ? undefined : replaced(this.#sinceMs);
@@ -81,7 +81,7 @@ export class SuccessorWatch {
   }
 
   async #retire(cluster: string, by: string | undefined): Promise<ClusterAnswer> {
-    const own = this.#core.backup?.clusterId ?? undefined;
+    const own = this.#runtime.backup?.clusterId ?? undefined;
     if (own === undefined) throw new QuipuError("OVERLOADED", "this node does not serve at present");
     if (own !== cluster) throw new QuipuError("CONFLICT", `this node belongs to cluster ${own}, not to ${cluster}`);
     const first = (present: Successor): Successor => {
@@ -90,7 +90,7 @@ export class SuccessorWatch {
       const since = new Date(present.sinceMs).toISOString();
       throw new QuipuError("CONFLICT", `another replica has taken over from it at ${since}`);
     };
-    await entry.change(this.#core.door, first, { cluster, sinceMs: null });
+    await entry.change(this.#runtime.handler, first, { cluster, sinceMs: null });
     await this.#until(() => this.#gate.replaced !== undefined, "this node has not applied the notice yet");
     const closedMs = this.#clock.monotonicMs();
     await this.#until(
@@ -111,8 +111,8 @@ export class SuccessorWatch {
 
   async #resume(force: boolean): Promise<ClusterAnswer> {
     if (!force) throw this.#gate.replaced ?? new QuipuError("OVERLOADED", "retry");
-    const none = { cluster: this.#core.backup?.clusterId ?? "", sinceMs: null };
-    await entry.change(this.#core.door, () => none, none);
+    const none = { cluster: this.#runtime.backup?.clusterId ?? "", sinceMs: null };
+    await entry.change(this.#runtime.handler, () => none, none);
     this.#look();
     return { text: "this cluster accepts changes again; make sure that the other one does not" };
   }

@@ -5,7 +5,7 @@
  */
 import { type Int64, InternalError, QuipuError } from "@quipu/core";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
-import type { Caller, CounterDoor } from "@quipu/shard";
+import type { Caller, RequestHandler } from "@quipu/shard";
 import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import { type CommandArguments, copyWords } from "../arguments/command-arguments.ts";
 import { evictedText, failureText } from "../arguments/refusal.ts";
@@ -15,11 +15,11 @@ import { refuseConnection } from "../clients/refuse-connection.ts";
 import { Fifo } from "../common/fifo.ts";
 import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "../common/limits.ts";
 import type { TurnTaker } from "../common/turns.ts";
-import { guardedDoor } from "../users/guarded-door.ts";
+import { authorizingHandler } from "../users/authorizing-handler.ts";
 import { haveSameLimits, haveSameRights, type User } from "../users/rights.ts";
 import { buffersOf } from "./base/client-description.ts";
 import type { CommandRow } from "./base/command-statistics.ts";
-import type { ClientState, DoorServices, ReplyMode, RespConnection } from "./base/connection-face.ts";
+import type { ClientState, ServerServices, ReplyMode, RespConnection } from "./base/connection-face.ts";
 import { ConnectionScripts } from "./base/connection-scripts.ts";
 import { newClient } from "./base/new-client.ts";
 import type { Plan, ReplyContext } from "./base/plan.ts";
@@ -40,8 +40,8 @@ import { heldBytesOf, TransactionState } from "./base/transaction-state.ts";
 import { dispatch } from "./dispatch.ts";
 import { type HotConnection, HotPath, hotPathNotTaken, hotPathStarted } from "./hot-path.ts";
 
-/** What a connection needs of its door. */
-export interface ConnectionOwner extends DoorServices {
+/** What a connection needs of its server. */
+export interface ConnectionOwner extends ServerServices {
   connectionClosed(connection: Connection): void;
   /** The replica accepts no commands at the moment. Call {@link Connection.resume} from time to time. */
   connectionStalled(connection: Connection): void;
@@ -49,7 +49,7 @@ export interface ConnectionOwner extends DoorServices {
 
 export class Connection implements RespConnection, HotConnection, Caller, MemoryHolder, TurnTaker {
   readonly client: ClientState;
-  readonly door: ConnectionOwner;
+  readonly server: ConnectionOwner;
   readonly transaction: RespConnection["transaction"] = new TransactionState();
   readonly scripts: ConnectionScripts = new ConnectionScripts(
     () => this.#replica,
@@ -63,7 +63,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   routing: Caller["routing"];
   user: Caller["user"];
 
-  #replica: CounterDoor;
+  #replica: RequestHandler;
   readonly #socket: ClientStream;
   readonly #parser = new RespRequestParser();
   readonly #replies: Replies;
@@ -116,14 +116,14 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #hasEnded = false;
   #isAborted = false;
 
-  constructor(door: ConnectionOwner, socket: ClientStream, id: number) {
-    this.door = door;
-    this.#replica = door.replica;
+  constructor(server: ConnectionOwner, socket: ClientStream, id: number) {
+    this.server = server;
+    this.#replica = server.replica;
     this.#socket = socket;
-    this.client = newClient(door, socket, id);
-    this.#replies = new Replies(socket, door);
-    this.#reading = new Reading(door.replica, this.client);
-    this.#hotPath = new HotPath(this, door.replica, this.#parser, this.#replies, this.#reading);
+    this.client = newClient(server, socket, id);
+    this.#replies = new Replies(socket, server);
+    this.#reading = new Reading(server.replica, this.client);
+    this.#hotPath = new HotPath(this, server.replica, this.#parser, this.#replies, this.#reading);
     this.login(this.client.user);
     socket.on("data", (chunk: Buffer) => this.#received(chunk));
     socket.on("drain", () => this.#drained());
@@ -154,18 +154,18 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   hasRoomAs(user: User): boolean {
-    return this.door.users.connections.hasRoom(this.#socket, user, this.door.slots.max);
+    return this.server.users.connections.hasRoom(this.#socket, user, this.server.slots.max);
   }
 
   login(user: User | undefined): void {
     this.client.user = user;
     // AUTH and HELLO wait for earlier commands. A removed user may have some in progress, and they keep the name.
     if (user !== undefined) this.user = user.sender;
-    if (this.isCounted && !this.#socket.destroyed) this.door.users.connections.assign(this.#socket, user);
+    if (this.isCounted && !this.#socket.destroyed) this.server.users.connections.assign(this.#socket, user);
     this.#parser.authenticated = user !== undefined;
-    if (user === undefined) this.door.slots.unauthenticated.loggedOut(this.#socket);
+    if (user === undefined) this.server.slots.unauthenticated.loggedOut(this.#socket);
     else {
-      this.door.slots.unauthenticated.loggedIn(this.#socket);
+      this.server.slots.unauthenticated.loggedIn(this.#socket);
       this.#unauthenticatedBytes = 0;
     }
     this.replicaChanged();
@@ -175,7 +175,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   usersChanged(): void {
     const { user } = this.client;
     if (user === undefined) return;
-    const renewed = this.door.users.renewed(user);
+    const renewed = this.server.users.renewed(user);
     if (renewed === undefined || !haveSameRights(renewed, user)) this.transaction.isBroken ||= this.transaction.isOpen;
     else if (haveSameLimits(renewed, user)) return;
     // A subscriber sends nothing, so it would never find out.
@@ -187,10 +187,10 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#updatePlain();
   }
 
-  /** The door has another replica, or the connection another user. */
+  /** The server has another replica, or the connection another user. */
   replicaChanged(): void {
     const { user } = this.client;
-    this.#replica = user === undefined ? this.door.replica : guardedDoor(this.door.replica, user);
+    this.#replica = user === undefined ? this.server.replica : authorizingHandler(this.server.replica, user);
     this.#reading = new Reading(this.#replica, this.client);
     this.#hotPath = new HotPath(this, this.#replica, this.#parser, this.#replies, this.#reading);
     this.#updatePlain();
@@ -198,7 +198,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   #updatePlain(): void {
     const { isOpen, isBlocking, isSubscribed } = this.transaction;
-    const isReady = this.client.user !== undefined && this.door.loading === undefined;
+    const isReady = this.client.user !== undefined && this.server.loading === undefined;
     this.#isPlain = isReady && !isOpen && !isBlocking && !isSubscribed && this.replyMode === "on";
   }
 
@@ -244,8 +244,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   /** Submits the request for the command, which counts as pending already. Long scripts wait for their turn first. */
-  #submitInOrder(tag: number, request: Parameters<CounterDoor["submit"]>[2], command: Command): void {
-    const { scriptLine } = this.door;
+  #submitInOrder(tag: number, request: Parameters<RequestHandler["submit"]>[2], command: Command): void {
+    const { scriptLine } = this.server;
     if (!this.#countCost(command) || !scriptLine.concerns(command)) return this.#replica.submit(this, tag, request);
     const silence = this.#silence;
     this.#isInLine = true;
@@ -256,7 +256,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       // A refusal comes at once, and is silent if its command is.
       this.#silence = silence;
       try {
-        // With the rights that the user has after the wait. Without a user, the door checks nothing.
+        // With the rights that the user has after the wait. Without a user, the server checks nothing.
         if (this.client.user !== undefined) this.#replica.submit(this, tag, request);
         else this.refuse(tag, new QuipuError("NOT_PERMITTED", "the user was removed while its script waited"));
       } catch (error) {
@@ -270,14 +270,14 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   /** The command will wait for the log. False: it spends no steps. */
   #countCost(command: Command): boolean {
     const cost = costOf(command);
-    if (cost > 0) this.#window.add(cost, costOfKeys(command), this.door.clock.monotonicMs());
+    if (cost > 0) this.#window.add(cost, costOfKeys(command), this.server.clock.monotonicMs());
     return cost > 0;
   }
 
   /** True while costly commands have to get their replies before the next command. */
   #isWindowFull(): boolean {
     if (this.#window.used === 0) return false;
-    if (this.pendingOrdered + this.pendingReads === 0) this.#window.drained(this.door.clock.monotonicMs());
+    if (this.pendingOrdered + this.pendingReads === 0) this.#window.drained(this.server.clock.monotonicMs());
     return this.#window.isFull;
   }
 
@@ -311,8 +311,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     // Later replies may fail only because of the first exception.
     if (this.#isAborted) return;
     this.#isAborted = true;
-    this.door.statistics.failed("INTERNAL");
-    this.door.logInternalError(error, this.client);
+    this.server.statistics.failed("INTERNAL");
+    this.server.logInternalError(error, this.client);
     this.evict(`-${failureText(new InternalError(error, "unknown"))}\r\n`);
   }
 
@@ -358,7 +358,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   fail(tag: number, error: QuipuError): void {
-    if (error instanceof InternalError) this.door.logInternalError(error, this.client);
+    if (error instanceof InternalError) this.server.logInternalError(error, this.client);
     // Earlier reads may still be waiting, so nothing is written here.
     if (this.#isReading) return void (this.#readRefusal = error);
     this.#settle();
@@ -384,7 +384,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     while ((this.#turns[0]?.settled ?? Infinity) <= this.#settled) this.#turns.shift()?.turn.end();
     // The end of the connection's own turn sends the replies.
     if (this.#isRunning) return;
-    this.door.turns.countPending(this);
+    this.server.turns.countPending(this);
     this.#replies.send();
     if (!this.#isWindowFull() && this.#isBlocked) this.#scheduleResume();
     this.#closeIfAnswered();
@@ -420,16 +420,16 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   #received(chunk: Uint8Array): void {
-    const { statistics, clock } = this.door;
+    const { statistics, clock } = this.server;
     const nowMs = clock.monotonicMs();
     this.client.lastActiveAtMs = nowMs;
     statistics.passTime(nowMs);
     statistics.inputBytes += chunk.length;
     this.#backlog.push(chunk);
     this.#backlogBytes += chunk.length;
-    this.door.memory.grew(chunk.length);
+    this.server.memory.grew(chunk.length);
     if (!this.#isBlocked) this.#run();
-    else if (this.#backlogBytes > this.door.limits.outputPauseBytes) this.#socket.pause();
+    else if (this.#backlogBytes > this.server.limits.outputPauseBytes) this.#socket.pause();
     if (this.client.user === undefined) this.#countUnauthenticated(chunk.length);
   }
 
@@ -449,12 +449,12 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   #closed(): void {
-    this.door.users.connections.assign(this.#socket, undefined);
-    if (this.door.scriptLine.leave(this)) {
+    this.server.users.connections.assign(this.#socket, undefined);
+    if (this.server.scriptLine.leave(this)) {
       this.pendingOrdered -= 1;
-      this.door.turns.countPending(this);
+      this.server.turns.countPending(this);
     }
-    this.door.connectionClosed(this);
+    this.server.connectionClosed(this);
   }
 
   #drained(): void {
@@ -469,7 +469,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#isRunning = true;
     this.#waitsUntilLoaded = false;
     this.#reading.beginTurn();
-    const { cluster, settings } = this.door;
+    const { cluster, settings } = this.server;
     this.#isWatchful = (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands;
     let isBlocked = false;
     try {
@@ -478,22 +478,22 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       this.abort(error);
     } finally {
       this.#isRunning = false;
-      this.door.statistics.byCommand.endTurn();
+      this.server.statistics.byCommand.endTurn();
       this.#replies.send();
-      this.door.turns.countPending(this);
+      this.server.turns.countPending(this);
     }
     if (isBlocked !== this.#isBlocked) {
       this.#isBlocked = isBlocked;
       if (isBlocked && !this.transaction.isListening && !this.#waitsUntilLoaded) this.#socket.pause();
       else this.#socket.resume();
     }
-    if (this.#waitsForTurn) this.door.turns.wait(this);
+    if (this.#waitsForTurn) this.server.turns.wait(this);
     this.#closeIfAnswered();
   }
 
   /** True: all input is used. */
   #work(): boolean {
-    const { statistics, limits, turns } = this.door;
+    const { statistics, limits, turns } = this.server;
     const replies = this.#replies;
     const { commandsMax } = turns;
     const takenBefore = turns.taken;
@@ -517,7 +517,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
           // A command over several chunks is in memory that grows by doubling.
           const { heldBytes } = this.#parser;
           this.#parser.feed(chunk);
-          this.door.memory.grew(Math.max(0, this.#parser.heldBytes - heldBytes));
+          this.server.memory.grew(Math.max(0, this.#parser.heldBytes - heldBytes));
           continue;
         }
         if (event === "error") return this.#endOnProtocolError();
@@ -569,14 +569,14 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       this.stalledSinceMs = 0;
       return true;
     }
-    const nowMs = this.door.clock.monotonicMs();
+    const nowMs = this.server.clock.monotonicMs();
     if (this.stalledSinceMs === 0) {
       this.stalledSinceMs = nowMs;
-      this.door.statistics.overloadWaits += 1;
+      this.server.statistics.overloadWaits += 1;
     }
     // It has waited long enough. Now the replica refuses it, in order.
-    if (nowMs - this.stalledSinceMs >= this.door.limits.overloadWaitMs) return true;
-    this.door.connectionStalled(this);
+    if (nowMs - this.stalledSinceMs >= this.server.limits.overloadWaitMs) return true;
+    this.server.connectionStalled(this);
     return false;
   }
 

@@ -19,10 +19,10 @@ import { redirectWhereNotServed } from "./redirection.ts";
 
 /** False: the command has to wait. Call again with the same arguments after the next reply. */
 export function dispatch(connection: RespConnection, args: CommandArguments): boolean {
-  const { byCommand } = connection.door.statistics;
+  const { byCommand } = connection.server.statistics;
   const found = findCommand(args);
   if ((found.entry === undefined || !hasArity(found.entry, args.length)) && isHttpRequest(args)) {
-    connection.door.crossProtocol.warn({ address: connection.client.address });
+    connection.server.crossProtocol.warn({ address: connection.client.address });
     // The rest of the input is not executed.
     connection.evict(httpRefusal);
     return true;
@@ -51,9 +51,9 @@ export function dispatch(connection: RespConnection, args: CommandArguments): bo
   }
 }
 
-/** Runs the command, and records for how long it occupied the door. */
+/** Runs the command, and records for how long it occupied the server. */
 function runTimed(connection: RespConnection, entry: CommandEntry, args: CommandArguments, row: CommandRow): boolean {
-  const { byCommand } = connection.door.statistics;
+  const { byCommand } = connection.server.statistics;
   connection.countFor(row);
   const beganAtMs = byCommand.pause();
   let isStarted = false;
@@ -70,7 +70,7 @@ function runTimed(connection: RespConnection, entry: CommandEntry, args: Command
       const elapsedMs = byCommand.pause() - beganAtMs;
       row.calls += 1;
       row.add(1, elapsedMs);
-      connection.door.turns.spend(elapsedMs);
+      connection.server.turns.spend(elapsedMs);
       // A refused command did nothing, and may contain a secret: `CONFIG SET requirepass …`, `Q.ONCE key AUTH …`.
       if (!isRefused) noteIfSlow(connection, entry, args, elapsedMs);
     }
@@ -79,21 +79,21 @@ function runTimed(connection: RespConnection, entry: CommandEntry, args: Command
 }
 
 function noteIfSlow(
-  { door, client }: RespConnection,
+  { server, client }: RespConnection,
   entry: CommandEntry,
   args: CommandArguments,
   elapsedMs: number,
 ): void {
-  const { slowlogLogSlowerThan, slowlogMaxLen, latencyMonitorThreshold } = door.settings;
+  const { slowlogLogSlowerThan, slowlogMaxLen, latencyMonitorThreshold } = server.settings;
   const microseconds = Math.floor(elapsedMs * 1000);
   // Commands before the authentication may contain a token.
   const isNoted = !hasFlag(entry, "skip_slowlog") && !hasFlag(entry, "no_auth");
   const isSlow = slowlogLogSlowerThan >= 0 && microseconds >= slowlogLogSlowerThan && isNoted;
   const isEvent = latencyMonitorThreshold > 0 && elapsedMs >= latencyMonitorThreshold;
   if (!isSlow && !isEvent) return;
-  const atSeconds = Math.floor(door.clock.wallMs() / 1000);
+  const atSeconds = Math.floor(server.clock.wallMs() / 1000);
   if (isSlow) {
-    door.slowLog.add(
+    server.slowLog.add(
       { atSeconds, microseconds, address: client.address, clientName: client.name },
       args,
       slowlogMaxLen,
@@ -101,7 +101,7 @@ function noteIfSlow(
   }
   if (isEvent) {
     const event = hasFlag(entry, "fast") ? "fast-command" : "command";
-    door.latencyEvents.add(event, { atSeconds, ms: Math.floor(elapsedMs) });
+    server.latencyEvents.add(event, { atSeconds, ms: Math.floor(elapsedMs) });
   }
 }
 
@@ -127,7 +127,7 @@ function check(
   if (user === undefined) {
     if (!hasFlag(entry, "no_auth")) throw new Refusal("NOAUTH Authentication required.");
   } else if (!user.isAdmin && hasFlag(entry, "admin")) {
-    // Rights on keys are checked by the user's door (guarded-door.ts).
+    // Rights on keys are checked by the user's server (authorizing-handler.ts).
     throw new Refusal(`NOPERM User ${user.name} has no permissions to run the '${entry.name}' command`);
   }
   if (connection.transaction.isOpen && (hasFlag(entry, "no_multi") || hasFlag(entry, "pubsub"))) {
@@ -160,14 +160,14 @@ function refuseAmongMessages({ transaction, protocol }: RespConnection, entry: C
  * commands after twenty attempts. Success, as in Redis, is no option: the users are not loaded yet, and clients with several
  * addresses use any server that replies to HELLO.
  */
-function waitsUntilLoaded({ door }: RespConnection, { name }: CommandEntry, args: CommandArguments): boolean {
-  if ((name !== "hello" && name !== "auth") || door.loading === undefined) return false;
-  return name === "hello" || (door.users.areRequired && !door.users.isAdminToken(textAt(args, args.length - 1)));
+function waitsUntilLoaded({ server }: RespConnection, { name }: CommandEntry, args: CommandArguments): boolean {
+  if ((name !== "hello" && name !== "auth") || server.loading === undefined) return false;
+  return name === "hello" || (server.users.areRequired && !server.users.isAdminToken(textAt(args, args.length - 1)));
 }
 
 /** LOADING is the first word that Redis uses, so clients know how to wait for it. */
-function refuseWhileLoading({ door }: RespConnection, entry: CommandEntry): void {
-  const { loading } = door;
+function refuseWhileLoading({ server }: RespConnection, entry: CommandEntry): void {
+  const { loading } = server;
   if (loading === undefined || hasFlag(entry, "loading")) return;
   throw new Refusal(`LOADING Quipu is loading; it waits for ${loading}`);
 }
@@ -205,7 +205,7 @@ function run(connection: RespConnection, entry: CommandEntry, args: CommandArgum
 function enqueue(connection: RespConnection, entry: CommandEntry, args: CommandArguments): boolean {
   if (connection.pendingReads > 0) return false;
   const { transaction } = connection;
-  const { queuedCommandsMax, queuedBytesMax } = connection.door.limits;
+  const { queuedCommandsMax, queuedBytesMax } = connection.server.limits;
   const bytes = bytesOf(args) + repeatedKeyBytes(entry.name, args);
   if (transaction.queued.length >= queuedCommandsMax || transaction.queuedBytes + bytes > queuedBytesMax) {
     throw new Refusal(
@@ -216,7 +216,7 @@ function enqueue(connection: RespConnection, entry: CommandEntry, args: CommandA
   refuseTooManyKeys(transaction.queuedKeys + keys);
   if (!transaction.isBroken) {
     transaction.queue(entry, args, bytes, keys);
-    connection.door.memory.grew(heldBytesOf(args));
+    connection.server.memory.grew(heldBytesOf(args));
   }
   connection.replyLocally((reply) => reply.simpleString("QUEUED"));
   return true;
@@ -238,7 +238,7 @@ function loseTransaction(connection: RespConnection, text: string, entry: Comman
 }
 
 function refuse(connection: RespConnection, text: string): void {
-  connection.door.statistics.errorReplied(text);
+  connection.server.statistics.errorReplied(text);
   connection.replyLocally((reply) => reply.error(text));
 }
 

@@ -4,7 +4,7 @@
  */
 import { type Int64, int64Parse } from "@quipu/core";
 import type { RespRequestParser } from "@quipu/protocol";
-import type { AddRequest, Caller, CounterDoor, OnceAddRequest } from "@quipu/shard";
+import type { AddRequest, Caller, RequestHandler, OnceAddRequest } from "@quipu/shard";
 import { fieldNameBytes, firstFieldDatabase, hashValue, type ReadOperation, writeFieldKey } from "@quipu/state";
 import { copyOf, viewOf } from "../arguments/byte-slices.ts";
 import { expiryCleared } from "../arguments/command-arguments.ts";
@@ -53,7 +53,7 @@ const pong = new TextEncoder().encode("+PONG\r\n");
 export class HotPath {
   readonly #connection: HotConnection;
   readonly #parser: RespRequestParser;
-  readonly #replica: CounterDoor;
+  readonly #replica: RequestHandler;
   readonly #replies: Replies;
   readonly #reading: Reading;
   readonly #statistics: CommandStatistics;
@@ -67,14 +67,14 @@ export class HotPath {
   readonly #pingRow: CommandRow;
   readonly #onceRow: CommandRow;
   readonly #batchRow: CommandRow;
-  // Reused for every command: a door copies what it keeps.
+  // Reused for every command: a server copies what it keeps.
   readonly #adding: Reused<AddRequest> = { type: "add", database: 0, bytes: noBytes, start: 0, end: 0, delta: 0 };
   readonly #onceAdding: Reused<OnceAddRequest>;
   readonly #onceId: Reused<OnceAddRequest["id"]> = { bytes: noBytes, start: 0, end: 0 };
 
   constructor(
     connection: HotConnection,
-    replica: CounterDoor,
+    replica: RequestHandler,
     parser: RespRequestParser,
     replies: Replies,
     reading: Reading,
@@ -87,11 +87,11 @@ export class HotPath {
     this.#onceAdding = {
       type: "onceAdd",
       id: this.#onceId,
-      retentionMs: connection.door.idempotencyRetentionMs,
+      retentionMs: connection.server.idempotencyRetentionMs,
       bornAtMs: null,
       add: this.#adding,
     };
-    this.#statistics = connection.door.statistics.byCommand;
+    this.#statistics = connection.server.statistics.byCommand;
     this.#incr = this.#statistics.row("incr");
     this.#decr = this.#statistics.row("decr");
     this.#incrby = this.#statistics.row("incrby");
@@ -280,7 +280,7 @@ export class HotPath {
     } catch (error) {
       if (!(error instanceof Refusal)) throw error;
       this.#batchRow.failed += 1;
-      connection.door.statistics.errorReplied(error.text);
+      connection.server.statistics.errorReplied(error.text);
       connection.replyLocally((reply) => reply.error(error.text));
     }
     return hotPathStarted;

@@ -15,7 +15,7 @@ export function redirectWhereNotServed(
   entry: CommandEntry,
   commandArguments: CommandArguments,
 ): void {
-  const { cluster } = connection.door;
+  const { cluster } = connection.server;
   if (cluster === undefined || cluster.isWhole) return;
   for (const index of keyIndexes(entry, commandArguments)) {
     const key = commandArguments[index];

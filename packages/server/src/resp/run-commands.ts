@@ -4,7 +4,7 @@ import { type ReplyLimits, replyLimits, type ReplyValue, RespReplyParser, RespWr
 import type { CommandArguments } from "../arguments/command-arguments.ts";
 import { InProcessSocket } from "../clients/in-process-socket.ts";
 import type { User } from "../users/rights.ts";
-import type { RespDoor } from "./door.ts";
+import type { RespServer } from "./resp-server.ts";
 
 /** Replies of one request together. They are all in memory before the client gets them. */
 const repliesBytesMax = 16 * 1024 * 1024;
@@ -12,7 +12,7 @@ const repliesBytesMax = 16 * 1024 * 1024;
 const limits: ReplyLimits = { ...replyLimits, depthMax: 128 };
 
 export interface Conversation {
-  readonly door: Pick<RespDoor, "accept">;
+  readonly server: Pick<RespServer, "accept">;
   readonly user: User;
   /** Calls its argument if the client does not wait any more. */
   readonly onLeave: (left: () => void) => void;
@@ -23,7 +23,7 @@ export interface Conversation {
  * @throws QuipuError INDOUBT: there are fewer replies, or they are too long. Commands may have been done
  */
 export function runCommands(
-  { door, user, onLeave }: Conversation,
+  { server, user, onLeave }: Conversation,
   commands: readonly CommandArguments[],
 ): Promise<readonly ReplyValue[]> {
   return new Promise((resolve, reject) => {
@@ -47,7 +47,7 @@ export function runCommands(
       closed: () => reject(new QuipuError("INDOUBT", lossText(replyBytes))),
     });
     onLeave(() => socket.destroy());
-    door.accept(socket, user);
+    server.accept(socket, user);
     socket.client.write(written(commands));
   });
 }

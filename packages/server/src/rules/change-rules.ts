@@ -5,7 +5,7 @@
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import {
-  type CounterDoor,
+  type RequestHandler,
   machinesOf,
   searchElsewhere,
   type SearchResult,
@@ -64,7 +64,7 @@ export async function changeRules(
 }
 
 /** Of all databases. Linearizable. */
-export async function readRules(replica: CounterDoor): Promise<RuleList> {
+export async function readRules(replica: RequestHandler): Promise<RuleList> {
   const { outcome } = await readNow(replica, { type: "listRules", database: systemDatabase, prefix: none });
   if (outcome.type !== "bytes") throw new QuipuError("OVERLOADED", "the rules cannot be read now; retry");
   return decodeRules(outcome.value);

@@ -1,7 +1,7 @@
 /** What follows a change of rules on the first shard: every shard gets them, and every counter its window. */
 import { type Clock, QuipuError } from "@quipu/core";
 import {
-  type CounterDoor,
+  type RequestHandler,
   machinesOf,
   searchElsewhere,
   type SearchResult,
@@ -14,7 +14,7 @@ import { readNow, submit } from "../common/promise-caller.ts";
 
 /** What changes of rules need of their node. */
 export interface RulesPort {
-  readonly replica: CounterDoor;
+  readonly replica: RequestHandler;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
 }
 
@@ -62,7 +62,7 @@ export function searchHere(port: RulesPort, machine: CounterMachine, search: Sha
   return searchShard({ machine, clock: port.clock, run }, search);
 }
 
-async function submitToAll(replica: CounterDoor, operation: Operation): Promise<void> {
+async function submitToAll(replica: RequestHandler, operation: Operation): Promise<void> {
   const { outcome } = await submit(replica, operation);
   if (outcome.type === "error") throw new QuipuError(outcome.code, "a shard did not take the rules");
 }

@@ -8,8 +8,8 @@ import { machinesOf } from "@quipu/shard";
 import { SystemEntry } from "../common/system-entry.ts";
 import type { Configuration } from "../config/settings.ts";
 import { type SharedName, sharedNames } from "../config/shared-names.ts";
-import type { CoreSettings } from "../core/core-start.ts";
-import type { NodeCore } from "../core/node-core.ts";
+import type { RuntimeSettings } from "../core/runtime-start.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
 import { frontHomeOf } from "../engines/front-home.ts";
 import type { SettingsStatus } from "../status/node-status.ts";
 import {
@@ -37,7 +37,7 @@ const entry = new SystemEntry("settings", storedSettingsSchema);
 /** With the replication, a change takes effect on all nodes well within a second. */
 const lookMs = 200;
 
-export class SettingsKeeper implements CoreSettings {
+export class SettingsKeeper implements RuntimeSettings {
   readonly own: OwnSettings;
   /** Called when {@link values} has changed, after {@link settle} has resolved. */
   onChange: () => void = () => undefined;
@@ -85,7 +85,7 @@ export class SettingsKeeper implements CoreSettings {
     return this.#present === undefined || this.values.archive !== undefined;
   }
 
-  get etcd(): CoreSettings["etcd"] {
+  get etcd(): RuntimeSettings["etcd"] {
     return {
       quotaBytes: numberOf(this.values, "etcd-quota-mebibytes") * mebibyte,
       compactAfterMs: numberOf(this.values, "etcd-history-seconds") * 1000,
@@ -108,7 +108,7 @@ export class SettingsKeeper implements CoreSettings {
    * Call it when the core serves. Resolves when the node knows the settings, and follows them from then on. Rejects with
    * INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
    */
-  async settle(core: NodeCore): Promise<void> {
+  async settle(core: NodeRuntime): Promise<void> {
     for (let isTold = false; ; isTold = true) {
       try {
         await this.#store(core, true);
@@ -128,7 +128,7 @@ export class SettingsKeeper implements CoreSettings {
   }
 
   /** `mayRefuse`: the node serves no clients yet. */
-  async #store(core: NodeCore, mayRefuse: boolean): Promise<void> {
+  async #store(core: NodeRuntime, mayRefuse: boolean): Promise<void> {
     const { follows, stoppedReplicas, cluster, incarnation } = core.status();
     const { cluster: flags } = this.#configuration;
     const isAlone = flags === undefined && frontHomeOf(this.#configuration) === undefined;
@@ -153,19 +153,19 @@ export class SettingsKeeper implements CoreSettings {
     // A usual start needs no other node. Before it changes or refuses something, it reads the newest version.
     const isUsual = settingsAfterStart(known, node) === known && refusalFor(known) === undefined;
     if (isUsual && this.own.changes.length === 0) return this.#take(known, true);
-    this.#take(await entry.change(core.door, next, noSettings), true);
+    this.#take(await entry.change(core.handler, next, noSettings), true);
     if (this.own.changes.length === 0) return;
     const text =
       "the cluster has this node's values of these settings now; leave out --change-settings at the next start";
     this.#log.warn({ settings: this.own.changes }, text);
   }
 
-  #lookLater(core: NodeCore): void {
+  #lookLater(core: NodeRuntime): void {
     if (this.#isClosed) return;
     this.#cancel = this.#clock.setTimer(lookMs, () => void this.#look(core).finally(() => this.#lookLater(core)));
   }
 
-  async #look(core: NodeCore): Promise<void> {
+  async #look(core: NodeRuntime): Promise<void> {
     if (!this.#isStored) {
       return await this.#store(core, false).catch((error: unknown) => {
         if (!isPassing(error))
@@ -191,8 +191,8 @@ export class SettingsKeeper implements CoreSettings {
   }
 }
 
-function knownTo({ door }: NodeCore): StoredSettings | undefined {
-  const [first] = machinesOf(door);
+function knownTo({ handler }: NodeRuntime): StoredSettings | undefined {
+  const [first] = machinesOf(handler);
   return first && entry.knownTo(first);
 }
 

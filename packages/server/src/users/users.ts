@@ -6,7 +6,7 @@
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { type Clock, QuipuError } from "@quipu/core";
-import { type CounterDoor, machinesOf, presentMsOf } from "@quipu/shard";
+import { type RequestHandler, machinesOf, presentMsOf } from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { SystemEntry } from "../common/system-entry.ts";
@@ -78,7 +78,7 @@ export class Users {
   #storedText = "";
   /** By the hashes of their tokens. Each HTTP request asks for one, and after a change each connection. */
   #byHash: ReadonlyMap<string, StoredUser> = new Map();
-  #door: CounterDoor | undefined;
+  #handler: RequestHandler | undefined;
   /** Attempts with a wrong name or token, since the start. */
   loginsRefused = 0;
   /** Grows whenever a user changes. */
@@ -101,9 +101,9 @@ export class Users {
     return this.#adminHashes.length > 0;
   }
 
-  /** Reads the users from the state behind `door`, which is loaded, again and again. Returns what ends it. */
-  follow(door: CounterDoor, clock: Pick<Clock, "setTimer">): () => void {
-    this.#door = door;
+  /** Reads the users from the state behind `handler`, which is loaded, again and again. Returns what ends it. */
+  follow(handler: RequestHandler, clock: Pick<Clock, "setTimer">): () => void {
+    this.#handler = handler;
     const look = (): void => {
       cancel = clock.setTimer(lookMs, look);
       this.#look();
@@ -114,7 +114,7 @@ export class Users {
   }
 
   #look(): void {
-    const [first] = this.#door === undefined ? [] : machinesOf(this.#door);
+    const [first] = this.#handler === undefined ? [] : machinesOf(this.#handler);
     const stored = first === undefined ? undefined : (entry.knownTo(first) ?? []);
     const text = JSON.stringify(stored);
     if (stored === undefined || text === this.#storedText) return;
@@ -253,7 +253,7 @@ export class Users {
 
   /** A log time that no node has reached. */
   #afterAllSessionsMs(): number {
-    return (this.#door === undefined ? 0 : presentMsOf(this.#door)) + timesDifferMs;
+    return (this.#handler === undefined ? 0 : presentMsOf(this.#handler)) + timesDifferMs;
   }
 
   async #changeOne(name: string, change: (user: StoredUser) => Partial<StoredUser>): Promise<void> {
@@ -276,13 +276,13 @@ export class Users {
         `this server lets everyone in, so users would have no effect: ${hint}`,
       );
     }
-    if (this.#door === undefined)
+    if (this.#handler === undefined)
       throw new QuipuError(
         "OVERLOADED",
         "this node does not serve yet, so it cannot change users; quipu status says what it is waiting for",
       );
     await entry.change(
-      this.#door,
+      this.#handler,
       (users) => {
         if (name !== undefined && !users.some((user) => user.name === name)) throw noUser(name);
         return change(users);

@@ -3,7 +3,7 @@
  * lock in the replicated state. A server asks for it only while it has something to send, so otherwise nothing is written.
  */
 import type { Clock } from "@quipu/core";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import { type Operation, type OutcomeValue, systemDatabase } from "@quipu/state";
 import { submit } from "../common/promise-caller.ts";
 
@@ -15,15 +15,15 @@ const askEveryMs = 10_000;
 const lock = { database: systemDatabase, key: new TextEncoder().encode("webhook") };
 
 export class SendingTurn {
-  readonly #door: CounterDoor;
+  readonly #handler: RequestHandler;
   readonly #clock: Pick<Clock, "monotonicMs">;
   #token: number | undefined;
   #untilMs = 0;
   #nextAskMs = 0;
   #isAsking = false;
 
-  constructor(door: CounterDoor, clock: Pick<Clock, "monotonicMs">) {
-    this.#door = door;
+  constructor(handler: RequestHandler, clock: Pick<Clock, "monotonicMs">) {
+    this.#handler = handler;
     this.#clock = clock;
   }
 
@@ -55,7 +55,7 @@ export class SendingTurn {
   /** Undefined: it is not known. Then the lease ends by itself. */
   async #outcomeOf(request: Operation): Promise<OutcomeValue | undefined> {
     try {
-      return (await submit(this.#door, request)).outcome;
+      return (await submit(this.#handler, request)).outcome;
     } catch {
       return undefined;
     }

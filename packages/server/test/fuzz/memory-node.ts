@@ -1,15 +1,15 @@
 /** A real node with its RESP ports, in this process: on a disk in memory, and with a clock that moves only when it is told to. */
 import { Duplex } from "node:stream";
-import { ClusterDoor, ClusterNode, type ClusterNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
+import { ClusterHandler, ClusterNode, type ClusterNodeSettings, requestSplit, watchedShards } from "@quipu/cluster";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
-import { type CounterDoor, KeyEvents, machinesOf } from "@quipu/shard";
+import { type RequestHandler, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import type { CounterMachine, CounterMutation } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
 import type { RedisClusterView } from "../../src/resp/base/cluster-view.ts";
-import { embeddedRespDoor, type RespDoor } from "../../src/resp/door.ts";
+import { embeddedRespServer, type RespServer } from "../../src/resp/resp-server.ts";
 import { keepRules } from "../../src/rules/keep-rules.ts";
 import { User } from "../../src/users/rights.ts";
 import { Users } from "../../src/users/users.ts";
@@ -116,9 +116,9 @@ export interface MemoryNodeOptions {
 /** What a node has between a start and a crash. */
 interface Life {
   readonly node: ClusterNode;
-  readonly clusterDoor: ClusterDoor;
-  readonly plain: RespDoor;
-  readonly cluster: RespDoor;
+  readonly clusterHandler: ClusterHandler;
+  readonly plain: RespServer;
+  readonly cluster: RespServer;
   readonly admin: User | undefined;
   readonly sockets: Map<string, MemorySocket>;
 }
@@ -149,7 +149,7 @@ export class MemoryNode {
   }
 
   get machines(): readonly CounterMachine[] {
-    return machinesOf(this.#up.clusterDoor.door);
+    return machinesOf(this.#up.clusterHandler.handler);
   }
 
   /** The stored entries of each shard. */
@@ -190,25 +190,40 @@ export class MemoryNode {
       onFatal: (error) => thrown.push(error),
     });
     await this.#finish(node.start(), "the start");
-    const onDoor = (door: CounterDoor): void => [plain, cluster].forEach((port) => port.serve(door));
-    const clusterDoor = new ClusterDoor({ node, clock, random, protocol: "two", onDoor });
+    const onHandler = (handler: RequestHandler): void => [plain, cluster].forEach((port) => port.serve(handler));
+    const clusterHandler = new ClusterHandler({ node, clock, random, protocol: "two", onHandler });
     const users = new Users([adminSecret]);
     const log: Log = {
       ...silentLog,
       error: (fields, text) => thrown.push(new Error(`${text} ${JSON.stringify(fields)}`)),
     };
-    const setup = { replica: clusterDoor.door, users, clock, random: new SeededRandom(2), bind: "", port: 0, log };
+    const setup = {
+      replica: clusterHandler.handler,
+      users,
+      clock,
+      random: new SeededRandom(2),
+      bind: "",
+      port: 0,
+      log,
+    };
     const events = new KeyEvents({ shards: () => node.openShards && watchedShards(node.openShards, "7"), clock });
     const options = { allowFlush: true, events };
-    const plain = embeddedRespDoor({ ...setup, options });
-    const cluster = embeddedRespDoor({ ...setup, options: { ...options, cluster: () => redisClusterOfOne } });
+    const plain = embeddedRespServer({ ...setup, options });
+    const cluster = embeddedRespServer({ ...setup, options: { ...options, cluster: () => redisClusterOfOne } });
     keepRules({
       clock,
       get replica() {
-        return clusterDoor.door;
+        return clusterHandler.handler;
       },
     });
-    this.#life = { node, clusterDoor, plain, cluster, admin: users.find(undefined, adminSecret), sockets: new Map() };
+    this.#life = {
+      node,
+      clusterHandler,
+      plain,
+      cluster,
+      admin: users.find(undefined, adminSecret),
+      sockets: new Map(),
+    };
     await this.#settle();
   }
 

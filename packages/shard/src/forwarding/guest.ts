@@ -27,7 +27,7 @@ import { Intake } from "../replica/intake.ts";
 import type { StampClock } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { TakenBack } from "../replica/taken-back.ts";
-import type { Caller, DoorRequest, OneShardDoor, ShardSummary } from "../requests/caller.ts";
+import type { Caller, HandlerRequest, ShardHandler, ShardSummary } from "../requests/caller.ts";
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { RecordTimes, WriteTimes } from "../requests/write-times.ts";
@@ -72,7 +72,7 @@ const beginRetryMs = 50;
 /** A record's results, or what takes their place. `lost`: applied, but no host remembers the outcomes. */
 type Results = Uint8Array | "lost";
 
-export class Guest implements OneShardDoor {
+export class Guest implements ShardHandler {
   readonly machine = undefined;
   readonly summary: ShardSummary;
   readonly #options: GuestOptions;
@@ -167,9 +167,9 @@ export class Guest implements OneShardDoor {
     return this.#batches.finishedItems + this.#reads.answered;
   }
 
-  // CounterDoor
+  // RequestHandler
 
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (request.type === "read") this.#reads.add(caller, tag, request.operation, undefined);
     else if (request.type === "readAfter")
       this.#reads.add(caller, tag, request.operation, lsn(Math.max(request.position, this.seen)));

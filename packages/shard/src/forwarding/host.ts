@@ -12,7 +12,7 @@ import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "
 import type { HostMutation } from "../common/mutation.ts";
 import { defaultHostLimits, type HostLimits } from "../replica/forwarding-limits.ts";
 import { placeText, type RememberedListener, type RememberedRecords } from "../replica/remembered-records.ts";
-import type { Caller, DoorRequest, ReplicaDoor } from "../requests/caller.ts";
+import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import { KnownGuests } from "./known-guests.ts";
@@ -39,7 +39,7 @@ interface Asker {
 
 export class Host implements RememberedListener {
   readonly #options: HostOptions;
-  readonly #door: ReplicaDoor;
+  readonly #handler: ReplicaHandler;
   readonly #remembered: () => RememberedRecords | undefined;
   readonly #limits: HostLimits;
   readonly #guests: KnownGuests;
@@ -52,9 +52,9 @@ export class Host implements RememberedListener {
   #reads = 0;
 
   /** `remembered`: of the replica that serves; undefined: none does. */
-  constructor(options: HostOptions, door: ReplicaDoor, remembered: () => RememberedRecords | undefined) {
+  constructor(options: HostOptions, handler: ReplicaHandler, remembered: () => RememberedRecords | undefined) {
     this.#options = options;
-    this.#door = door;
+    this.#handler = handler;
     this.#remembered = remembered;
     this.#limits = { ...defaultHostLimits, ...options.host };
     this.#guests = new KnownGuests(options.random, this.#limits.guestsMax);
@@ -106,14 +106,14 @@ export class Host implements RememberedListener {
         return this.#append(asker, asked.record, remembered);
       case "reads":
         // Some of the slots may have left the shard.
-        if (asked.epoch < this.#door.machine.epoch) return this.#answer(asker, { type: "split", lastNumber: 0 });
+        if (asked.epoch < this.#handler.machine.epoch) return this.#answer(asker, { type: "split", lastNumber: 0 });
         return this.#read(asker, asked);
       case "waiting":
         return this.#await(asker, asked.places.map(placeText), remembered);
       case "search":
         return void this.#search(asker, asked.search);
       case "figures": {
-        const { statistics, databases, appliedLsn } = this.#door.machine;
+        const { statistics, databases, appliedLsn } = this.#handler.machine;
         return this.#answer(asker, { type: "figures", figures: { statistics, databases, position: appliedLsn } });
       }
     }
@@ -122,7 +122,7 @@ export class Host implements RememberedListener {
   // Records
 
   #append(asker: Asker, record: Uint8Array, remembered: RememberedRecords): void {
-    const { machine, overloaded } = this.#door;
+    const { machine, overloaded } = this.#handler;
     const id = readRecordId(record, machine.featureLevelMax);
     if (id === undefined || !id.isGuest || id.node !== asker.guest) {
       const text = "a host appends records only for the guest that has written them, in a format that it knows";
@@ -197,21 +197,23 @@ export class Host implements RememberedListener {
       this.#reads -= operations.length;
       this.#answer(asker, { type: "reads", outcomes });
     });
-    const door = this.#door;
+    const handler = this.#handler;
     const mutation = this.#options.hostMutation;
     const ifReserved = waits ? undefined : "refuse";
     for (const [tag, operation] of operations.entries()) {
-      if (mutation === "host-reads-without-tail") caller.deliver(tag, door.machine.read(operation));
-      else if (after === undefined) door.submit(caller, tag, { type: "read", operation, ifReserved });
-      else door.submit(caller, tag, { type: "readAfter", position: after, operation });
+      if (mutation === "host-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
+      else if (after === undefined) handler.submit(caller, tag, { type: "read", operation, ifReserved });
+      else handler.submit(caller, tag, { type: "readAfter", position: after, operation });
     }
   }
 
   // Searches
 
   async #search(asker: Asker, search: ShardSearch): Promise<void> {
-    const ask = (request: DoorRequest<Lsn>): Promise<OutcomeValue | QuipuError | undefined> =>
-      new Promise((resolve) => this.#door.submit(new GatheredOutcomes(1, ([outcome]) => resolve(outcome)), 0, request));
+    const ask = (request: HandlerRequest<Lsn>): Promise<OutcomeValue | QuipuError | undefined> =>
+      new Promise((resolve) =>
+        this.#handler.submit(new GatheredOutcomes(1, ([outcome]) => resolve(outcome)), 0, request),
+      );
     const run = async (operation: Operation): Promise<void> => {
       const outcome = await ask({ type: "write", command: operation });
       if (outcome instanceof QuipuError) throw outcome;
@@ -220,7 +222,7 @@ export class Host implements RememberedListener {
     try {
       const upToDate = await ask({ type: "read", operation: { type: "databaseSize", database: 0 } });
       if (upToDate instanceof QuipuError) throw upToDate;
-      const result = await searchShard({ machine: this.#door.machine, clock: this.#options.clock, run }, search);
+      const result = await searchShard({ machine: this.#handler.machine, clock: this.#options.clock, run }, search);
       this.#answer(asker, { type: "searched", result });
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
@@ -236,7 +238,7 @@ export class Host implements RememberedListener {
 
   #answer({ guest, request }: Asker, answer: HostAnswer): void {
     const { shard, link, log, leaderOf } = this.#options;
-    const { machine, overloaded } = this.#door;
+    const { machine, overloaded } = this.#handler;
     const word = {
       logTimeMs: machine.logTimeMs,
       position: machine.appliedLsn,

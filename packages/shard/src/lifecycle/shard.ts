@@ -24,8 +24,8 @@ import { Host } from "../forwarding/host.ts";
 import { drainInTime } from "../replica/drain.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import { Replica } from "../replica/replica.ts";
-import type { ReplicaDoor } from "../requests/caller.ts";
-import { ShardDoor } from "../requests/shard-door.ts";
+import type { ReplicaHandler } from "../requests/caller.ts";
+import { StableHandler } from "../requests/stable-handler.ts";
 import { type FetchedSnapshot, peerAfter, SnapshotFetcher } from "../snapshot/fetcher.ts";
 import { trimLimitOf } from "../snapshot/held-log.ts";
 import { installSnapshot, loadSnapshot, tellLogStart } from "../snapshot/install.ts";
@@ -38,8 +38,8 @@ import type { ShardOptions } from "./shard-options.ts";
 import type { ShardPhase, ShardStatus } from "./shard-status.ts";
 
 export class Shard {
-  readonly door: ReplicaDoor;
-  readonly #door: ShardDoor;
+  readonly handler: ReplicaHandler;
+  readonly #handler: StableHandler;
   readonly #options: ShardOptions;
   readonly #settings: SnapshotSettings;
   readonly #fetcher: SnapshotFetcher;
@@ -86,13 +86,13 @@ export class Shard {
     const { shard, link, clock, random } = options;
     this.#settings = { ...defaultSnapshotSettings, ...options.snapshots };
     this.#room = new Room(options, () => this.#isStopped);
-    this.#door = new ShardDoor(
+    this.#handler = new StableHandler(
       () => this.machine,
       () => this.machine.appliedLsn,
       () => (this.#isStopped ? stopping() : this.#failure === undefined ? notYet() : replicaStopped(this.#failure)),
     );
-    this.door = this.#door;
-    this.#host = new Host(options, this.#door, () => (this.isServing ? this.#replica?.remembered : undefined));
+    this.handler = this.#handler;
+    this.#host = new Host(options, this.#handler, () => (this.isServing ? this.#replica?.remembered : undefined));
     const common = { shard, link, clock, settings: this.#settings };
     const isUnchecked = options.mutation === "snapshot-chunk-unchecked";
     this.#chunks = new ReceivedChunks(options.store);
@@ -282,7 +282,7 @@ export class Shard {
       checkpointer.start();
       // Another half of the state waits for it.
       if (this.#isBorn) checkpointer.checkpoint().catch(() => undefined);
-      this.#door.target = replica;
+      this.#handler.target = replica;
       this.#phase = "serving";
       this.#failure = undefined;
       this.#agreement.served();

@@ -10,7 +10,7 @@ import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
 import { ApplyFailure, type CounterMachine, readRecordId } from "@quipu/state";
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
 import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood, replicaStopped } from "../common/log-errors.ts";
-import type { Caller, DoorRequest, ReplicaDoor } from "../requests/caller.ts";
+import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import type { RecordTimes } from "../requests/write-times.ts";
 import { Answerer } from "./answerer.ts";
 import { BatchQueue } from "./batch-queue.ts";
@@ -28,7 +28,7 @@ import { SplitPreparer } from "./split-preparer.ts";
 import { divideState, refuseAll } from "./taken-back.ts";
 import { refusedTickDelayMs, Ticker } from "./ticker.ts";
 
-export class Replica implements ReplicaDoor {
+export class Replica implements ReplicaHandler {
   readonly machine: CounterMachine;
   /** Outcomes for nodes without a replica. */
   readonly remembered: RememberedRecords;
@@ -191,9 +191,9 @@ export class Replica implements ReplicaDoor {
     if (this.#stoppedBecause !== undefined) throw this.#stoppedBecause;
   }
 
-  // ReplicaDoor
+  // ReplicaHandler
 
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     switch (request.type) {
       case "read":
         this.#reads.add(caller, tag, request);

@@ -4,7 +4,7 @@
  */
 import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";
-import type { Caller, DoorRequest } from "../requests/caller.ts";
+import type { Caller, HandlerRequest } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
 import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
 
@@ -12,7 +12,7 @@ export interface TakenBack {
   readonly caller: Caller;
   readonly tag: number;
   /** `refused`: the reply is known, but has to wait for the caller's earlier commands. */
-  readonly request: DoorRequest<Lsn> | { readonly type: "refused"; readonly error: QuipuError };
+  readonly request: HandlerRequest<Lsn> | { readonly type: "refused"; readonly error: QuipuError };
 }
 
 /** A replica has applied a split. */

@@ -1,5 +1,5 @@
 /**
- * The interface between clients' connections ({@link Caller}) and what serves them ({@link CounterDoor}): the replica of the only
+ * The interface between clients' connections ({@link Caller}) and what serves them ({@link RequestHandler}): the replica of the only
  * shard, or the router in front of several.
  *
  * Order: everything one caller submits is answered in the order of submission, so a RESP connection needs no
@@ -27,7 +27,7 @@ export interface Caller {
    * The shard was split while the request was on its way, so it was not done. `slots`: those that the shard had before. Absent: the
    * router sends the request again.
    */
-  sentBack?(request: DoorRequest<Lsn>, slots: SlotSet): void;
+  sentBack?(request: HandlerRequest<Lsn>, slots: SlotSet): void;
   /** The reply to one add. The hot path: no object is made for it. */
   deliverInteger(tag: number, value: Int64): void;
   /** The reply to anything else, a refused add included. It never changes, so it may be kept. */
@@ -35,7 +35,7 @@ export interface Caller {
   /** The command got no answer from the state machine; `error.outcome` tells whether it may have been applied. */
   fail(tag: number, error: QuipuError): void;
   /**
-   * The request that is just being submitted is not allowed, so no door gets it. Callers whose replies have an order put this one behind those of
+   * The request that is just being submitted is not allowed, so no handler gets it. Callers whose replies have an order put this one behind those of
    * earlier requests. Missing: {@link fail} is called.
    */
   refuse?(tag: number, error: QuipuError): void;
@@ -106,7 +106,7 @@ export interface ReadAfterRequest<Position = Lsn | ShardPositions> {
 }
 
 /** What can be asked of a door. A door copies what it keeps, so the object and its bytes may be used again after `submit`. */
-export type DoorRequest<Position = Lsn | ShardPositions> =
+export type HandlerRequest<Position = Lsn | ShardPositions> =
   | AddRequest
   | OnceAddRequest
   | WriteRequest
@@ -114,9 +114,9 @@ export type DoorRequest<Position = Lsn | ShardPositions> =
   | ReadRequest
   | ReadAfterRequest<Position>;
 
-export interface CounterDoor {
+export interface RequestHandler {
   /** The answer comes to `caller`, with its `tag`. Never throws: what is refused fails there. */
-  submit(caller: Caller, tag: number, request: DoorRequest): void;
+  submit(caller: Caller, tag: number, request: HandlerRequest): void;
   /**
    * The machine, where a linearizable read may be evaluated on it right now, without waiting: the engine knows its
    * tail without I/O, everything below it is applied, and no key is reserved. Else undefined: use {@link read}.
@@ -143,31 +143,33 @@ export interface CounterDoor {
 }
 
 /** Of every shard behind a door. */
-export function summariesOf(door: Pick<CounterDoor, "machine" | "machines" | "summaries">): readonly ShardSummary[] {
-  return door.summaries ?? machinesOf(door);
+export function summariesOf(
+  handler: Pick<RequestHandler, "machine" | "machines" | "summaries">,
+): readonly ShardSummary[] {
+  return handler.summaries ?? machinesOf(handler);
 }
 
 /** What a node knows of the state of a shard, whether it has a replica or not. A machine is one. */
 export type ShardSummary = Pick<CounterMachine, "logTimeMs" | "presentMs" | "appliedLsn" | "statistics" | "databases">;
 
 /** The door of one shard. */
-export interface OneShardDoor extends CounterDoor {
+export interface ShardHandler extends RequestHandler {
   /** Undefined: this node has no replica of the shard. Then there is a `summary`. */
   readonly machine: CounterMachine | undefined;
   readonly summary?: ShardSummary | undefined;
   /** Of a door without a machine. */
   search?(search: ShardSearch): Promise<SearchResult>;
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void;
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void;
 }
 
 /** The door of one replica. */
-export interface ReplicaDoor extends OneShardDoor {
+export interface ReplicaHandler extends ShardHandler {
   readonly machine: CounterMachine;
 }
 
-export function summaryOf({ machine, summary }: Pick<OneShardDoor, "machine" | "summary">): ShardSummary {
+export function summaryOf({ machine, summary }: Pick<ShardHandler, "machine" | "summary">): ShardSummary {
   const known = machine ?? summary;
-  invariant(known !== undefined, "the door of a shard has neither a machine nor a summary");
+  invariant(known !== undefined, "the handler of a shard has neither a machine nor a summary");
   return known;
 }
 
@@ -175,12 +177,12 @@ export function summaryOf({ machine, summary }: Pick<OneShardDoor, "machine" | "
 export function machinesOf({
   machine,
   machines,
-}: Pick<CounterDoor, "machine" | "machines">): readonly CounterMachine[] {
+}: Pick<RequestHandler, "machine" | "machines">): readonly CounterMachine[] {
   return machines ?? (machine === undefined ? [] : [machine]);
 }
 
 /** The time from which lifetimes count now, of all shards the earliest; 0 while the log is being read. */
-export function presentMsOf(door: Pick<CounterDoor, "machine" | "machines">): number {
-  const times = machinesOf(door).map(({ presentMs }) => presentMs);
+export function presentMsOf(handler: Pick<RequestHandler, "machine" | "machines">): number {
+  const times = machinesOf(handler).map(({ presentMs }) => presentMs);
   return times.length === 0 ? 0 : Math.min(...times);
 }

@@ -79,11 +79,14 @@ export async function searchShard({ machine, clock, run }: SearchPort, search: S
 }
 
 /** A door to shards of which some have no replica on this node. */
-interface SearchingDoor {
+interface SearchingHandler {
   searchElsewhere?(search: ShardSearch): Promise<readonly SearchResult[]>;
 }
 
 /** In the shards whose replicas are on other nodes. */
-export async function searchElsewhere(door: SearchingDoor, search: ShardSearch): Promise<readonly SearchResult[]> {
-  return (await door.searchElsewhere?.(search)) ?? [];
+export async function searchElsewhere(
+  handler: SearchingHandler,
+  search: ShardSearch,
+): Promise<readonly SearchResult[]> {
+  return (await handler.searchElsewhere?.(search)) ?? [];
 }

@@ -4,7 +4,7 @@
  */
 import type { QuipuError } from "@quipu/core";
 import { type Command, isRead, isStep, systemDatabase } from "@quipu/state";
-import type { DoorRequest } from "./caller.ts";
+import type { HandlerRequest } from "./caller.ts";
 
 /** A part of the node that works on requests which have passed the gate. */
 export interface Admitted {
@@ -31,7 +31,7 @@ export class WriteGate {
   }
 
   /** The same as {@link refusal}, if the request has to stay outside. */
-  refusalOf(request: Pick<DoorRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
+  refusalOf(request: Pick<HandlerRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
     if (this.refusal === undefined || request.type === "readInOrder" || request.type === "ride") return undefined;
     const { command } = request;
     return command !== undefined && isOfCluster(command) ? undefined : this.refusal;

@@ -12,7 +12,7 @@ import {
   type OutcomeValue,
   type SessionCommand,
 } from "@quipu/state";
-import type { Caller, DoorRequest } from "../requests/caller.ts";
+import type { Caller, HandlerRequest } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
@@ -26,7 +26,7 @@ type Answered = Parameters<AskAgain>[2];
 
 export interface AskingAgainOptions {
   readonly map: () => ShardMap;
-  readonly submit: (shard: number, from: Caller, request: DoorRequest<Lsn>) => void;
+  readonly submit: (shard: number, from: Caller, request: HandlerRequest<Lsn>) => void;
   readonly transactions: TransactionRunner;
   /** Who sent the command. */
   readonly user: string | undefined;
@@ -51,7 +51,7 @@ export function askingAgain({ map, submit, transactions, user }: AskingAgainOpti
       if (!askNow(request, slots, answered)) answered(new SentBack());
     });
   };
-  const askNow = (request: DoorRequest<Lsn>, slots: SlotSet, answered: Answered): boolean => {
+  const askNow = (request: HandlerRequest<Lsn>, slots: SlotSet, answered: Answered): boolean => {
     if (request.type !== "write" && request.type !== "readInOrder" && request.type !== "read") return false;
     const command = (request.type === "write" ? request.command : request.operation) as Request;
     const onDatabases = operationsOf(command).filter(isWhole);
@@ -90,7 +90,7 @@ function outcomeOf(answer: ShardAnswer | undefined): OutcomeValue | QuipuError {
   return answer?.outcome ?? { type: "nil" };
 }
 
-function requestOf(command: Request): DoorRequest<Lsn> {
+function requestOf(command: Request): HandlerRequest<Lsn> {
   const isReading = command.type !== "once" && command.type !== "session" && command.type !== "transaction";
   if (isReading && isRead(command)) return { type: "readInOrder", operation: command };
   return { type: "write", command: command as Operation };

@@ -2,7 +2,7 @@
 import { type Int64, InternalError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { OutcomeValue } from "@quipu/state";
-import type { Caller, DoorRequest } from "../requests/caller.ts";
+import type { Caller, HandlerRequest } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
 
 export interface ShardAnswer {
@@ -57,7 +57,7 @@ export class Gathering<Request> {
   }
 
   /** The shard was split before it did its part. */
-  sentBack(index: number, request: DoorRequest<Lsn>, slots: SlotSet): void {
+  sentBack(index: number, request: HandlerRequest<Lsn>, slots: SlotSet): void {
     const answered = (outcome: OutcomeValue | QuipuError): void => {
       this.answered(index, outcome);
       this.flush();
@@ -73,7 +73,7 @@ export class Gathering<Request> {
 
 /** Asks the shards that have these slots now for this part, and makes one answer of theirs. */
 export type AskAgain = (
-  request: DoorRequest<Lsn>,
+  request: HandlerRequest<Lsn>,
   slots: SlotSet,
   answered: (outcome: OutcomeValue | QuipuError) => void,
 ) => void;
@@ -112,7 +112,7 @@ class ShardCaller implements Caller {
     this.#gathering.flush();
   }
 
-  sentBack(request: DoorRequest<Lsn>, slots: SlotSet): void {
+  sentBack(request: HandlerRequest<Lsn>, slots: SlotSet): void {
     this.#gathering.sentBack(this.#index, request, slots);
   }
 }

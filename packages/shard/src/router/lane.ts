@@ -9,7 +9,7 @@ import { type Int64, InternalError, type Lsn, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { OnceCommand, OutcomeValue } from "@quipu/state";
 import type { TakenBack } from "../replica/taken-back.ts";
-import type { Caller, DoorRequest, OneShardDoor } from "../requests/caller.ts";
+import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
 import { Crossings, slotNone } from "./crossings.ts";
@@ -126,16 +126,16 @@ export class Lane implements Caller {
   }
 
   /** Sends the request at `place` to the only shard that it needs. */
-  send(door: OneShardDoor, place: number, request: DoorRequest<Lsn>): void {
+  send(handler: ShardHandler, place: number, request: HandlerRequest<Lsn>): void {
     const slot = this.#slots[place & this.#mask] as number;
     if (request.type === "readInOrder") {
       if (request.ifReserved === undefined)
-        (this.#openReads ??= new OpenReads()).add(place, this.user, door, slot, request.operation);
+        (this.#openReads ??= new OpenReads()).add(place, this.user, handler, slot, request.operation);
     } else if (request.type !== "read" && request.type !== "readAfter") this.beforeWrite(slot);
     if (request.type === "write" && isFencedOnce(request.command)) {
       (this.#fenced ??= new Map()).set(place, new Copier().copy(request.command));
     }
-    door.submit(this, place, request);
+    handler.submit(this, place, request);
   }
 
   /** Keeps a write on `slot` from overtaking earlier reads. {@link Lane.send} does this itself. */

@@ -7,21 +7,21 @@
  */
 import { QuipuError } from "@quipu/core";
 import { clientDatabaseOf, eachKey, type Operation, type OutcomeValue, type ReadOperation } from "@quipu/state";
-import type { Caller, OneShardDoor } from "../requests/caller.ts";
+import type { Caller, ShardHandler } from "../requests/caller.ts";
 import { slotMany } from "./crossings.ts";
 
 /** A read without an answer, and the caller of its barrier. */
 class OpenRead implements Caller {
   readonly user: string | undefined;
-  readonly door: OneShardDoor;
+  readonly handler: ShardHandler;
   readonly slot: number;
   readonly operation: ReadOperation;
   /** Set if the barrier was refused, so that writes may have passed the read. */
   failure: QuipuError | undefined;
 
-  constructor(user: string | undefined, door: OneShardDoor, slot: number, operation: ReadOperation) {
+  constructor(user: string | undefined, handler: ShardHandler, slot: number, operation: ReadOperation) {
     this.user = user;
-    this.door = door;
+    this.handler = handler;
     this.slot = slot;
     this.operation = operation;
   }
@@ -50,9 +50,9 @@ export class OpenReads {
   readonly #bySlot = new Map<number, Set<OpenRead>>();
 
   /** `slot`: that of all its keys, or `slotMany`. */
-  add(place: number, user: string | undefined, door: OneShardDoor, slot: number, operation: ReadOperation): void {
+  add(place: number, user: string | undefined, handler: ShardHandler, slot: number, operation: ReadOperation): void {
     this.end(place);
-    const read = new OpenRead(user, door, slot, operation);
+    const read = new OpenRead(user, handler, slot, operation);
     this.#byPlace.set(place, read);
     this.#bySlot.set(slot, (this.#bySlot.get(slot) ?? new Set()).add(read));
   }
@@ -74,7 +74,7 @@ export class OpenReads {
       const reads = this.#bySlot.get(each);
       if (reads === undefined) continue;
       this.#bySlot.delete(each);
-      for (const read of reads) read.door.submit(read, 0, { type: "write", command: barrierOf(read.operation) });
+      for (const read of reads) read.handler.submit(read, 0, { type: "write", command: barrierOf(read.operation) });
     }
   }
 }

@@ -1,13 +1,13 @@
 /** What the requests of a door ask for. */
 import type { Lsn } from "@quipu/core";
 import type { Command, OnceCommand, Operation, TransactionCommand } from "@quipu/state";
-import type { DoorRequest } from "../requests/caller.ts";
+import type { HandlerRequest } from "../requests/caller.ts";
 import type { Request } from "./reach.ts";
 
 export type TransactionalCommand = Operation | TransactionCommand | OnceCommand;
 
 /** Those that consist of numbers and views become commands, with the same views. */
-export function commandOf(request: Exclude<DoorRequest<Lsn>, { readonly type: "ride" }>): Request {
+export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type: "ride" }>): Request {
   if (request.type === "write") return request.command as Exclude<Command, { readonly type: "split" }> as Request;
   if (request.type === "add") {
     const { database, bytes, start, end, delta } = request;

@@ -27,10 +27,10 @@ import type { TakenBack } from "../replica/taken-back.ts";
 import {
   type AddRequest,
   type Caller,
-  type CounterDoor,
-  type DoorRequest,
+  type RequestHandler,
+  type HandlerRequest,
   type OnceAddRequest,
-  type OneShardDoor,
+  type ShardHandler,
   type ReadRequest,
   type ShardPositions,
   type ShardSummary,
@@ -62,7 +62,7 @@ const severalKeysInBatch =
 
 const noSlots = SlotSet.of([]);
 
-export class Router implements CounterDoor, LaneOwner {
+export class Router implements RequestHandler, LaneOwner {
   readonly #options: RouterOptions;
   readonly #shards: ShardSet;
   readonly #transactions: TransactionRunner;
@@ -71,7 +71,7 @@ export class Router implements CounterDoor, LaneOwner {
   deliveringSlot: number = slotNone;
   #unflushed: Lane[] = [];
   /** The doors of the shards in `#map`. */
-  #doors: readonly OneShardDoor[] = [];
+  #handlers: readonly ShardHandler[] = [];
   #map: ShardMap | undefined;
 
   constructor(options: RouterOptions) {
@@ -95,9 +95,9 @@ export class Router implements CounterDoor, LaneOwner {
     return (caller.routing ??= new Lane(caller, this)) as Lane;
   }
 
-  // CounterDoor
+  // RequestHandler
 
-  submit(caller: Caller, tag: number, request: DoorRequest): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest): void {
     const lane = this.#laneOf(caller);
     const place = lane.nextPlace;
     try {
@@ -110,7 +110,7 @@ export class Router implements CounterDoor, LaneOwner {
     }
   }
 
-  #route(caller: Caller, tag: number, request: DoorRequest): void {
+  #route(caller: Caller, tag: number, request: HandlerRequest): void {
     switch (request.type) {
       case "add":
       case "onceAdd":
@@ -133,7 +133,7 @@ export class Router implements CounterDoor, LaneOwner {
     const lane = this.#laneOf(caller);
     const slot = keySlot(bytes, start, end);
     const place = lane.take(tag, slot);
-    if (lane.admits(slot)) lane.send(this.#doorOf(database, slot), place, request);
+    if (lane.admits(slot)) lane.send(this.#handlerOf(database, slot), place, request);
     else this.#park(lane, place, slot, commandOf(request));
   }
 
@@ -175,8 +175,8 @@ export class Router implements CounterDoor, LaneOwner {
   #writeOnHolds(lane: Lane, tag: number, command: TransactionalCommand, reach: Reach, names: readonly KeyName[]): void {
     if (names.length > holdsLookedAtMax) return this.#alone(lane, lane.take(tag, slotNone), command);
     const holds = names.flatMap((name) => {
-      const door = this.#doorOf(name.database, keySlot(name.key));
-      return lastingHold(door.machine?.read(askHold(name)), door.stampNowMs()) ?? [];
+      const handler = this.#handlerOf(name.database, keySlot(name.key));
+      return lastingHold(handler.machine?.read(askHold(name)), handler.stampNowMs()) ?? [];
     });
     if (holds.length < names.length) return this.#askForHolds(lane, lane.take(tag, slotNone), command, reach, names);
     const slots = slotsWithHolds(reach.slots, holds);
@@ -200,7 +200,7 @@ export class Router implements CounterDoor, LaneOwner {
     const cross = lane.crossLater();
     const finish = (answers: readonly ShardAnswer[]): void => {
       const holds = answers.flatMap(({ shard, outcome }) =>
-        outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#presentDoor(shard).stampNowMs()) ?? []),
+        outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#presentHandler(shard).stampNowMs()) ?? []),
       );
       if (holds.length === names.length) {
         const slots = slotsWithHolds(reach.slots, holds);
@@ -238,7 +238,7 @@ export class Router implements CounterDoor, LaneOwner {
     if (only === undefined) return this.#cross(lane, lane.take(tag, slotNone), operation, reach.slots);
     const slot = slotOf(reach);
     const place = lane.take(tag, slot);
-    if (lane.admits(slot)) return lane.send(this.#presentDoor(only), place, request);
+    if (lane.admits(slot)) return lane.send(this.#presentHandler(only), place, request);
     this.#parked.park(lane, slot, operation, (copy) =>
       lane.sendInTurn(place, () =>
         resend(this.#ways, lane, place, { type: "readInOrder", operation: copy, ifReserved }),
@@ -247,7 +247,7 @@ export class Router implements CounterDoor, LaneOwner {
   }
 
   readonly #read: SubmitRead = (shard, caller, tag, operation) => {
-    this.#presentDoor(shard).submit(caller, tag, { type: "read", operation });
+    this.#presentHandler(shard).submit(caller, tag, { type: "read", operation });
   };
 
   /** Each shard answers for itself: these read modes do not promise one moment for all keys. */
@@ -258,7 +258,7 @@ export class Router implements CounterDoor, LaneOwner {
     }
     const submit: SubmitRead = (shard, from, fromTag, of) => {
       const after = typeof position === "number" ? position : (position.get(shard) ?? lsn(0));
-      this.#presentDoor(shard).submit(from, fromTag, { type: "readAfter", position: after, operation: of });
+      this.#presentHandler(shard).submit(from, fromTag, { type: "readAfter", position: after, operation: of });
     };
     const shares = "keys" in operation ? readShares(this.#presentMap(), operation) : [];
     if (shares.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
@@ -274,7 +274,7 @@ export class Router implements CounterDoor, LaneOwner {
 
   #knowsAll(positions: ShardPositions): boolean {
     this.#presentMap();
-    return [...positions.keys()].every((shard) => this.#doors[shard] !== undefined);
+    return [...positions.keys()].every((shard) => this.#handlers[shard] !== undefined);
   }
 
   /** Only a single log can have a tail that is known without asking. */
@@ -288,22 +288,22 @@ export class Router implements CounterDoor, LaneOwner {
 
   get machines(): readonly CounterMachine[] {
     const { shards } = this.#presentMap();
-    return shards.flatMap((shard) => this.#doors[shard]?.machine ?? []);
+    return shards.flatMap((shard) => this.#handlers[shard]?.machine ?? []);
   }
 
   get summaries(): readonly ShardSummary[] {
-    return this.#presentMap().shards.map((shard) => summaryOf(this.#doors[shard] as OneShardDoor));
+    return this.#presentMap().shards.map((shard) => summaryOf(this.#handlers[shard] as ShardHandler));
   }
 
   searchElsewhere(search: ShardSearch): Promise<readonly SearchResult[]> {
     const { shards } = this.#presentMap();
-    return Promise.all(shards.flatMap((shard) => this.#doors[shard]?.search?.(search) ?? []));
+    return Promise.all(shards.flatMap((shard) => this.#handlers[shard]?.search?.(search) ?? []));
   }
 
   /** Exact for a caller with one request in progress; 0 for a request that several shards executed. */
   get deliveringLsn(): Lsn {
     const slot = placedSlot(this.deliveringSlot);
-    return slot === undefined ? lsn(0) : this.#doorOf(0, slot).deliveringLsn;
+    return slot === undefined ? lsn(0) : this.#handlerOf(0, slot).deliveringLsn;
   }
 
   get deliveringShard(): number {
@@ -313,7 +313,7 @@ export class Router implements CounterDoor, LaneOwner {
 
   get deliveringTimes(): RecordTimes | undefined {
     const slot = placedSlot(this.deliveringSlot);
-    return slot === undefined ? undefined : this.#doorOf(0, slot).deliveringTimes;
+    return slot === undefined ? undefined : this.#handlerOf(0, slot).deliveringTimes;
   }
 
   /** A shard that is overloaded refuses its own commands; the others continue. */
@@ -324,7 +324,7 @@ export class Router implements CounterDoor, LaneOwner {
   /** The earliest time of all shards, so that a time computed from it is not far ahead for any of them. */
   stampNowMs(): number {
     this.#presentMap();
-    return this.#doors.reduce((earliest, door) => Math.min(earliest, door.stampNowMs()), Infinity);
+    return this.#handlers.reduce((earliest, handler) => Math.min(earliest, handler.stampNowMs()), Infinity);
   }
 
   // LaneOwner
@@ -351,8 +351,8 @@ export class Router implements CounterDoor, LaneOwner {
   #askAgain(lane: Lane, place: number): AskAgain {
     const options = {
       map: () => this.#presentMap(),
-      submit: (shard: number, from: Caller, request: DoorRequest<Lsn>) =>
-        this.#presentDoor(shard).submit(from, 0, request),
+      submit: (shard: number, from: Caller, request: HandlerRequest<Lsn>) =>
+        this.#presentHandler(shard).submit(from, 0, request),
       transactions: this.#transactions,
       user: lane.user,
     };
@@ -364,7 +364,7 @@ export class Router implements CounterDoor, LaneOwner {
     laneOf: (caller) => this.#laneOf(caller),
     owner: this,
     submit: (caller, tag, request) => this.submit(caller, tag, request),
-    toShard: (shard, lane, place, request) => lane.send(this.#presentDoor(shard), place, request),
+    toShard: (shard, lane, place, request) => lane.send(this.#presentHandler(shard), place, request),
     toEveryShard: (lane, place, operation) => this.#spread(lane, place, operation, this.#inOrder),
     asShares: (lane, place, command) => {
       const shares = sessionShares(this.#presentMap(), command);
@@ -379,25 +379,25 @@ export class Router implements CounterDoor, LaneOwner {
   #presentMap(): ShardMap {
     const { map } = this.#shards;
     if (map === this.#map) return map;
-    const doors: OneShardDoor[] = [];
-    for (const shard of map.shards) doors[shard] = this.#shards.door(shard);
-    this.#doors = doors;
+    const handlers: ShardHandler[] = [];
+    for (const shard of map.shards) handlers[shard] = this.#shards.handler(shard);
+    this.#handlers = handlers;
     this.#map = map;
     return map;
   }
 
-  #doorOf(database: number, slot: number): OneShardDoor {
-    return this.#presentDoor(shardOfKey(this.#presentMap(), database, slot));
+  #handlerOf(database: number, slot: number): ShardHandler {
+    return this.#presentHandler(shardOfKey(this.#presentMap(), database, slot));
   }
 
   /** A command may have waited since its shard was chosen, and the replica may have moved meanwhile. */
-  #presentDoor(shard: number): OneShardDoor {
+  #presentHandler(shard: number): ShardHandler {
     this.#presentMap();
-    return this.#doors[shard] as OneShardDoor;
+    return this.#handlers[shard] as ShardHandler;
   }
 
   #writeTo(shard: number, lane: Lane, place: number, slot: number, command: Command): void {
-    if (lane.admits(slot)) lane.send(this.#presentDoor(shard), place, { type: "write", command });
+    if (lane.admits(slot)) lane.send(this.#presentHandler(shard), place, { type: "write", command });
     else this.#park(lane, place, slot, command);
   }
 
@@ -511,9 +511,9 @@ export class Router implements CounterDoor, LaneOwner {
   }
 
   readonly #inOrder: Submit = (shard, caller, operation) => {
-    const door = this.#doors[shard] as OneShardDoor;
-    if (isRead(operation)) door.submit(caller, 0, { type: "readInOrder", operation });
-    else door.submit(caller, 0, { type: "write", command: operation });
+    const handler = this.#handlers[shard] as ShardHandler;
+    if (isRead(operation)) handler.submit(caller, 0, { type: "readInOrder", operation });
+    else handler.submit(caller, 0, { type: "write", command: operation });
   };
 
   #spreadInOrder(lane: Lane, place: number, operation: DatabaseOperation): void {
@@ -546,10 +546,10 @@ export class Router implements CounterDoor, LaneOwner {
 
   /** The size that this replica has applied: good enough to guess how many shards a SCAN needs. */
   #sizeOf(shard: number, database: number): number {
-    const door = this.#doors[shard] as OneShardDoor;
-    const size = door.machine?.read({ type: "databaseSize", database });
+    const handler = this.#handlers[shard] as ShardHandler;
+    const size = handler.machine?.read({ type: "databaseSize", database });
     if (size?.type === "integer") return Number(size.value);
-    return summaryOf(door).databases.find((each) => each.database === database)?.keys ?? 0;
+    return summaryOf(handler).databases.find((each) => each.database === database)?.keys ?? 0;
   }
 
   #writeSession(lane: Lane, tag: number, command: SessionCommand): void {
@@ -565,7 +565,7 @@ export class Router implements CounterDoor, LaneOwner {
   }
 
   readonly #submitShare = (shard: number, from: Caller, command: Command): void =>
-    this.#presentDoor(shard).submit(from, 0, { type: "write", command });
+    this.#presentHandler(shard).submit(from, 0, { type: "write", command });
 
   #writeShares(lane: Lane, place: number, shares: readonly Share<SessionCommand>[]): void {
     lane.beforeWrite(slotMany);

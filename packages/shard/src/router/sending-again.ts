@@ -6,7 +6,7 @@ import type { Lsn } from "@quipu/core";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import { type DatabaseOperation, operationsOf, type SessionCommand } from "@quipu/state";
 import { isOfNode, type TakenBack } from "../replica/taken-back.ts";
-import type { Caller, DoorRequest } from "../requests/caller.ts";
+import type { Caller, HandlerRequest } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
 import { isHoldCommand } from "../transactions/hold-shares.ts";
 import { slotNone } from "./crossings.ts";
@@ -20,8 +20,8 @@ export interface Ways {
   /** The lane of a caller that comes from the door of the only shard. */
   readonly laneOf: (caller: Caller) => Lane;
   readonly owner: LaneOwner;
-  readonly submit: (caller: Caller, tag: number, request: DoorRequest<Lsn>) => void;
-  readonly toShard: (shard: number, lane: Lane, place: number, request: DoorRequest<Lsn>) => void;
+  readonly submit: (caller: Caller, tag: number, request: HandlerRequest<Lsn>) => void;
+  readonly toShard: (shard: number, lane: Lane, place: number, request: HandlerRequest<Lsn>) => void;
   readonly toEveryShard: (lane: Lane, place: number, operation: DatabaseOperation) => void;
   readonly asShares: (lane: Lane, place: number, command: SessionCommand) => void;
   readonly asTransaction: (lane: Lane, place: number, command: TransactionalCommand) => void;
@@ -52,7 +52,7 @@ export function sendAgain(ways: Ways, takenBack: readonly TakenBack[], slots: Sl
 }
 
 /** `place`: that of the command in its lane, where it has been since it came. */
-export function resend(ways: Ways, lane: Lane, place: number, request: DoorRequest<Lsn>): void {
+export function resend(ways: Ways, lane: Lane, place: number, request: HandlerRequest<Lsn>): void {
   if (request.type === "ride") return lane.ride(place);
   const command = commandOf(request);
   if (isWhole(command)) return lane.sendAlone(place, () => ways.toEveryShard(lane, place, command));

@@ -88,7 +88,7 @@ export class HoldParts {
 
 function overdueOf(steps: Steps, shard: number): readonly OverduePart[] {
   const parts: OverduePart[] = [];
-  for (const part of steps.doorOfShard(shard).machine?.overdueHoldParts ?? []) {
+  for (const part of steps.handlerOfShard(shard).machine?.overdueHoldParts ?? []) {
     if (parts.push(part) === partsMax) break;
   }
   return parts;

@@ -29,7 +29,7 @@ export function transactionText({ anchorSlot, node, incarnation, number }: Trans
 /** Finds a transaction by its id as text. */
 export function findInProgress(steps: Steps, id: string): TransactionInProgress | undefined {
   for (const shard of steps.map.shards) {
-    for (const entry of steps.doorOfShard(shard).machine?.transactions ?? []) {
+    for (const entry of steps.handlerOfShard(shard).machine?.transactions ?? []) {
       if (transactionText(entry.transaction) === id) return entry;
     }
   }
@@ -43,7 +43,7 @@ export function listInProgress(steps: Steps, countMax: number): readonly ListedT
     { readonly first: TransactionInProgress; readonly states: Map<number, TransactionInProgress["state"]> }
   >();
   for (const shard of steps.map.shards) {
-    for (const entry of steps.doorOfShard(shard).machine?.transactions ?? []) {
+    for (const entry of steps.handlerOfShard(shard).machine?.transactions ?? []) {
       const id = transactionText(entry.transaction);
       const known = found.get(id) ?? { first: entry, states: new Map() };
       known.states.set(shard, entry.state);

@@ -76,11 +76,11 @@ export class Recovery {
 
   #lookAt(shard: number, share: number, nowMs: number): void {
     const { steps, rankOf } = this.#options;
-    const door = steps.doorOfShard(shard);
-    const { machine } = door;
+    const handler = steps.handlerOfShard(shard);
+    const { machine } = handler;
     // A node may have hundreds of shards without transactions. Shards without a replica here are looked after by other nodes.
     if (machine?.hasTransactions !== true) return;
-    const overdueMs = door.stampNowMs() - graceMs - rankOf(shard) * staggerMs;
+    const overdueMs = handler.stampNowMs() - graceMs - rankOf(shard) * staggerMs;
     let left = share - (this.#underWay.get(shard)?.size ?? 0);
     // First those that were not tried yet.
     for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {

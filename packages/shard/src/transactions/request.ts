@@ -187,7 +187,7 @@ export class Request {
   async #headOf(command: HoldCommand): Promise<OutcomeValue | undefined> {
     const { steps } = this.#options;
     const slot = keySlot(command.key);
-    const known = this.#attempt === undefined ? steps.doorOf(slot).machine?.read(askHold(command)) : undefined;
+    const known = this.#attempt === undefined ? steps.handlerOf(slot).machine?.read(askHold(command)) : undefined;
     return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(slot, askHold(command)) : known;
   }
 

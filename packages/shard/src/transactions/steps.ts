@@ -9,7 +9,7 @@ import {
   type TransactionCommand,
   type TransactionStep,
 } from "@quipu/state";
-import { type Caller, type OneShardDoor, summaryOf } from "../requests/caller.ts";
+import { type Caller, type ShardHandler, summaryOf } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 
@@ -106,12 +106,12 @@ export class Steps {
     return this.#shards.map.shardOf(slot);
   }
 
-  doorOf(slot: number): OneShardDoor {
-    return this.doorOfShard(this.shardOf(slot));
+  handlerOf(slot: number): ShardHandler {
+    return this.handlerOfShard(this.shardOf(slot));
   }
 
-  doorOfShard(shard: number): OneShardDoor {
-    return this.#shards.door(shard);
+  handlerOfShard(shard: number): ShardHandler {
+    return this.#shards.handler(shard);
   }
 
   /** True if one of these shards has no leader, so that it does not answer. */
@@ -127,7 +127,7 @@ export class Steps {
         (error) => resolve({ type: "lost", error }),
         user,
       );
-      this.doorOf(slot).submit(caller, 0, { type: "write", command: step });
+      this.handlerOf(slot).submit(caller, 0, { type: "write", command: step });
     });
   }
 
@@ -171,7 +171,7 @@ export class Steps {
   /** Sends a command to one shard. Undefined: no answer. */
   ask(slot: number, command: Operation | TransactionCommand): Promise<OutcomeValue | undefined> {
     return new Promise((resolve) => {
-      this.doorOf(slot).submit(new StepCaller(resolve, () => resolve(undefined)), 0, { type: "write", command });
+      this.handlerOf(slot).submit(new StepCaller(resolve, () => resolve(undefined)), 0, { type: "write", command });
     });
   }
 
@@ -229,11 +229,11 @@ export class Steps {
    * answers that the node has received.
    */
   logTimeMs(slots: readonly number[]): number {
-    return slots.reduce((latest, slot) => Math.max(latest, summaryOf(this.doorOf(slot)).logTimeMs), 0);
+    return slots.reduce((latest, slot) => Math.max(latest, summaryOf(this.handlerOf(slot)).logTimeMs), 0);
   }
 
   /** About the log time of the next records of these shards. */
   stampNowMs(slots: readonly number[]): number {
-    return slots.reduce((latest, slot) => Math.max(latest, this.doorOf(slot).stampNowMs()), 0);
+    return slots.reduce((latest, slot) => Math.max(latest, this.handlerOf(slot).stampNowMs()), 0);
   }
 }

@@ -12,7 +12,7 @@ import { Guest } from "../../src/forwarding/guest.ts";
 import { Host } from "../../src/forwarding/host.ts";
 import { Replica, type SnapshotLink } from "../../src/mod.ts";
 import type { GuestLimits, HostLimits } from "../../src/replica/forwarding-limits.ts";
-import type { OneShardDoor } from "../../src/requests/caller.ts";
+import type { ShardHandler } from "../../src/requests/caller.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
 import { ClusterLog, CommonLog } from "../cluster-log.ts";
 
@@ -96,7 +96,7 @@ export class GuestWorld {
       ...(hostLimits === undefined ? {} : { host: hostLimits }),
       ...(hostMutation === undefined ? {} : { hostMutation }),
     };
-    const host = new Host(options, doorOf(node), () => node.replica?.remembered);
+    const host = new Host(options, handlerOf(node), () => node.replica?.remembered);
     this.#hosts.set(node.member, host);
   }
 
@@ -202,7 +202,7 @@ export class GuestWorld {
 }
 
 /** Of whichever replica the node runs. */
-function doorOf(node: HostNode): OneShardDoor & { readonly machine: CounterMachine } {
+function handlerOf(node: HostNode): ShardHandler & { readonly machine: CounterMachine } {
   const present = (): Replica => {
     if (node.replica === undefined) throw new Error(`node ${node.member} has no replica`);
     return node.replica;

@@ -51,7 +51,7 @@ class World {
 
 async function whole(shards: TestShards, command: Command): Promise<string> {
   const caller = new RecordingCaller();
-  shards.door(0).submit(caller, 0, { type: "write", command });
+  shards.handler(0).submit(caller, 0, { type: "write", command });
   await shards.clock.settle();
   return caller.replies[0]?.slice(2) ?? "nothing";
 }
@@ -89,10 +89,10 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
       { type: "timeToLive", ...b, unit: "s", absolute: false },
     ];
     const { shards } = world;
-    const door = shards.door.bind(shards);
-    shards.door = (shard) => {
+    const handler = shards.handler.bind(shards);
+    shards.handler = (shard) => {
       shards.clock.nowMs += 1;
-      return door(shard);
+      return handler(shard);
     };
     const multi = { type: "transaction", watches: [], conditions: [], atomicity: "all", operations } as const;
     expect(await world.run(multi)).toBe("[ok 1 1 9]");
@@ -103,12 +103,12 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     const world = new World(protocol);
     const { shards } = world;
     const key = bytes("a");
-    const door = shards.door.bind(shards);
+    const handler = shards.handler.bind(shards);
     let added = 0;
-    shards.door = (shard) => {
+    shards.handler = (shard) => {
       const command = { type: "add", database: 0, key, delta: 1 } as const;
-      door(shards.map.shardOf(keySlot(key))).submit(new RecordingCaller(), added++, { type: "write", command });
-      return door(shard);
+      handler(shards.map.shardOf(keySlot(key))).submit(new RecordingCaller(), added++, { type: "write", command });
+      return handler(shard);
     };
     const target = bytes(name);
     expect(shards.map.shardOf(keySlot(target)) === shards.map.shardOf(keySlot(key))).toBe(name === "e");
@@ -118,7 +118,7 @@ suite.each(["two", "three"] as const)("%s phases", (protocol) => {
     ];
     const multi = { type: "transaction", watches: [], conditions: [], atomicity: "each", operations } as const;
     expect(await world.run(multi)).toBe("[ok 1]");
-    shards.door = door;
+    shards.handler = handler;
     const values = await world.run({ type: "getMany", database: 0, keys: [key, target] });
     expect(values.match(/\d+/g)?.reduce((sum, value) => sum + Number(value), 0)).toBe(added);
   });

@@ -3,7 +3,7 @@
  * is lost; the shard refuses for a while; the coordinator's node is dead and neither receives nor sends.
  */
 import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { Caller, DoorRequest, OneShardDoor, ShardSet } from "../../src/mod.ts";
+import type { Caller, HandlerRequest, ShardHandler, ShardSet } from "../../src/mod.ts";
 import { SentBack } from "../../src/requests/sent-back.ts";
 
 /** For each set of shards and each transaction: the times of its commit that any node has sent in a `finish`. */
@@ -32,34 +32,34 @@ export class FaultyShards implements ShardSet {
     return this.#shards.map;
   }
 
-  door(shard: number): OneShardDoor {
-    const door = this.#fenced(shard, this.#shards.door(shard));
+  handler(shard: number): ShardHandler {
+    const handler = this.#fenced(shard, this.#shards.handler(shard));
     return {
-      submit: (caller, tag, request) => this.#submit(shard, door, caller, tag, request),
+      submit: (caller, tag, request) => this.#submit(shard, handler, caller, tag, request),
       get machine() {
-        return door.machine;
+        return handler.machine;
       },
-      stampNowMs: () => door.stampNowMs(),
-    } as OneShardDoor;
+      stampNowMs: () => handler.stampNowMs(),
+    } as ShardHandler;
   }
 
   /** A step that arrives after a split of its shard is not done, however late it comes. */
-  #fenced(shard: number, door: OneShardDoor): OneShardDoor {
+  #fenced(shard: number, handler: ShardHandler): ShardHandler {
     const epoch = this.map.epochOf(shard);
-    const submit: OneShardDoor["submit"] = (caller, tag, request) => {
-      if (this.map.epochOf(shard) === epoch) door.submit(caller, tag, request);
+    const submit: ShardHandler["submit"] = (caller, tag, request) => {
+      if (this.map.epochOf(shard) === epoch) handler.submit(caller, tag, request);
       else caller.fail(tag, new SentBack());
     };
     return {
       submit,
       get machine() {
-        return door.machine;
+        return handler.machine;
       },
-      stampNowMs: () => door.stampNowMs(),
-    } as OneShardDoor;
+      stampNowMs: () => handler.stampNowMs(),
+    } as ShardHandler;
   }
 
-  #submit(shard: number, door: OneShardDoor, caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+  #submit(shard: number, handler: ShardHandler, caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (this.commandsLeft-- <= 0) this.isDead = true;
     if (this.isDead) return;
     if (request.type === "write" && request.command.type === "finish" && request.command.commit) {
@@ -74,22 +74,22 @@ export class FaultyShards implements ShardSet {
     const nowMs = this.#clock.monotonicMs();
     if ((this.#refusesUntilMs.get(shard) ?? 0) > nowMs && this.perThousand > 0) return fail("OVERLOADED", 1);
     if (!random.chance(this.perThousand, 1_000)) {
-      return this.#later(latencyMs(), () => door.submit(this.#hearing(caller, latencyMs()), tag, request));
+      return this.#later(latencyMs(), () => handler.submit(this.#hearing(caller, latencyMs()), tag, request));
     }
     switch (random.below(6)) {
       case 0: // The step is lost, and the coordinator does not know this.
         return fail("INDOUBT", random.below(1_000));
       case 1: // The step is executed, but the answer is lost.
-        door.submit(ignoringCaller, 0, request);
+        handler.submit(ignoringCaller, 0, request);
         return fail("INDOUBT", random.below(1_000));
       case 2: // The step is not executed yet when the coordinator stops waiting.
-        this.#later(random.below(4_000), () => door.submit(ignoringCaller, 0, request));
+        this.#later(random.below(4_000), () => handler.submit(ignoringCaller, 0, request));
         return fail("INDOUBT", random.below(1_000));
       case 3: // The step is repeated, perhaps much later.
-        this.#later(random.below(6_000), () => door.submit(ignoringCaller, 0, request));
-        return this.#later(latencyMs(), () => door.submit(this.#hearing(caller, latencyMs()), tag, request));
+        this.#later(random.below(6_000), () => handler.submit(ignoringCaller, 0, request));
+        return this.#later(latencyMs(), () => handler.submit(this.#hearing(caller, latencyMs()), tag, request));
       case 4: // The step is slow.
-        return this.#later(random.below(3_000), () => door.submit(this.#hearing(caller, latencyMs()), tag, request));
+        return this.#later(random.below(3_000), () => handler.submit(this.#hearing(caller, latencyMs()), tag, request));
       default: // The shard has no leader.
         this.#refusesUntilMs.set(shard, nowMs + random.below(1_500));
         return fail("OVERLOADED", 1);

@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import type { CommitProtocol, OnceCommand, Operation } from "@quipu/state";
 import { expect, test } from "vitest";
-import { Coordinator, type ReplicaDoor } from "../../src/mod.ts";
+import { Coordinator, type ReplicaHandler } from "../../src/mod.ts";
 import { bytes } from "./random-commands.ts";
 import { testShards } from "./test-shards.ts";
 
@@ -20,16 +20,16 @@ async function traceOf(
   const startMs = clock.nowMs;
   const trace: string[][] = [];
   const note = (text: string): void => void (trace[Math.round((clock.nowMs - startMs) / unitMs)] ??= []).push(text);
-  const slow = (shard: number): ReplicaDoor => {
-    const door = shards.door(shard);
-    const submit: ReplicaDoor["submit"] = (caller, tag, request) => {
+  const slow = (shard: number): ReplicaHandler => {
+    const handler = shards.handler(shard);
+    const submit: ReplicaHandler["submit"] = (caller, tag, request) => {
       note(`${request.type === "write" ? request.command.type : request.type} ${shard}`);
-      clock.setTimer(roundMs, () => door.submit(caller, tag, request));
+      clock.setTimer(roundMs, () => handler.submit(caller, tag, request));
     };
-    return { submit, machine: door.machine, stampNowMs: () => door.stampNowMs() } as ReplicaDoor;
+    return { submit, machine: handler.machine, stampNowMs: () => handler.stampNowMs() } as ReplicaHandler;
   };
   const coordinator = new Coordinator({
-    shards: { map: shards.map, door: slow },
+    shards: { map: shards.map, handler: slow },
     clock,
     random: new SeededRandom(1),
     identity: { node: 1, incarnation: 1 },

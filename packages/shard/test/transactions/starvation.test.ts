@@ -15,7 +15,7 @@ function prepare(shards: TestShards, shard: number, anchor: number, number: numb
   const transaction: TransactionId = { anchorSlot: slotOf(anchor), node: 9, incarnation: 1, number };
   const nowMs = shards.clock.wallMs();
   const operation = { type: "add", database: 0, key: bytes(`of${shard}-${number}`), delta: 1 } as const;
-  shards.door(shard).submit(new RecordingCaller(), 0, {
+  shards.handler(shard).submit(new RecordingCaller(), 0, {
     type: "write",
     command: {
       type: "prepare",

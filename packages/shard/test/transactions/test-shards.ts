@@ -4,12 +4,12 @@ import type { TransactionInProgress } from "@quipu/state";
 import type { ShardSet } from "../../src/mod.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
 import { describe } from "../../src/testing/recording-caller.ts";
-import { MachineDoor } from "./machine-door.ts";
+import { MachineHandler } from "./machine-handler.ts";
 import { bytes } from "./random-commands.ts";
 
 export interface TestShards extends ShardSet {
   readonly clock: ManualClock;
-  readonly machines: readonly MachineDoor[];
+  readonly machines: readonly MachineHandler[];
   read(key: string): string;
   /** Sum over all shards. */
   inProgress(): readonly TransactionInProgress[];
@@ -20,20 +20,20 @@ export interface TestShards extends ShardSet {
 export function testShards(count: number): TestShards {
   const clock = new ManualClock();
   let map = ShardMap.even(count);
-  const machines = Array.from({ length: count }, () => new MachineDoor(clock));
+  const machines = Array.from({ length: count }, () => new MachineHandler(clock));
   const tick = (): void => {
     for (const machine of machines) machine.tick();
     clock.setTimer(50, tick);
   };
   tick();
-  const at = (shard: number): MachineDoor => machines[shard] as MachineDoor;
+  const at = (shard: number): MachineHandler => machines[shard] as MachineHandler;
   return {
     clock,
     get map() {
       return map;
     },
     machines,
-    door: (shard) => at(shard).door,
+    handler: (shard) => at(shard).handler,
     read: (name) =>
       describe(at(map.shardOf(keySlot(bytes(name)))).machine.read({ type: "get", database: 0, key: bytes(name) })),
     inProgress: () => machines.flatMap(({ machine }) => [...machine.transactions]),

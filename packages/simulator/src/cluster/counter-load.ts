@@ -12,12 +12,12 @@ import type { ProcessLife } from "../scheduler.ts";
 import type { ClusterHost } from "./host.ts";
 import type { Load, LoadOptions } from "./load.ts";
 import { Observations } from "./observations.ts";
-import { RemoteDoor } from "./remote-door.ts";
+import { RemoteHandler } from "./remote-handler.ts";
 
 interface Seat {
   readonly client: SimulatedClient;
   host: ClusterHost;
-  door: RemoteDoor | undefined;
+  handler: RemoteHandler | undefined;
 }
 
 /** One way from a client to its node. */
@@ -58,7 +58,7 @@ export class CounterLoad implements Load {
         observer: this.#observations,
         readsOnly: i >= swarm.clients - swarm.readers,
       });
-      return { client, host: hosts[i % hosts.length] as ClusterHost, door: undefined };
+      return { client, host: hosts[i % hosts.length] as ClusterHost, handler: undefined };
     });
     this.#goesLeft = swarm.goes;
   }
@@ -114,7 +114,7 @@ export class CounterLoad implements Load {
   }
 
   disconnected(life: ProcessLife): void {
-    for (const seat of this.#seats) if (seat.door?.life === life) this.#leave(seat);
+    for (const seat of this.#seats) if (seat.handler?.life === life) this.#leave(seat);
   }
 
   #schedule(seat: Seat): void {
@@ -138,12 +138,12 @@ export class CounterLoad implements Load {
       this.#move(seat);
     } else if (client.pendingCount === 0 && random.chance(1, 30)) this.#move(seat);
     const { host } = seat;
-    const door = host.isReachable || host.mayBeRead ? this.#doorOf(seat) : undefined;
-    if (door === undefined) {
+    const handler = host.isReachable || host.mayBeRead ? this.#handlerOf(seat) : undefined;
+    if (handler === undefined) {
       this.#move(seat);
       return;
     }
-    const server = { door, isServing: host.isReachable };
+    const server = { handler, isServing: host.isReachable };
     if (wanted() === "unresolved") {
       if (client.pendingCount === 0 && server.isServing) client.resolve(server, resolvedAtOnceMax);
       return;
@@ -154,19 +154,19 @@ export class CounterLoad implements Load {
     afterGo(host);
   }
 
-  #doorOf(seat: Seat): RemoteDoor | undefined {
+  #handlerOf(seat: Seat): RemoteHandler | undefined {
     const { scheduler, random } = this.#options;
     const { life, process } = seat.host;
-    if (seat.door?.life === life) return seat.door;
-    const door = process?.door;
-    if (door === undefined) return undefined;
-    seat.door = new RemoteDoor({ door, life, scheduler, random, latencyUs: clientLatencyUs });
-    return seat.door;
+    if (seat.handler?.life === life) return seat.handler;
+    const handler = process?.handler;
+    if (handler === undefined) return undefined;
+    seat.handler = new RemoteHandler({ handler, life, scheduler, random, latencyUs: clientLatencyUs });
+    return seat.handler;
   }
 
   #leave(seat: Seat): void {
     seat.client.disconnected();
-    seat.door = undefined;
+    seat.handler = undefined;
   }
 
   /** To another node, if it has nothing under way at this one. */

@@ -243,6 +243,6 @@ export class Healing {
 
 function checkExpiry({ process }: ClusterHost): void {
   const [machine] = process?.machines ?? [];
-  const overdueMs = (process?.door?.stampNowMs() ?? 0) - (machine?.nextDueMs ?? 0);
+  const overdueMs = (process?.handler?.stampNowMs() ?? 0) - (machine?.nextDueMs ?? 0);
   check(overdueMs < overdueMsMax, "expiry", () => `something is due for ${overdueMs} ms and still there`);
 }

@@ -4,7 +4,7 @@ import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, Random } from "@quipu/core";
 import type { LogletEngine, VirtualLog } from "@quipu/log";
 import type { SlotSet } from "@quipu/routing";
-import type { CounterDoor, KeyEvents, ReplicaDoor } from "@quipu/shard";
+import type { RequestHandler, KeyEvents, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./book.ts";
@@ -23,9 +23,9 @@ export interface NodeUnderTest {
   start(): Promise<void>;
   stop(): Promise<void>;
   /** Of the first shard, from the moment at which its log is open. */
-  readonly door: ReplicaDoor | undefined;
+  readonly handler: ReplicaHandler | undefined;
   /** What clients ask, from the moment at which the node serves. */
-  readonly clientDoor: CounterDoor | undefined;
+  readonly clientHandler: RequestHandler | undefined;
   /** For clients that watch keys, in each life of the node. */
   readonly events: KeyEvents;
   /** By shard; none before the logs are open, and of shards that have no replica here. */

@@ -57,7 +57,7 @@ export class ReplicaCluster {
       clock,
       random,
       readOnly: () => new QuipuError("READ_ONLY", "this cluster follows another one"),
-      onDoor: () => undefined,
+      onHandler: () => undefined,
       onAway: () => undefined,
       // The cluster may have trimmed its log too early. A server copies the state anew then; here the next replica cluster does.
       onStopped: (error) => {

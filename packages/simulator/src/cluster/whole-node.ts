@@ -2,7 +2,7 @@
 import { type LogArchiver, NodeBackupSource } from "@quipu/backup";
 import {
   AdmittedNodes,
-  ClusterDoor,
+  ClusterHandler,
   ClusterNode,
   type ClusterNodeSettings,
   Departures,
@@ -17,7 +17,7 @@ import {
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
-import { type CounterDoor, KeyEvents, type ReplicaDoor } from "@quipu/shard";
+import { type RequestHandler, KeyEvents, type ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ObservedGroup } from "./book.ts";
 import type { GroupUnderTest, LifeOptions, NodeUnderTest } from "./node-under-test.ts";
@@ -32,7 +32,7 @@ const clusterId = 0x5eed;
 export class WholeNode implements NodeUnderTest {
   readonly #options: LifeOptions;
   #node: ClusterNode | undefined;
-  #opened: ClusterDoor | undefined;
+  #opened: ClusterHandler | undefined;
   #planner: PlannerDriver | undefined;
   readonly events: KeyEvents;
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
@@ -84,7 +84,7 @@ export class WholeNode implements NodeUnderTest {
       onDivergence: (report) => diverged(JSON.stringify(report)),
     });
     await this.#node.start();
-    this.#opened = new ClusterDoor({ node: this.#node, clock, random, protocol: swarm.protocol });
+    this.#opened = new ClusterHandler({ node: this.#node, clock, random, protocol: swarm.protocol });
     this.#archiver = archive && this.backup?.archive({ ...archive, mutation: mutations.archive });
     this.#operateOn(this.#node);
     if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
@@ -151,12 +151,12 @@ export class WholeNode implements NodeUnderTest {
     await this.#node?.stop();
   }
 
-  get door(): ReplicaDoor | undefined {
-    return this.#node?.openShard?.door;
+  get handler(): ReplicaHandler | undefined {
+    return this.#node?.openShard?.handler;
   }
 
-  get clientDoor(): CounterDoor | undefined {
-    return this.#opened?.door;
+  get clientHandler(): RequestHandler | undefined {
+    return this.#opened?.handler;
   }
 
   get isServing(): boolean {

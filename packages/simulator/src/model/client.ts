@@ -3,7 +3,7 @@
  * under the same idempotency key or session number, and now and then sends something old once more.
  */
 import { type Int64, InternalError, lsn as toLsn, type QuipuError, type Random } from "@quipu/core";
-import type { Caller, ReplicaDoor } from "@quipu/shard";
+import type { Caller, ReplicaHandler } from "@quipu/shard";
 import type { Command, CounterMachine, OutcomeValue, ReadOperation } from "@quipu/state";
 import { check } from "../failure.ts";
 import { commandText, outcomeText } from "../text.ts";
@@ -53,7 +53,7 @@ export interface ClientObserver {
 
 /** What a client sees of a running process. */
 export interface Server {
-  readonly door: ReplicaDoor;
+  readonly handler: ReplicaHandler;
   /** False while it recovers: only linearizable reads are accepted then (they wait). */
   readonly isServing: boolean;
 }
@@ -74,11 +74,11 @@ interface Pending {
 /** One connection: what a dead process still says on it in its last turn is never heard. */
 class Connection implements Caller {
   readonly #client: SimulatedClient;
-  readonly door: ReplicaDoor;
+  readonly handler: ReplicaHandler;
 
-  constructor(client: SimulatedClient, door: ReplicaDoor) {
+  constructor(client: SimulatedClient, handler: ReplicaHandler) {
     this.#client = client;
-    this.door = door;
+    this.handler = handler;
   }
 
   deliverInteger(tag: number, value: Int64): void {
@@ -156,14 +156,14 @@ export class SimulatedClient {
   /** Sends something, in one turn, as a socket's read would deliver it. */
   go(server: Server): void {
     const { random, pipelineMax } = this.#options;
-    this.#connect(server.door);
+    this.#connect(server.handler);
     const count = 1 + random.below(pipelineMax);
     const readsOnly =
       this.#options.readsOnly === true ||
       !server.isServing ||
       this.#unorderedReads > 0 ||
       (this.#ordered.length === 0 && random.chance(20, 100));
-    if (!readsOnly && random.chance(15, 100)) this.#sendBurst(server.door, count);
+    if (!readsOnly && random.chance(15, 100)) this.#sendBurst(server.handler, count);
     for (let i = 0; i < count; i++) {
       if (readsOnly) this.#sendRead(server);
       else this.#sendOrdered(server);
@@ -172,60 +172,66 @@ export class SimulatedClient {
 
   /** Asks again for what has an unknown outcome, for at most `requestsMax` of it. */
   resolve(server: Server, requestsMax: number = Number.POSITIVE_INFINITY): void {
-    this.#connect(server.door);
+    this.#connect(server.handler);
     if (this.#unorderedReads > 0) return;
     for (const repeatable of this.#requests.unresolved().slice(0, requestsMax)) {
-      this.#sendRepeatable(server.door, repeatable);
+      this.#sendRepeatable(server.handler, repeatable);
     }
   }
 
   /** Sets up the bounds of the bounded keys. */
   bound(server: Server): void {
-    this.#connect(server.door);
+    this.#connect(server.handler);
     for (const { key, operation } of Workload.boundCommands())
-      this.#write(server.door, operation, undefined, undefined, key);
+      this.#write(server.handler, operation, undefined, undefined, key);
   }
 
   // Sending
 
   #sendOrdered(server: Server): void {
     const { random, workload, trace } = this.#options;
-    const { door } = server;
+    const { handler } = server;
     if (workload.rules !== undefined && random.chance(30, 100)) {
-      return this.#write(door, workload.rules.next(), undefined, undefined, undefined);
+      return this.#write(handler, workload.rules.next(), undefined, undefined, undefined);
     }
     const draw = random.below(100);
     if (draw < 6) {
       const tag = this.#register({ kind: "ride", text: "ride" });
       this.#ordered.push(tag);
-      door.submit(this.#caller, tag, { type: "ride" });
+      handler.submit(this.#caller, tag, { type: "ride" });
     } else if (draw < 20) {
       const operation = workload.read();
       const tag = this.#register({ kind: "readInOrder", text: commandText(operation), operation });
       this.#ordered.push(tag);
       trace.add(`  ${this.#options.name} #${tag} reads in order ${commandText(operation)}`);
-      door.submit(this.#caller, tag, { type: "readInOrder", operation });
+      handler.submit(this.#caller, tag, { type: "readInOrder", operation });
     } else if (draw < 40) {
       const key = workload.tallyKey();
-      this.#write(door, { type: "add", database: 0, key: bytesOfKey(key), delta: 1 }, `0/${key}`, undefined, undefined);
-    } else if (draw < 58) this.#write(door, workload.write(), undefined, undefined, undefined);
-    else if (draw < 64) this.#write(door, workload.transaction(), undefined, undefined, undefined);
-    else this.#sendRepeatable(door, this.#requests.next(door.stampNowMs()));
+      this.#write(
+        handler,
+        { type: "add", database: 0, key: bytesOfKey(key), delta: 1 },
+        `0/${key}`,
+        undefined,
+        undefined,
+      );
+    } else if (draw < 58) this.#write(handler, workload.write(), undefined, undefined, undefined);
+    else if (draw < 64) this.#write(handler, workload.transaction(), undefined, undefined, undefined);
+    else this.#sendRepeatable(handler, this.#requests.next(handler.stampNowMs()));
   }
 
   /** Equal adds in a row, which fold into one run. */
-  #sendBurst(door: ReplicaDoor, count: number): void {
+  #sendBurst(handler: ReplicaHandler, count: number): void {
     const operation = this.#options.workload.burst();
-    for (let i = 0; i < 2 * count; i++) this.#write(door, operation, undefined, undefined, undefined);
+    for (let i = 0; i < 2 * count; i++) this.#write(handler, operation, undefined, undefined, undefined);
   }
 
-  #sendRepeatable(door: ReplicaDoor, repeatable: Repeatable): void {
+  #sendRepeatable(handler: ReplicaHandler, repeatable: Repeatable): void {
     repeatable.inFlight = true;
-    this.#write(door, repeatable.command, repeatable.intent.tally, repeatable, undefined);
+    this.#write(handler, repeatable.command, repeatable.intent.tally, repeatable, undefined);
   }
 
   #write(
-    door: ReplicaDoor,
+    handler: ReplicaHandler,
     command: Command,
     tally: string | undefined,
     repeatable: Repeatable | undefined,
@@ -239,7 +245,7 @@ export class SimulatedClient {
     if (command.type === "add") {
       // As a socket's buffer would hold it: the key inside other bytes, which change once the call returns.
       const buffer = padded(command.key);
-      door.submit(this.#caller, tag, {
+      handler.submit(this.#caller, tag, {
         type: "add",
         database: command.database,
         bytes: buffer,
@@ -253,7 +259,7 @@ export class SimulatedClient {
       const [idBuffer, buffer] = [padded(id), padded(inner.key)];
       const idRange = { bytes: idBuffer, start: 2, end: 2 + id.length };
       const end = 2 + inner.key.length;
-      door.submit(this.#caller, tag, {
+      handler.submit(this.#caller, tag, {
         type: "onceAdd",
         id: idRange,
         retentionMs,
@@ -262,7 +268,7 @@ export class SimulatedClient {
       });
       buffer.fill(0xee);
       idBuffer.fill(0xee);
-    } else door.submit(this.#caller, tag, { type: "write", command });
+    } else handler.submit(this.#caller, tag, { type: "write", command });
   }
 
   #sendRead(server: Server): void {
@@ -273,16 +279,16 @@ export class SimulatedClient {
     if (draw < 5) {
       const tag = this.#register({ kind: "read", text, operation, sinceLsn: ledger.acknowledgedLsn });
       this.#unorderedReads += 1;
-      server.door.submit(this.#caller, tag, { type: "read", operation });
+      server.handler.submit(this.#caller, tag, { type: "read", operation });
     } else if (draw < 7) {
       // Any position that exists; the client may have it from somebody else.
       const position = random.below(history.lastLsn + 1);
       const tag = this.#register({ kind: "readAfter", text, operation, sinceLsn: position });
       this.#unorderedReads += 1;
-      server.door.submit(this.#caller, tag, { type: "readAfter", position: toLsn(position), operation });
-    } else if (draw < 8) this.#readAt(server.door.machine, 0, operation);
+      server.handler.submit(this.#caller, tag, { type: "readAfter", position: toLsn(position), operation });
+    } else if (draw < 8) this.#readAt(server.handler.machine, 0, operation);
     else {
-      const machine = server.door.readableNow();
+      const machine = server.handler.readableNow();
       if (machine !== undefined) this.#readAt(machine, ledger.acknowledgedLsn, operation);
     }
   }
@@ -308,8 +314,8 @@ export class SimulatedClient {
     return tag;
   }
 
-  #connect(door: ReplicaDoor): void {
-    if (this.#connection?.door !== door) this.#connection = new Connection(this, door);
+  #connect(handler: ReplicaHandler): void {
+    if (this.#connection?.handler !== handler) this.#connection = new Connection(this, handler);
   }
 
   get #caller(): Connection {
@@ -357,10 +363,10 @@ export class SimulatedClient {
     const { name, trace, ledger, workload } = this.#options;
     const pending = this.#take(tag);
     const { kind, text, tally, repeatable, operation, sinceLsn, boundKey } = pending;
-    const { door } = this.#caller;
+    const { handler } = this.#caller;
     // 0: nothing was delivered in this life yet (its announcement was refused).
-    const lsn = door.deliveringLsn === 0 ? door.machine.appliedLsn : door.deliveringLsn;
-    trace.add(`  ${name} #${tag} ${text} -> ${reply} @${kind === "write" ? lsn : door.machine.appliedLsn}`);
+    const lsn = handler.deliveringLsn === 0 ? handler.machine.appliedLsn : handler.deliveringLsn;
+    trace.add(`  ${name} #${tag} ${text} -> ${reply} @${kind === "write" ? lsn : handler.machine.appliedLsn}`);
     if (kind === "write") {
       const step = this.#checker.write(lsn, text, reply);
       if (repeatable !== undefined) this.#requests.answered(repeatable, reply);
@@ -375,7 +381,7 @@ export class SimulatedClient {
       this.#options.observer?.answered(this.#observed(pending), reply, undefined);
       return;
     }
-    const { appliedLsn } = door.machine;
+    const { appliedLsn } = handler.machine;
     this.#checker.read(appliedLsn, sinceLsn, operation, reply);
     if (kind === "readAfter") return;
     this.#options.observer?.answered(this.#observed(pending), reply, this.#options.history.endOf(appliedLsn));

@@ -15,7 +15,7 @@ export interface ModelClusterOptions {
   /** In all, as many for each node that clients use; each waits for its reply before it calls again. */
   readonly callers: number;
   /** Nodes that clients use; default: all. */
-  readonly doors?: number;
+  readonly entryNodes?: number;
   /** Cores that all nodes and the load generators share; undefined: each node has a core of its own, and callers cost nothing. */
   readonly sharedCores?: number;
   /** Clients know which node leads a shard, and ask it. Otherwise they ask any node. */
@@ -72,7 +72,7 @@ class ModelCluster {
       { length: nodes },
       (_, node) => new ModelNode(node, shared ?? new Machine(this.#scheduler, 1), around),
     );
-    for (let node = 0; node < (options.doors ?? nodes); node++) this.#startCallers(node, shared);
+    for (let node = 0; node < (options.entryNodes ?? nodes); node++) this.#startCallers(node, shared);
   }
 
   run(warmUpUs: number, measuredUs: number): ModelClusterResult {
@@ -103,17 +103,17 @@ class ModelCluster {
 
   /** Those of one node: a load generator on the same machine, or clients far away. */
   #startCallers(node: number, machine: Machine | undefined): void {
-    const { callers, nodes, costs, doors = nodes } = this.#options;
-    const count = Math.floor(callers / doors) + (node < callers % doors ? 1 : 0);
+    const { callers, nodes, costs, entryNodes = nodes } = this.#options;
+    const count = Math.floor(callers / entryNodes) + (node < callers % entryNodes ? 1 : 0);
     const call = (generator: LoadGenerator | undefined): void => {
-      const [shard, door] = this.#choose(node);
+      const [shard, handler] = this.#choose(node);
       const begunUs = this.#scheduler.nowUs;
       const answered = (): void => {
         this.#latenciesUs.push(this.#scheduler.nowUs - begunUs);
         if (generator === undefined) call(undefined);
         else generator.reply();
       };
-      const arrive = (): void => (this.#nodes[door] as ModelNode).command(shard, { answered });
+      const arrive = (): void => (this.#nodes[handler] as ModelNode).command(shard, { answered });
       if (machine === undefined) this.#scheduler.schedule(costs.networkUs, undefined, arrive);
       else arrive();
     };
@@ -126,7 +126,7 @@ class ModelCluster {
     }
   }
 
-  #choose(node: number): readonly [shard: number, door: number] {
+  #choose(node: number): readonly [shard: number, handler: number] {
     const { shards, asksLeader = false, usesFirstShard = true } = this.#options;
     const isSpared = !usesFirstShard && shards > 1;
     const shard = isSpared ? 1 + this.#random.below(shards - 1) : this.#random.below(shards);

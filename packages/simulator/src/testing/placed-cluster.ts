@@ -38,7 +38,7 @@ export class PlacedCluster extends TestCluster {
     const caller = new RecordingCaller();
     const bytes = new TextEncoder().encode(key);
     this.host(number)
-      .up.shards.door(this.shardOf(key))
+      .up.shards.handler(this.shardOf(key))
       .submit(caller, 1, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
     await this.until(() => caller.replies.length > 0);
     return caller.replies[0] as string;

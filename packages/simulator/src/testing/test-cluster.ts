@@ -147,7 +147,7 @@ export class TestCluster {
   async add(number: number, key: string, delta = 1): Promise<string> {
     const caller = new RecordingCaller();
     const bytes = new TextEncoder().encode(key);
-    this.host(number).up.door.submit(caller, 1, {
+    this.host(number).up.handler.submit(caller, 1, {
       type: "add",
       database: 0,
       bytes,
@@ -170,7 +170,7 @@ export class TestCluster {
 
   async #read(number: number, key: string, type: "read" | "readInOrder"): Promise<string> {
     const caller = new RecordingCaller();
-    this.host(number).up.door.submit(caller, 1, {
+    this.host(number).up.handler.submit(caller, 1, {
       type,
       operation: { type: "get", database: 0, key: new TextEncoder().encode(key) },
     });

@@ -3,7 +3,7 @@
  * anywhere, until it is known.
  */
 import { type Int64, InternalError, QuipuError, type Random } from "@quipu/core";
-import type { Caller, DoorRequest } from "@quipu/shard";
+import type { Caller, HandlerRequest } from "@quipu/shard";
 import {
   type Command,
   eachKey,
@@ -139,7 +139,7 @@ export class Asker {
     return new Promise((resolve) => void scheduler.schedule(random.below(usMax) + 1, undefined, resolve));
   }
 
-  async #ask(request: DoorRequest, sender?: string): Promise<Answer> {
+  async #ask(request: HandlerRequest, sender?: string): Promise<Answer> {
     const { random, hosts } = this.#options;
     for (;;) {
       const serving = hosts.filter(({ isReachable }) => isReachable);
@@ -149,7 +149,7 @@ export class Asker {
     }
   }
 
-  #send(host: ClusterHost, request: DoorRequest, sender: string | undefined): Promise<Answer> {
+  #send(host: ClusterHost, request: HandlerRequest, sender: string | undefined): Promise<Answer> {
     const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
     const { life } = host;
     const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);
@@ -172,9 +172,9 @@ export class Asker {
       const waiting = this.#waiting.get(life) ?? new Set();
       this.#waiting.set(life, waiting.add(settle));
       scheduler.schedule(random.below(latencyUsMax), life, () => {
-        const door = host.process?.clientDoor;
-        if (door === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
-        else door.submit(new OneRequest(settle, sender), 0, request);
+        const handler = host.process?.clientHandler;
+        if (handler === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
+        else handler.submit(new OneRequest(settle, sender), 0, request);
         afterGo(host);
       });
     });

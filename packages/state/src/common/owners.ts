@@ -1,5 +1,5 @@
 /**
- * Idempotency keys, sessions and cached scripts belong to the user who made them (decision 0077). The front door puts the name of the
+ * Idempotency keys, sessions and cached scripts belong to the user who made them (decision 0077). The protocol server puts the name of the
  * user before an id: `0 | length of the name | name | id`. So two users never mean the same entry, and a table can count what each has.
  * The ids of the user admin, and of a server without users, have no owner.
  */

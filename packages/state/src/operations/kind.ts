@@ -25,7 +25,7 @@ interface Kind<Operation extends { readonly type: string }> {
   readonly on?: "hashes" | "anything";
   /**
    * Set if the length of the operation does not limit its work: the most steps that it spends of `state.budget`, before it
-   * changes anything. Infinity: all that a request has. Front doors pace such operations.
+   * changes anything. Infinity: all that a request has. Protocol servers pace such operations.
    */
   readonly stepsMax?: number;
   /** Calls `take` with each key of the operation. Null: it is on a whole database. */

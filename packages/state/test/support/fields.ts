@@ -1,6 +1,6 @@
 /**
  * The fields of commands for fast-check: `wildFields` are all that the codec can carry, `tameFields` are few keys,
- * databases and values, so that commands meet each other, and what a front door lets through.
+ * databases and values, so that commands meet each other, and what a protocol server lets through.
  */
 import fc from "fast-check";
 import { type Int64, int64FromBigInt, int64Max, int64Min, lsn } from "@quipu/core";

@@ -1,4 +1,4 @@
-/** Operations on hashes for fast-check, as a front door makes them. */
+/** Operations on hashes for fast-check, as a protocol server makes them. */
 import fc from "fast-check";
 import { fieldName } from "../../src/common/field-name.ts";
 import type { Operation } from "../../src/operations/operations.ts";

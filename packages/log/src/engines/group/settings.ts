@@ -185,13 +185,13 @@ export const groupSettings: GroupSettings = {
   multiPaxosCore: {},
 };
 
-type CoreSettings = Pick<GroupSettings, "core" | "multiPaxosCore">;
+type RuntimeSettings = Pick<GroupSettings, "core" | "multiPaxosCore">;
 
-export function raftSettings({ core }: CoreSettings): RaftSettings {
+export function raftSettings({ core }: RuntimeSettings): RaftSettings {
   return { ...defaultRaftSettings, ...core };
 }
 
-export function multiPaxosSettings({ core, multiPaxosCore }: CoreSettings): MultiPaxosSettings {
+export function multiPaxosSettings({ core, multiPaxosCore }: RuntimeSettings): MultiPaxosSettings {
   const common = Object.entries(core).filter(([name]) => name in defaultMultiPaxosSettings);
   return { ...defaultMultiPaxosSettings, ...Object.fromEntries(common), ...multiPaxosCore };
 }

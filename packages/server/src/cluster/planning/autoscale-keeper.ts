@@ -5,13 +5,13 @@
 import { defaultAutoscaleSettings, type Wish, wish } from "@quipu/cluster";
 import type { Clock, Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { type CounterDoor, Recurring } from "@quipu/shard";
+import { type RequestHandler, Recurring } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { NodeReport } from "../../api/node-report.ts";
 import { type AutoscaleOrder, changePlanning, planningOf } from "../../api/planning-entry.ts";
 
 export interface AutoscaleKeeperOptions {
-  readonly door: () => CounterDoor;
+  readonly handler: () => RequestHandler;
   readonly machine: () => CounterMachine;
   readonly isInCharge: () => boolean;
   readonly reports: () => ReadonlyMap<string, NodeReport>;
@@ -77,7 +77,7 @@ export class AutoscaleKeeper {
 
   async #store(next: Wish, order: string, nowMs: number): Promise<void> {
     try {
-      await changePlanning(this.#options.door(), (present) => {
+      await changePlanning(this.#options.handler(), (present) => {
         const { autoscale } = present;
         // An operator may have changed the order meanwhile.
         if (autoscale === null || orderText(autoscale) !== order) return present;

@@ -43,7 +43,7 @@ export class ClusterPlanning {
     const random = new CryptoRandom();
     const { placements } = node;
     this.#autoscaler = new AutoscaleKeeper({
-      door: () => node.door,
+      handler: () => node.handler,
       machine: () => node.machine,
       isInCharge: () => this.#leads,
       reports: options.reports,

@@ -14,30 +14,30 @@ export async function operatePlanning(
 ): Promise<ClusterAnswer> {
   if (request.type === "planner") {
     const { isPaused } = request;
-    await changePlanning(node.door, (present) => ({ ...present, isPaused }));
+    await changePlanning(node.handler, (present) => ({ ...present, isPaused }));
     return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
   }
   if (request.type === "replicas") return await setReplicas(node, request.count);
   if (request.type === "machine") {
     const { machine, isOwed } = request;
-    await changePlanning(node.door, (present) => withMachine(present, machine, isOwed));
+    await changePlanning(node.handler, (present) => withMachine(present, machine, isOwed));
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   }
   if (request.type === "order") {
     const roster = rosterOf(node.machine) ?? { nodes: [], nextNode: 0 };
-    await changePlanning(node.door, (present) => withOrder(present, request, roster, clock.wallMs()));
+    await changePlanning(node.handler, (present) => withOrder(present, request, roster, clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
   }
   const { limits } = request;
   if (limits === null) {
-    await changePlanning(node.door, (present) => ({ ...present, autoscale: null }));
+    await changePlanning(node.handler, (present) => ({ ...present, autoscale: null }));
     return { text: "the cluster does not say any more how many nodes it wants" };
   }
   const { min, max, calmSeconds } = limits;
   if (min > max) throw refuse(`--min ${min} is above --max ${max}`);
   const replicas = node.placements?.replicas ?? 1;
   if (min < replicas) throw refuse(`a shard has ${replicas} replicas, so --min has to be ${replicas} at least`);
-  await changePlanning(node.door, (present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
+  await changePlanning(node.handler, (present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
   return {
     text: `the cluster says how many nodes it wants, from ${min} to ${max}: quipu cluster autoscale, quipu_nodes_wanted`,
   };

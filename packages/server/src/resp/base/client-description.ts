@@ -17,7 +17,7 @@ const connectionBytes = 8 * 1024;
 
 export function describeClient(connection: RespConnection): string {
   const { client, transaction, buffers } = connection;
-  const nowMs = connection.door.clock.monotonicMs();
+  const nowMs = connection.server.clock.monotonicMs();
   const seconds = (sinceMs: number): number => Math.max(0, Math.floor((nowMs - sinceMs) / 1000));
   const queuedBytes = transaction.isOpen ? transaction.queuedBytes : 0;
   const watchedBytes = bytesOf(transaction.watches.map(({ key }) => key));

@@ -1,4 +1,4 @@
-/** What the door for Redis Cluster clients knows besides: the state of the cluster, and which slots this node serves. */
+/** What the server for Redis Cluster clients knows besides: the state of the cluster, and which slots this node serves. */
 import type { Clock } from "@quipu/core";
 import { type RedisClusterNode, RedisClusterRoles, type RedisClusterView } from "./cluster-view.ts";
 

@@ -4,7 +4,7 @@ import { slotCount } from "@quipu/routing";
 import type { RedisClusterNode, RedisClusterRoles, SlotInterval } from "./cluster-view.ts";
 import type { ClientState } from "./connection-face.ts";
 
-/** If the door listens on every address, clients get the one to which they have connected. */
+/** If the server listens on every address, clients get the one to which they have connected. */
 export function hostFor({ host }: RedisClusterNode, { localAddress }: ClientState): string {
   if (host !== "0.0.0.0" && host !== "::") return host;
   return localAddress.slice(0, localAddress.lastIndexOf(":")).replace(/^::ffff:/, "");

@@ -1,5 +1,5 @@
 /**
- * How often each command was called, how long it kept the door, how often it failed: INFO commandstats and latencystats, LATENCY
+ * How often each command was called, how long it kept the server, how often it failed: INFO commandstats and latencystats, LATENCY
  * HISTOGRAM.
  *
  * The commands of the fast path are counted one by one, which is one addition, and timed together: the clock is asked where another

@@ -1,13 +1,13 @@
-/** What commands see of their connection, and of the door behind it. */
+/** What commands see of their connection, and of the server behind it. */
 import type { Clock, Lsn, Random } from "@quipu/core";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { RespVersion, RespWriter } from "@quipu/protocol";
-import type { CounterDoor, KeyEvents, ShardPositions } from "@quipu/shard";
+import type { RequestHandler, KeyEvents, ShardPositions } from "@quipu/shard";
 import type { Command } from "@quipu/state";
 import type { CommandArguments } from "../../arguments/command-arguments.ts";
 import type { ClientMemory } from "../../clients/client-memory.ts";
-import type { RespDoorLimits } from "../../common/limits.ts";
+import type { RespServerLimits } from "../../common/limits.ts";
 import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";
 import type { User } from "../../users/rights.ts";
@@ -16,13 +16,13 @@ import type { ClusterPort } from "./cluster-port.ts";
 import type { CommandRow } from "./command-statistics.ts";
 import type { CommandOf } from "./command.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
-import type { DoorSettings } from "./door-settings.ts";
+import type { ServerSettings } from "./server-settings.ts";
 import type { LatencyEvents } from "./latency-events.ts";
 import type { Plan, ReplyContext } from "./plan.ts";
 import type { ReplyFormat } from "./reply-format.ts";
 import type { ScriptLine } from "./script-line.ts";
 import type { SlowLog } from "./slow-log.ts";
-import type { DoorStatistics } from "./statistics.ts";
+import type { ServerStatistics } from "./statistics.ts";
 import type { TransactionState } from "./transaction-state.ts";
 
 /** Buffers of one connection, in bytes. */
@@ -68,7 +68,7 @@ export interface RespConnection {
   readonly client: ClientState;
   readonly transaction: TransactionState<CommandEntry>;
   readonly scripts: ConnectionScripts;
-  readonly door: DoorServices;
+  readonly server: ServerServices;
   protocol: RespVersion;
   /** Number of commands in the replica's batches. They get their replies in order. */
   pendingOrdered: number;
@@ -111,18 +111,18 @@ export interface RespConnection {
   destroy(): void;
 }
 
-/** What the door offers to its connections. */
-export interface DoorServices {
-  readonly replica: CounterDoor;
+/** What the server offers to its connections. */
+export interface ServerServices {
+  readonly replica: RequestHandler;
   /** What the node waits for before it can serve. Undefined once it serves. */
   readonly loading: string | undefined;
   readonly clock: Clock;
   readonly random: Random;
-  readonly limits: RespDoorLimits;
-  readonly statistics: DoorStatistics;
+  readonly limits: RespServerLimits;
+  readonly statistics: ServerStatistics;
   readonly crossProtocol: RareWarning;
   readonly failedLogins: RareWarning;
-  readonly settings: DoorSettings;
+  readonly settings: ServerSettings;
   readonly slowLog: SlowLog;
   readonly latencyEvents: LatencyEvents;
   /** Logs a bug that has ended a request of this client. */
@@ -150,15 +150,15 @@ export interface DoorServices {
   readonly runId: string;
   readonly version: string;
   readonly startedAtMs: number;
-  /** The RESP doors of the cluster that currently serve, this one first. */
-  doors(): readonly DoorAddress[];
-  /** Set only on the door for Redis Cluster clients. */
+  /** The RESP servers of the cluster that currently serve, this one first. */
+  nodeAddresses(): readonly NodeAddress[];
+  /** Set only on the server for Redis Cluster clients. */
   readonly cluster: ClusterPort | undefined;
   connections(): Iterable<RespConnection>;
   readonly connectionCount: number;
 }
 
-export interface DoorAddress {
+export interface NodeAddress {
   readonly name: string;
   readonly host: string;
   readonly port: number;

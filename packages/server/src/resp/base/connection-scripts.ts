@@ -4,7 +4,7 @@
  * EVAL asks all shards to store the script, without waiting for them. Until all have confirmed that, each EVALSHA of the connection carries
  * the text, as if it were an EVAL. If the shards have no room, it always does.
  */
-import { type Caller, type CounterDoor, machinesOf } from "@quipu/shard";
+import { type Caller, type RequestHandler, machinesOf } from "@quipu/shard";
 import { scriptName } from "@quipu/state";
 import { connectionScriptBytesMax, connectionScriptsMax } from "../../common/limits.ts";
 
@@ -22,7 +22,7 @@ interface SentScript {
 const callsPerLoad = 1_024;
 
 export class ConnectionScripts {
-  readonly #door: () => CounterDoor;
+  readonly #server: () => RequestHandler;
   readonly #user: () => string | undefined;
   /** By name. The one that was used least recently comes first. */
   readonly #scripts = new Map<string, SentScript>();
@@ -31,9 +31,9 @@ export class ConnectionScripts {
   /** Length of the texts. */
   heldBytes = 0;
 
-  /** `door` and `user`: those of the connection at the time of the call. */
-  constructor(door: () => CounterDoor, user: () => string | undefined) {
-    this.#door = door;
+  /** `server` and `user`: those of the connection at the time of the call. */
+  constructor(server: () => RequestHandler, user: () => string | undefined) {
+    this.#server = server;
     this.#user = user;
   }
 
@@ -47,7 +47,7 @@ export class ConnectionScripts {
     script.isEverywhere = false;
     script.calls = 0;
     const isFlushed = known === undefined && this.#hasFlushed;
-    if (isFlushed || machinesOf(this.#door()).some((machine) => machine.wouldKeepScript(hash))) this.#load(script);
+    if (isFlushed || machinesOf(this.#server()).some((machine) => machine.wouldKeepScript(hash))) this.#load(script);
   }
 
   /** The text that an EVALSHA has to carry. Null: all shards have it, or this connection does not. */
@@ -112,6 +112,6 @@ export class ConnectionScripts {
     };
     const { hash, source } = script;
     const command = { type: "loadScript", database: null, script: { hash, source, isFromEval: true } } as const;
-    this.#door().submit(caller, 0, { type: "write", command });
+    this.#server().submit(caller, 0, { type: "write", command });
   }
 }

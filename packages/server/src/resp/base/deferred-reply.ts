@@ -20,9 +20,9 @@ export function replyAfter(connection: RespConnection, work: Promise<(reply: Res
   };
   const fail = (error: unknown): void => {
     if (!(error instanceof QuipuError)) throw error;
-    if (error instanceof InternalError) connection.door.logInternalError(error, connection.client);
+    if (error instanceof InternalError) connection.server.logInternalError(error, connection.client);
     const text = failureText(error);
-    connection.door.statistics.errorReplied(text);
+    connection.server.statistics.errorReplied(text);
     finish((reply) => reply.error(text));
   };
   work.then(finish, fail).catch((error: unknown) => connection.abort(error));

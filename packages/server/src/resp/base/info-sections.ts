@@ -7,12 +7,12 @@ import { release, totalmem, type } from "node:os";
 import { cpuUsage, memoryUsage, pid, resourceUsage } from "node:process";
 import { machinesOf, summariesOf } from "@quipu/shard";
 import type { DatabaseStatistics } from "@quipu/state";
-import type { DoorServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-face.ts";
 import { compatibleRedisVersion } from "./redis-version.ts";
 
 type Fields = Readonly<Record<string, string | number>>;
 
-export const infoSections: Readonly<Record<string, (door: DoorServices) => Fields>> = {
+export const infoSections: Readonly<Record<string, (server: ServerServices) => Fields>> = {
   Server: server,
   Clients: clients,
   Memory: memory,
@@ -31,35 +31,35 @@ export const infoSections: Readonly<Record<string, (door: DoorServices) => Field
 /** Only included if asked for by name, or with `all`. */
 export const rarelyAsked: readonly string[] = ["Commandstats", "Latencystats"];
 
-function server(door: DoorServices): Fields {
-  const uptimeSeconds = Math.floor((door.clock.monotonicMs() - door.startedAtMs) / 1000);
+function server(server: ServerServices): Fields {
+  const uptimeSeconds = Math.floor((server.clock.monotonicMs() - server.startedAtMs) / 1000);
   return {
     redis_version: compatibleRedisVersion,
-    quipu_version: door.version,
-    redis_mode: door.cluster === undefined ? "standalone" : "cluster",
+    quipu_version: server.version,
+    redis_mode: server.cluster === undefined ? "standalone" : "cluster",
     os: `${type()} ${release()}`,
     arch_bits: 64,
     process_id: pid,
-    run_id: door.runId,
-    tcp_port: door.port,
-    server_time_usec: Math.floor(door.clock.wallMs() * 1000),
+    run_id: server.runId,
+    tcp_port: server.port,
+    server_time_usec: Math.floor(server.clock.wallMs() * 1000),
     uptime_in_seconds: uptimeSeconds,
     uptime_in_days: Math.floor(uptimeSeconds / 86_400),
     io_threads_active: 0,
   };
 }
 
-function clients(door: DoorServices): Fields {
+function clients(server: ServerServices): Fields {
   let inputBytes = 0;
   let outputBytes = 0;
-  for (const { buffers } of door.connections()) {
+  for (const { buffers } of server.connections()) {
     inputBytes = Math.max(inputBytes, buffers.input);
     outputBytes = Math.max(outputBytes, buffers.reply + buffers.unsent);
   }
   return {
-    connected_clients: door.connectionCount,
+    connected_clients: server.connectionCount,
     cluster_connections: 0,
-    maxclients: door.slots.max,
+    maxclients: server.slots.max,
     client_recent_max_input_buffer: inputBytes,
     client_recent_max_output_buffer: outputBytes,
     blocked_clients: 0,
@@ -110,7 +110,7 @@ function sumOf<Part>(parts: readonly Part[], numberOf: (part: Part) => number): 
 }
 
 /** Every reply is durable. `aof_` is Redis' word for a log of commands. */
-function persistence({ replica, loading }: DoorServices): Fields {
+function persistence({ replica, loading }: ServerServices): Fields {
   const machines = machinesOf(replica);
   return {
     // ioredis tries again after this many seconds.
@@ -128,7 +128,7 @@ function persistence({ replica, loading }: DoorServices): Fields {
   };
 }
 
-function stats({ statistics, replica, memory: { evictions } }: DoorServices): Fields {
+function stats({ statistics, replica, memory: { evictions } }: ServerServices): Fields {
   const machines = machinesOf(replica);
   const states = summariesOf(replica).map((shard) => shard.statistics);
   const rates = statistics.rates();
@@ -163,7 +163,7 @@ function stats({ statistics, replica, memory: { evictions } }: DoorServices): Fi
  * For Redis clients, each node is a master, because it accepts every command. Q.CLUSTER and `quipu status` show the nodes
  * of a cluster.
  */
-function replication({ runId }: DoorServices): Fields {
+function replication({ runId }: ServerServices): Fields {
   return {
     role: "master",
     connected_slaves: 0,
@@ -189,7 +189,7 @@ function cpu(): Fields {
   };
 }
 
-function commandStatistics({ statistics }: DoorServices): Fields {
+function commandStatistics({ statistics }: ServerServices): Fields {
   return Object.fromEntries(
     statistics.byCommand.used().map(({ name, calls, microseconds, rejected, failed }) => {
       const perCall = (microseconds / Math.max(calls, 1)).toFixed(2);
@@ -199,13 +199,13 @@ function commandStatistics({ statistics }: DoorServices): Fields {
   );
 }
 
-function errorStatistics({ statistics }: DoorServices): Fields {
+function errorStatistics({ statistics }: ServerServices): Fields {
   return Object.fromEntries(
     [...statistics.errorsByWord].map(([word, count]) => [`errorstat_${word}`, `count=${count}`]),
   );
 }
 
-function latencyStatistics({ statistics }: DoorServices): Fields {
+function latencyStatistics({ statistics }: ServerServices): Fields {
   return Object.fromEntries(
     statistics.byCommand
       .used()
@@ -217,7 +217,7 @@ function latencyStatistics({ statistics }: DoorServices): Fields {
   );
 }
 
-function keyspace({ replica }: DoorServices): Fields {
+function keyspace({ replica }: ServerServices): Fields {
   const databases = new Map<number, DatabaseStatistics[]>();
   for (const shard of summariesOf(replica)) {
     for (const part of shard.databases) databases.set(part.database, [...(databases.get(part.database) ?? []), part]);

@@ -1,19 +1,19 @@
 /** The text of INFO, with the sections and field names of Redis, because tools read them. */
-import type { DoorServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-face.ts";
 import { infoSections, rarelyAsked } from "./info-sections.ts";
 
 /**
  * `names`: in lower case. None, or `default`: all sections except those about single commands. `all` and `everything`:
  * every section.
  */
-export function infoText(door: DoorServices, names: readonly string[]): string {
+export function infoText(server: ServerServices, names: readonly string[]): string {
   const isEverything = names.includes("all") || names.includes("everything");
   const isDefault = names.length === 0 || names.includes("default");
   return Object.entries(infoSections)
     .filter(
       ([name]) => isEverything || names.includes(name.toLowerCase()) || (isDefault && !rarelyAsked.includes(name)),
     )
-    .map(([name, fields]) => section(name, Object.entries(fields(door))))
+    .map(([name, fields]) => section(name, Object.entries(fields(server))))
     .join("\r\n");
 }
 

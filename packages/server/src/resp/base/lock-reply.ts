@@ -2,8 +2,8 @@
 import type { RespWriter } from "@quipu/protocol";
 import type { OnceCommand, Operation } from "@quipu/state";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
-import { guardedDoor } from "../../users/guarded-door.ts";
-import { namedDoor } from "../../users/named-door.ts";
+import { authorizingHandler } from "../../users/authorizing-handler.ts";
+import { namingHandler } from "../../users/naming-handler.ts";
 import type { RespConnection } from "./connection-face.ts";
 import { replyAfter } from "./deferred-reply.ts";
 
@@ -27,12 +27,12 @@ export function replyWithLock(
   connection: RespConnection,
   work: (client: LockClient) => Promise<number | undefined>,
 ): void {
-  const { door, client, transaction } = connection;
+  const { server, client, transaction } = connection;
   const { user } = client;
   const lockClient = {
-    door: user === undefined ? door.replica : namedDoor(guardedDoor(door.replica, user), user),
+    handler: user === undefined ? server.replica : namingHandler(authorizingHandler(server.replica, user), user),
     mayLock: (name: Uint8Array) => client.user?.mayWrite(name) === true,
-    clock: door.clock,
+    clock: server.clock,
     onLeave: (left: () => void) => connection.onLeave(left),
   };
   transaction.isListening = true;

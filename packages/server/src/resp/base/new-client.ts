@@ -1,10 +1,10 @@
 /** The state of a client that has just connected. */
 import type { ClientStream } from "../../clients/client-stream.ts";
 import { everyone } from "../../users/rights.ts";
-import type { ClientState, DoorServices } from "./connection-face.ts";
+import type { ClientState, ServerServices } from "./connection-face.ts";
 
-export function newClient(door: DoorServices, socket: ClientStream, id: number): ClientState {
-  const nowMs = door.clock.monotonicMs();
+export function newClient(server: ServerServices, socket: ClientStream, id: number): ClientState {
+  const nowMs = server.clock.monotonicMs();
   return {
     id,
     address: `${socket.remoteAddress ?? ""}:${socket.remotePort ?? 0}`,
@@ -17,7 +17,7 @@ export function newClient(door: DoorServices, socket: ClientStream, id: number):
     lastCommand: "NULL",
     database: 0,
     isNoEvict: false,
-    user: door.users.areRequired ? undefined : everyone,
+    user: server.users.areRequired ? undefined : everyone,
     readMode: { type: "linearizable" },
   };
 }

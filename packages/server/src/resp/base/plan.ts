@@ -35,12 +35,12 @@ export interface PlanContext {
 /** The context for the next command of a connection. */
 export function planContextOf({
   client,
-  door,
+  server,
   scripts,
 }: {
   readonly client: Pick<PlanContext, "database">;
-  readonly door: Omit<PlanContext, "database" | "scripts">;
+  readonly server: Omit<PlanContext, "database" | "scripts">;
   readonly scripts: ConnectionScripts;
 }): PlanContext {
-  return { database: client.database, random: door.random, isFlushAllowed: door.isFlushAllowed, scripts };
+  return { database: client.database, random: server.random, isFlushAllowed: server.isFlushAllowed, scripts };
 }

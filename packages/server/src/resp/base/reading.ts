@@ -1,6 +1,6 @@
 /** Decides from which state a connection may read, according to its read mode. */
 import { type Lsn, lsn } from "@quipu/core";
-import type { CounterDoor, ShardPositions } from "@quipu/shard";
+import type { RequestHandler, ShardPositions } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ClientState } from "./connection-face.ts";
 
@@ -8,12 +8,12 @@ import type { ClientState } from "./connection-face.ts";
 const onlyShard = 0;
 
 export class Reading {
-  readonly #replica: CounterDoor;
+  readonly #replica: RequestHandler;
   readonly #client: ClientState;
   /** For linearizable reads in this turn. Undefined: not determined yet. Null: they have to wait. */
   #linearizable: CounterMachine | null | undefined;
 
-  constructor(replica: CounterDoor, client: ClientState) {
+  constructor(replica: RequestHandler, client: ClientState) {
     this.#replica = replica;
     this.#client = client;
   }
@@ -49,7 +49,7 @@ export class Reading {
   }
 
   /**
-   * The position for which other reads wait. The connection does not have to remember what it has seen: the doors of this
+   * The position for which other reads wait. The connection does not have to remember what it has seen: the servers of this
    * node never go back, also where other nodes answer for it.
    */
   position(): Lsn | ShardPositions {

@@ -9,11 +9,11 @@ import { failureText } from "../../arguments/refusal.ts";
 import type { ClientMemory } from "../../clients/client-memory.ts";
 import type { ClientStream } from "../../clients/client-stream.ts";
 import { Fifo } from "../../common/fifo.ts";
-import type { RespDoorLimits } from "../../common/limits.ts";
-import type { DoorServices } from "./connection-face.ts";
+import type { RespServerLimits } from "../../common/limits.ts";
+import type { ServerServices } from "./connection-face.ts";
 import type { ReplyContext } from "./plan.ts";
 import { commandNumberOf, formatByContext, replyMask, silentFlag, writeOutcome } from "./reply-format.ts";
-import type { DoorStatistics } from "./statistics.ts";
+import type { ServerStatistics } from "./statistics.ts";
 
 /** About as much as a socket accepts at once. */
 const gatheredBytes = 16 * 1024;
@@ -27,8 +27,8 @@ export class Replies {
    */
   isFull = false;
   readonly #socket: ClientStream;
-  readonly #limits: RespDoorLimits;
-  readonly #statistics: DoorStatistics;
+  readonly #limits: RespServerLimits;
+  readonly #statistics: ServerStatistics;
   readonly #memory: ClientMemory;
   /** For replies that are not sent, or not yet: replies after pending ones, and those under CLIENT REPLY OFF. */
   readonly #scratch: RespWriter = new RespWriter(2);
@@ -38,7 +38,7 @@ export class Replies {
 
   constructor(
     socket: ClientStream,
-    { limits, statistics, memory }: Pick<DoorServices, "limits" | "statistics" | "memory">,
+    { limits, statistics, memory }: Pick<ServerServices, "limits" | "statistics" | "memory">,
   ) {
     this.#socket = socket;
     this.#limits = limits;

@@ -3,7 +3,7 @@
  * values that are true for Quipu, and no secrets. docs/configuration.md describes the settings of Quipu itself.
  */
 import { connectionBacklog, databaseCount, valueBytesMax } from "../../common/limits.ts";
-import type { DoorServices } from "./connection-face.ts";
+import type { ServerServices } from "./connection-face.ts";
 
 /** Each entry takes some kilobytes at most. */
 export const slowLogLengthMax = 10_000;
@@ -11,16 +11,16 @@ export const slowLogLengthMax = 10_000;
 const integerMax: number = Number.MAX_SAFE_INTEGER;
 
 interface Setting {
-  get(door: DoorServices): string;
+  get(server: ServerServices): string;
   /** Redis never changes it while the server runs, not even to the same value. */
   readonly isImmutable?: boolean;
   readonly changeText?: {
     readonly pattern: RegExp;
     readonly refusal: string;
-    set(door: DoorServices, value: string): void;
+    set(server: ServerServices, value: string): void;
   };
   /** If both are missing, only the present value is accepted. */
-  readonly change?: { readonly min: number; readonly max: number; set(door: DoorServices, value: number): void };
+  readonly change?: { readonly min: number; readonly max: number; set(server: ServerServices, value: number): void };
 }
 
 const fixed = (value: string): Setting => ({ get: () => value });
@@ -78,9 +78,9 @@ export const redisSettings: ReadonlyMap<string, Setting> = new Map<string, Setti
       get: ({ settings }) => String(settings.slowlogMaxLen),
       change: {
         ...{ min: 0, max: slowLogLengthMax },
-        set: (door, value) => {
-          door.settings.slowlogMaxLen = value;
-          door.slowLog.shorten(value);
+        set: (server, value) => {
+          server.settings.slowlogMaxLen = value;
+          server.slowLog.shorten(value);
         },
       },
     },

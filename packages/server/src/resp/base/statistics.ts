@@ -1,4 +1,4 @@
-/** Statistics of the door, for INFO and the metrics of the server. CONFIG RESETSTAT resets them. */
+/** Statistics of the server, for INFO and the metrics of the server. CONFIG RESETSTAT resets them. */
 import { type Clock, errorCatalogue, type ErrorCode } from "@quipu/core";
 import { errorText } from "../../arguments/refusal.ts";
 import { CommandStatistics } from "./command-statistics.ts";
@@ -14,7 +14,7 @@ interface Sample {
   readonly outputBytes: number;
 }
 
-export class DoorStatistics {
+export class ServerStatistics {
   connectionsReceived = 0;
   connectionsRefused = 0;
   commands = 0;

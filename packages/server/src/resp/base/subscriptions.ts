@@ -116,7 +116,7 @@ export class Subscriptions {
       this.#send();
     };
     if (delayMs === undefined) queueMicrotask(send);
-    else this.#connection.door.clock.setTimer(delayMs, send);
+    else this.#connection.server.clock.setTimer(delayMs, send);
   }
 
   #send(): void {
@@ -124,7 +124,7 @@ export class Subscriptions {
     const { unsent } = connection.buffers;
     // A message may not stand among the replies to reads that wait.
     if (connection.pendingReads > 0 || unsent > unsentBytesMax) return this.#schedule(pauseMs);
-    const { clock } = connection.door;
+    const { clock } = connection.server;
     const untilMs = clock.monotonicMs() + sendingMsMax;
     let hasMore = this.#taken.length > 0;
     if (!hasMore) {

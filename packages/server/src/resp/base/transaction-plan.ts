@@ -22,7 +22,7 @@ const shortReplyBytes = 1024;
 
 /** Plans as much as possible in its time. False: continue at the connection's next turn. */
 export function planTransaction(connection: RespConnection): boolean {
-  const { transaction, door, client } = connection;
+  const { transaction, server, client } = connection;
   const { queued, watches } = transaction;
   transaction.plan ??= {
     operations: [],
@@ -37,12 +37,12 @@ export function planTransaction(connection: RespConnection): boolean {
   // If the connection is closed because of its memory, its transaction ends too.
   const { plan } = transaction;
   const { replies } = plan;
-  const beganAtMs = door.clock.monotonicMs();
+  const beganAtMs = server.clock.monotonicMs();
   while (replies.length < queued.length) {
     replies.push(planCommand(connection, queued[replies.length] as QueuedCommand<CommandEntry>, plan));
-    const elapsedMs = door.clock.monotonicMs() - beganAtMs;
+    const elapsedMs = server.clock.monotonicMs() - beganAtMs;
     if (elapsedMs < planningMsMax || replies.length === queued.length) continue;
-    door.turns.spend(elapsedMs);
+    server.turns.spend(elapsedMs);
     connection.waitForTurn();
     return false;
   }
@@ -54,10 +54,10 @@ function planCommand(
   { entry, args }: QueuedCommand<CommandEntry>,
   transactionPlan: TransactionPlan,
 ): PlannedReply {
-  const { door } = connection;
+  const { server } = connection;
   const reply = new RespWriter(connection.protocol);
   const { action } = entry;
-  door.statistics.byCommand.row(entry.name).calls += 1;
+  server.statistics.byCommand.row(entry.name).calls += 1;
   try {
     if (action.type === "state") {
       // An earlier command of the same transaction may have selected another database.
@@ -78,14 +78,14 @@ function planCommand(
     }
     if (action.type !== "local") throw new Refusal("ERR Command not allowed inside a transaction");
     action.run(connection, args, reply);
-    refuseTooLong(reply.length, transactionPlan.replyBytes, door.limits.transactionRepliesBytesMax);
+    refuseTooLong(reply.length, transactionPlan.replyBytes, server.limits.transactionRepliesBytesMax);
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
     reply.truncate(0);
     reply.error(error.text);
   }
   transactionPlan.replyBytes += reply.length;
-  door.memory.grew(reply.length);
+  server.memory.grew(reply.length);
   return reply.take();
 }
 

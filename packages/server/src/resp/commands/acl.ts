@@ -32,7 +32,7 @@ export const aclCommands: readonly CommandEntry[] = [
       complexity: "O(N) where N is the number of users",
       action: {
         type: "local",
-        run({ door: { users } }, _, reply) {
+        run({ server: { users } }, _, reply) {
           const first = describe(users.areRequired ? adminName : "default", allRights);
           const lines = [first, ...users.list().map((user) => describe(user.name, user))];
           reply.arrayHeader(lines.length);

@@ -20,7 +20,7 @@ import { viewOf } from "../../arguments/byte-slices.ts";
 import { type CommandArguments, isWord } from "../../arguments/command-arguments.ts";
 import { errorText, failureText, notAnIntegerText, Refusal, wrongArity } from "../../arguments/refusal.ts";
 import { batchOperationsMax, clocksDifferMsMax, keyBytesMax, sessionLifetimeMsMax } from "../../common/limits.ts";
-import { refusalOfOperation } from "../../users/guarded-door.ts";
+import { refusalOfOperation } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
 import type { ReplyContext } from "../base/plan.ts";
@@ -106,7 +106,7 @@ function refuseSeveralSlots({ operations, replies }: OperationList): void {
 
 /**
  * A forbidden operation fails alone, too. The read that takes its place is on a key of the user: that of another operation if
- * possible, so that the batch needs no further shard. The user's door still checks the whole batch.
+ * possible, so that the batch needs no further shard. The user's server still checks the whole batch.
  */
 function refuseForbidden({ operations, replies }: OperationList, user: User, database: number): void {
   if (user.reachesAllKeys) return;
@@ -201,7 +201,7 @@ function submitTransaction(
   of: Pick<SessionCommand, "session" | "expiresAtMs" | "number">,
 ): void {
   const { command, reply } = readTransaction(viewsOf(words), headerWords + 1, connection.client.database);
-  const nowMs = presentMsOf(connection.door.replica);
+  const nowMs = presentMsOf(connection.server.replica);
   // The entry would be stored for too long. For other batches, the state machine checks this.
   if (of.expiresAtMs - nowMs > sessionLifetimeMsMax + clocksDifferMsMax) {
     throw new Refusal(`ERR a session lives ${sessionLifetimeMsMax} ms at most`);

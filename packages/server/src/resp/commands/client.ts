@@ -30,7 +30,7 @@ function list(connection: RespConnection, args: CommandArguments, reply: RespWri
       throw syntaxError();
     }
   }
-  reply.verbatim([...connection.door.connections()].filter(matches).map(describeClient).join(""));
+  reply.verbatim([...connection.server.connections()].filter(matches).map(describeClient).join(""));
 }
 
 /** All clients have the type "normal". */
@@ -45,7 +45,7 @@ function clientTypeAt(args: CommandArguments, index: number): string {
 /** `CLIENT KILL addr:port`, or with filters and SKIPME (default: yes). */
 function kill(connection: RespConnection, args: CommandArguments, reply: RespWriter): void {
   if (args.length === 3) {
-    const victim = [...connection.door.connections()].find(({ client }) => client.address === textAt(args, 2));
+    const victim = [...connection.server.connections()].find(({ client }) => client.address === textAt(args, 2));
     if (victim === undefined) throw new Refusal("ERR No such client");
     reply.simpleString("OK");
     end(connection, victim);
@@ -60,7 +60,7 @@ function kill(connection: RespConnection, args: CommandArguments, reply: RespWri
     if (option === "SKIPME") skipMe = yesOrNoAt(args, value);
     else filters.push(killFilter(option, args, value));
   }
-  const victims = [...connection.door.connections()].filter(
+  const victims = [...connection.server.connections()].filter(
     (victim) => (!skipMe || victim !== connection) && filters.every((matches) => matches(victim)),
   );
   reply.integer(victims.length);

@@ -10,16 +10,16 @@ import { scanCountMax } from "../../common/limits.ts";
 import { clusterInfoText, nodeLine, nodesText, writeShards, writeSlots } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
 import type { CommandFlag } from "../base/command.ts";
-import type { CommandEntry, DoorServices, RespConnection } from "../base/connection-face.ts";
+import type { CommandEntry, ServerServices, RespConnection } from "../base/connection-face.ts";
 import { container } from "../base/container.ts";
 import { formatByContext, writeOutcome } from "../base/reply-format.ts";
 
 /**
  * On the ordinary port, replies like a Redis without cluster support, so that clients see that they use the wrong port.
  */
-function rolesOf({ door }: RespConnection): RedisClusterRoles {
-  if (door.cluster === undefined) throw new Refusal("ERR This instance has cluster support disabled");
-  return door.cluster.roles;
+function rolesOf({ server }: RespConnection): RedisClusterRoles {
+  if (server.cluster === undefined) throw new Refusal("ERR This instance has cluster support disabled");
+  return server.cluster.roles;
 }
 
 type Run = (
@@ -83,7 +83,7 @@ interface SlotQuestion {
   readonly slot: number;
   /** Number of keys to return. */
   readonly count: number;
-  readonly door: DoorServices;
+  readonly server: ServerServices;
 }
 
 /** Reads the first keys of one slot, on whichever shard it is. `write` gets the keys. */
@@ -110,7 +110,7 @@ function keysOfSlot(
             write(
               reply,
               keysIn(outcome).filter((key) => keySlot(key) === slot),
-              { slot, count, door: connection.door },
+              { slot, count, server: connection.server },
             );
           },
           fail: (reply, error: QuipuError) => reply.error(failureText(error)),
@@ -129,8 +129,8 @@ function keysIn(outcome: OutcomeValue): readonly Uint8Array[] {
  * The read has brought this node's replicas up to date, so they know the number of keys. There may be more than a reply
  * can contain.
  */
-function writeCount(reply: RespWriter, keys: readonly Uint8Array[], { slot, door }: SlotQuestion): void {
-  const known = machinesOf(door.replica).reduce((sum, machine) => sum + machine.keysInSlot(0, slot), 0);
+function writeCount(reply: RespWriter, keys: readonly Uint8Array[], { slot, server }: SlotQuestion): void {
+  const known = machinesOf(server.replica).reduce((sum, machine) => sum + machine.keysInSlot(0, slot), 0);
   reply.integer(Math.max(known, keys.length));
 }
 

@@ -9,7 +9,7 @@ import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
 import { container } from "../base/container.ts";
 import { redisSettings } from "../base/settings.ts";
 
-function get({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+function get({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const patterns = namesFrom(args, 2).map((pattern) => shortPattern(encodeUtf8(pattern.toLowerCase())));
   const found = [...redisSettings].filter(([name]) => {
     const bytes = encodeUtf8(name);
@@ -18,7 +18,7 @@ function get({ door }: RespConnection, args: CommandArguments, reply: RespWriter
   reply.mapHeader(found.length);
   for (const [name, setting] of found) {
     reply.bulkText(name);
-    reply.bulkText(setting.get(door));
+    reply.bulkText(setting.get(server));
   }
 }
 
@@ -26,7 +26,7 @@ function get({ door }: RespConnection, args: CommandArguments, reply: RespWriter
  * Changes all settings or none. A setting that cannot be changed accepts its present value, because scripts and test
  * suites set it.
  */
-function set({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+function set({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   if (args.length < 4) throw new Refusal(wrongArity("config|set"));
   if (args.length % 2 !== 0) throw syntaxError();
   const changes = new Map<string, () => void>();
@@ -45,11 +45,11 @@ function set({ door }: RespConnection, args: CommandArguments, reply: RespWriter
     const { change, changeText } = setting;
     if (changeText !== undefined) {
       if (!changeText.pattern.test(value)) throw refuse(changeText.refusal);
-      changes.set(name, () => changeText.set(door, value));
+      changes.set(name, () => changeText.set(server, value));
       continue;
     }
     if (change === undefined) {
-      if (setting.get(door) !== value) throw refuse("can't set immutable config");
+      if (setting.get(server) !== value) throw refuse("can't set immutable config");
       changes.set(name, () => undefined);
       continue;
     }
@@ -58,7 +58,7 @@ function set({ door }: RespConnection, args: CommandArguments, reply: RespWriter
     if (number < change.min || number > change.max) {
       throw refuse(`argument must be between ${change.min} and ${change.max} inclusive`);
     }
-    changes.set(name, () => change.set(door, Number(number)));
+    changes.set(name, () => change.set(server, Number(number)));
   }
   for (const apply of changes.values()) apply();
   reply.simpleString("OK");
@@ -96,8 +96,8 @@ export const configCommands: readonly CommandEntry[] = [
       "Change settings that can be changed; others accept their present value",
       set,
     ),
-    subcommand("resetstat", "", 2, "Reset the counters that INFO shows", ({ door }, _, reply) => {
-      door.resetStatistics();
+    subcommand("resetstat", "", 2, "Reset the counters that INFO shows", ({ server }, _, reply) => {
+      server.resetStatistics();
       reply.simpleString("OK");
     }),
   ]),

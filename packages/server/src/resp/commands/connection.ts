@@ -22,13 +22,13 @@ export function nameAt(args: CommandArguments, index: number, refusal: string = 
 
 /** The token is the password. */
 function authenticate(connection: RespConnection, name: string, token: string): void {
-  const { users } = connection.door;
+  const { users } = connection.server;
   const user = users.find(name, token);
   if (user === undefined && users.areRequired && !users.areKnown) {
     throw new Refusal("LOADING Quipu is loading, and does not know its users yet");
   }
   if (user === undefined) {
-    connection.door.failedLogins.warn({ protocol: "resp", address: connection.client.address });
+    connection.server.failedLogins.warn({ protocol: "resp", address: connection.client.address });
     throw new Refusal(wrongPassText);
   }
   if (!connection.hasRoomAs(user)) throw new Refusal(`ERR max number of clients reached: ${tooManyConnections(user)}`);
@@ -37,7 +37,7 @@ function authenticate(connection: RespConnection, name: string, token: string): 
 
 function auth(connection: RespConnection, args: CommandArguments, reply: RespWriter): void {
   if (args.length > 3) throw new Refusal("ERR syntax error");
-  if (args.length === 2 && !connection.door.users.areRequired) {
+  if (args.length === 2 && !connection.server.users.areRequired) {
     throw new Refusal(
       "ERR AUTH <password> called without any password configured for the default user. " +
         "Are you sure your configuration is correct?",
@@ -93,7 +93,7 @@ function writeGreeting(connection: RespConnection, reply: RespWriter): void {
   reply.bulkText("id");
   reply.integer(connection.client.id);
   reply.bulkText("mode");
-  reply.bulkText(connection.door.cluster === undefined ? "standalone" : "cluster");
+  reply.bulkText(connection.server.cluster === undefined ? "standalone" : "cluster");
   reply.bulkText("role");
   reply.bulkText("master");
   reply.bulkText("modules");
@@ -112,7 +112,7 @@ function reset(connection: RespConnection, _: CommandArguments, reply: RespWrite
   connection.protocol = 2;
   reply.version = 2;
   connection.setReplyMode("on");
-  connection.login(connection.door.users.areRequired ? undefined : everyone);
+  connection.login(connection.server.users.areRequired ? undefined : everyone);
   reply.simpleString("RESET");
 }
 
@@ -121,7 +121,7 @@ function select(connection: RespConnection, args: CommandArguments, reply: RespW
   if (database < -(2 ** 31) || database >= 2 ** 31) {
     throw new Refusal("ERR value is out of range, value must between -2147483648 and 2147483647");
   }
-  if (database !== 0 && connection.door.cluster !== undefined) {
+  if (database !== 0 && connection.server.cluster !== undefined) {
     throw new Refusal("ERR SELECT is not allowed in cluster mode");
   }
   if (database < 0 || database >= databaseCount) throw new Refusal("ERR DB index is out of range");

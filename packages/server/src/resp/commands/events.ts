@@ -8,7 +8,7 @@ import type { RespWriter } from "@quipu/protocol";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
 import { type CommandArguments, integerAt, keyAt, keywordAt, textAt } from "../../arguments/command-arguments.ts";
 import { Refusal, syntaxError } from "../../arguments/refusal.ts";
-import { keyText } from "../../users/guarded-door.ts";
+import { keyText } from "../../users/authorizing-handler.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 
@@ -88,7 +88,7 @@ function readEvents(connection: RespConnection, args: CommandArguments): void {
 async function answer(connection: RespConnection, question: Question): Promise<Answer> {
   const kept = readerFor(connection, question);
   const { reader } = kept;
-  const { clock } = connection.door;
+  const { clock } = connection.server;
   const beginMs = clock.monotonicMs();
   let events = reader.take(question.count);
   while (events.length === 0 && reader.endedBecause === undefined) {
@@ -127,7 +127,7 @@ function readerFor(connection: RespConnection, { key, isPrefix, only, after }: Q
     if (isSame && Buffer.compare(query.key, key) === 0) return present;
   }
   drop(connection);
-  const { events } = connection.door;
+  const { events } = connection.server;
   if (events === undefined) throw new QuipuError("NOT_READY", "this server has no events");
   const reader = events.open(
     { database, key, isPrefix, only, user: connection.client.user },

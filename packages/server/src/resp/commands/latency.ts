@@ -4,8 +4,8 @@ import { type CommandArguments, namesFrom, textAt } from "../../arguments/comman
 import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
 import { container } from "../base/container.ts";
 
-function latest({ door }: RespConnection, _: CommandArguments, reply: RespWriter): void {
-  const events = door.latencyEvents.latest();
+function latest({ server }: RespConnection, _: CommandArguments, reply: RespWriter): void {
+  const events = server.latencyEvents.latest();
   reply.arrayHeader(events.length);
   for (const [event, { atSeconds, ms }, longestMs] of events) {
     reply.arrayHeader(4);
@@ -16,8 +16,8 @@ function latest({ door }: RespConnection, _: CommandArguments, reply: RespWriter
   }
 }
 
-function history({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
-  const samples = door.latencyEvents.history(textAt(args, 2));
+function history({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+  const samples = server.latencyEvents.history(textAt(args, 2));
   reply.arrayHeader(samples.length);
   for (const { atSeconds, ms } of samples) {
     reply.arrayHeader(2);
@@ -27,9 +27,9 @@ function history({ door }: RespConnection, args: CommandArguments, reply: RespWr
 }
 
 /** For the named commands, or all that were called. A container stands for all its subcommands. */
-function histogram({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+function histogram({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const names = namesFrom(args, 2).map((name) => name.toLowerCase());
-  const rows = door.statistics.byCommand
+  const rows = server.statistics.byCommand
     .used()
     .filter(({ name, calls }) => calls > 0 && (names.length === 0 || isNamed(name, names)));
   reply.mapHeader(rows.length);
@@ -81,7 +81,7 @@ export const latencyCommands: readonly CommandEntry[] = [
       "[event [event ...]]",
       -2,
       "Delete the samples of some events, or of all",
-      (connection, args, reply) => reply.integer(connection.door.latencyEvents.reset(namesFrom(args, 2))),
+      (connection, args, reply) => reply.integer(connection.server.latencyEvents.reset(namesFrom(args, 2))),
     ),
     subcommand("histogram", "[command [command ...]]", -2, "Count the calls of commands by duration", histogram),
   ]),

@@ -32,8 +32,8 @@ function readHeader(args: CommandArguments): OnceHeader {
 function once(table: CommandTable, connection: RespConnection, args: CommandArguments): void {
   const { id: given, bornAtMs, inner } = readHeader(args);
   const { command, format, context } = readInner(table, connection, inner, "Q.ONCE");
-  const retentionMs = connection.door.idempotencyRetentionMs;
-  // For all other users, their door does this.
+  const retentionMs = connection.server.idempotencyRetentionMs;
+  // For all other users, their server does this.
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
   const terms = { type: "once", id, retentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);

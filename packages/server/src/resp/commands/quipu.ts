@@ -41,25 +41,25 @@ function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions
 }
 
 /** `Q.SESSION [ttl-ms]`: [id, expires-at-ms]. */
-function openSession({ door, client }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+function openSession({ server, client }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const lifetimeMs = args.length === 2 ? integerAt(args, 1) : sessionLifetimeMsDefault;
   if (lifetimeMs < 1 || lifetimeMs > sessionLifetimeMsMax) {
     throw new Refusal(`ERR a session lives between 1 and ${sessionLifetimeMsMax} ms`);
   }
-  const nowMs = presentMsOf(door.replica);
+  const nowMs = presentMsOf(server.replica);
   const expiresAtMs = nowMs + lifetimeMs;
   // The clock of this node may be behind that of the node that has ended the earlier ones.
   const issuedAtMs = Math.max(nowMs, (client.user?.sessionsEndedAtMs ?? 0) + 1);
   reply.arrayHeader(2);
-  reply.bulkText(makeSessionId(door.random, issuedAtMs, expiresAtMs));
+  reply.bulkText(makeSessionId(server.random, issuedAtMs, expiresAtMs));
   reply.integer(expiresAtMs);
 }
 
 /** `Q.CLUSTER`: name, host and port of each node that accepts commands. */
-function listDoors({ door }: RespConnection, _args: CommandArguments, reply: RespWriter): void {
-  const doors = door.doors();
-  reply.arrayHeader(doors.length);
-  for (const { name, host, port } of doors) {
+function listNodes({ server }: RespConnection, _args: CommandArguments, reply: RespWriter): void {
+  const addresses = server.nodeAddresses();
+  reply.arrayHeader(addresses.length);
+  for (const { name, host, port } of addresses) {
     reply.arrayHeader(3);
     reply.bulkText(name);
     reply.bulkText(host);
@@ -105,6 +105,6 @@ export const quipuCommands: readonly CommandEntry[] = [
     since: "0.1.0",
     summary: "List the nodes of the cluster that accept commands",
     complexity: "O(N) of the nodes",
-    action: { type: "local", run: listDoors },
+    action: { type: "local", run: listNodes },
   },
 ];

@@ -31,11 +31,11 @@ const isAt =
 function setRule(connection: RespConnection, args: CommandArguments): void {
   const prefix = (args[2] as Uint8Array).slice();
   checkPrefix(decodeUtf8(prefix));
-  const nowMs = presentMsOf(connection.door.replica);
+  const nowMs = presentMsOf(connection.server.replica);
   const words = readRuleWords(args, 3, nowMs);
   const { database } = connection.client;
   const change = (rules: readonly Rule[]): readonly Rule[] => withRule(rules, { database, prefix }, words, nowMs);
-  const done = changeRules(connection.door, { database, change, force: words.force });
+  const done = changeRules(connection.server, { database, change, force: words.force });
   replyAfter(
     connection,
     done.then(() => (reply) => reply.simpleString("OK")),
@@ -69,7 +69,7 @@ function deleteRule(connection: RespConnection, args: CommandArguments): void {
   const isThis = isAt((args[2] as Uint8Array).slice());
   const change = (rules: readonly Rule[]): readonly Rule[] =>
     rules.some(isThis) ? rules.filter((rule) => !isThis(rule)) : rules;
-  const done = changeRules(connection.door, { database: connection.client.database, change, force });
+  const done = changeRules(connection.server, { database: connection.client.database, change, force });
   replyAfter(
     connection,
     done.then((isChanged) => (reply) => reply.integer(isChanged ? 1 : 0)),

@@ -47,7 +47,7 @@ export const serverCommands: readonly CommandEntry[] = [
       type: "local",
       run(connection, args, reply) {
         const sections = namesFrom(args, 1).map((name) => name.toLowerCase());
-        reply.verbatim(infoText(connection.door, sections));
+        reply.verbatim(infoText(connection.server, sections));
       },
     },
   },
@@ -61,10 +61,10 @@ export const serverCommands: readonly CommandEntry[] = [
     complexity: "O(1)",
     action: {
       type: "local",
-      run({ door }, _, reply) {
+      run({ server }, _, reply) {
         // The time by which keys expire. A client that adds to it for EXPIREAT gets the right result, even if the
         // machine's clock is wrong.
-        const nowMs = presentMsOf(door.replica) || Math.floor(door.clock.wallMs()); // 0: the log is still being read.
+        const nowMs = presentMsOf(server.replica) || Math.floor(server.clock.wallMs()); // 0: the log is still being read.
         const seconds = Math.floor(nowMs / 1000);
         reply.arrayHeader(2);
         reply.bulkText(String(seconds));

@@ -8,11 +8,11 @@ import { container } from "../base/container.ts";
 const countDefault = 10;
 const countText = "ERR count should be greater than or equal to -1";
 
-function get({ door }: RespConnection, args: CommandArguments, reply: RespWriter): void {
+function get({ server }: RespConnection, args: CommandArguments, reply: RespWriter): void {
   if (args.length > 3) throw new Refusal("ERR wrong number of arguments for 'slowlog|get' command");
   const count = args.length === 3 ? integerAt(args, 2, countText) : countDefault;
   if (count < -1) throw new Refusal(countText);
-  const commands = door.slowLog.newest(count === -1 ? Infinity : count);
+  const commands = server.slowLog.newest(count === -1 ? Infinity : count);
   reply.arrayHeader(commands.length);
   for (const { id, atSeconds, microseconds, words, address, clientName } of commands) {
     reply.arrayHeader(6);
@@ -49,11 +49,11 @@ function subcommand(
 export const slowLogCommands: readonly CommandEntry[] = [
   container({ name: "slowlog", group: "server", since: "2.2.12", summary: "Show slow commands" }, [
     subcommand("get", "[count]", -2, "Return the newest slow commands, 10 unless told otherwise, -1 for all", get),
-    subcommand("len", "", 2, "Count the stored slow commands", ({ door }, _, reply) =>
-      reply.integer(door.slowLog.length),
+    subcommand("len", "", 2, "Count the stored slow commands", ({ server }, _, reply) =>
+      reply.integer(server.slowLog.length),
     ),
-    subcommand("reset", "", 2, "Delete the stored slow commands", ({ door }, _, reply) => {
-      door.slowLog.reset();
+    subcommand("reset", "", 2, "Delete the stored slow commands", ({ server }, _, reply) => {
+      server.slowLog.reset();
       reply.simpleString("OK");
     }),
   ]),

@@ -7,7 +7,7 @@ import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
 import { type Subscriptions, subscriptionsMax, subscriptionsOf } from "../base/subscriptions.ts";
 
 function stateOf(connection: RespConnection): Subscriptions {
-  const { events } = connection.door;
+  const { events } = connection.server;
   if (events === undefined) throw new Refusal("OVERLOADED this server has no events");
   return subscriptionsOf(connection, events);
 }

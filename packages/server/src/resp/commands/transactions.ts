@@ -103,11 +103,11 @@ function selectingContext(connection: RespConnection, databaseBefore: number, co
 
 /** Asks for the versions of the keys. EXEC waits for them, and checks them. */
 function watch(connection: RespConnection, args: CommandArguments): void {
-  const { transaction, client, door } = connection;
+  const { transaction, client, server } = connection;
   if (transaction.isOpen) throw new Refusal("ERR WATCH inside MULTI is not allowed");
   const keys = keysFrom(args, 1);
-  if (transaction.watches.length + transaction.watchesPending + keys.length > door.limits.watchedKeysMax) {
-    throw new Refusal(`OVERLOADED a connection watches at most ${door.limits.watchedKeysMax} keys`);
+  if (transaction.watches.length + transaction.watchesPending + keys.length > server.limits.watchedKeysMax) {
+    throw new Refusal(`OVERLOADED a connection watches at most ${server.limits.watchedKeysMax} keys`);
   }
   const { database } = client;
   let failure: QuipuError | undefined;

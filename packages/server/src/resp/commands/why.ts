@@ -8,18 +8,18 @@ import type { HistoryDocument, ListedChange } from "../../history/history-docume
 import { changesDefault, changesMax, lookBackMsDefault } from "../../history/history-limits.ts";
 import type { HistoryQuestion } from "../../history/history-reader.ts";
 import { parseDuration } from "../../rules/durations.ts";
-import { guardedDoor } from "../../users/guarded-door.ts";
+import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { everyone } from "../../users/rights.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-face.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 
 function why(connection: RespConnection, args: CommandArguments): void {
-  const { door, client } = connection;
-  const question = questionOf(args, client.database, door.clock.wallMs());
-  const mine = guardedDoor(door.replica, client.user ?? everyone);
+  const { server, client } = connection;
+  const question = questionOf(args, client.database, server.clock.wallMs());
+  const mine = authorizingHandler(server.replica, client.user ?? everyone);
   replyAfter(
     connection,
-    askHistory(mine, client.user?.owner, door.history, question).then(
+    askHistory(mine, client.user?.owner, server.history, question).then(
       (document) => {
         if (client.user?.mayRead(question.key) === true) return (reply) => writeHistory(reply, document);
         throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this key while it waited");

@@ -5,7 +5,7 @@
  *                   └→ in front of a service: FrontHome ─────────────────────────────────────────┘
  */
 import {
-  ClusterDoor,
+  ClusterHandler,
   type ClusterMember,
   type ClusterMembership,
   ClusterNode,
@@ -17,11 +17,11 @@ import { type Disk, DiskError, QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import type { CounterDoor } from "@quipu/shard";
+import type { RequestHandler } from "@quipu/shard";
 import type { ClusterAnswer, ClusterRequest, LeaderRequest } from "../api/cluster-requests.ts";
 import type { NodeReport } from "../api/node-report.ts";
-import { clockLimitsOf, type CoreOptions, CoreStart, loadingText, sharedLimitsOf } from "../core/core-start.ts";
-import type { CoreStatus, NodeCore } from "../core/node-core.ts";
+import { clockLimitsOf, type CoreOptions, RuntimeStart, loadingText, sharedLimitsOf } from "../core/runtime-start.ts";
+import type { RuntimeStatus, NodeRuntime } from "../core/node-runtime.ts";
 import {
   type DataDirectory,
   isStoreReplaceable,
@@ -33,7 +33,7 @@ import { isOfMissingFile } from "../data-directory/directory-watch.ts";
 import { type FrontHome, frontHomeOf } from "../engines/front-home.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
-import type { DoorAddress } from "../resp/base/connection-face.ts";
+import type { NodeAddress } from "../resp/base/connection-face.ts";
 import type { ClusterStatus, NodeEndpoints } from "../status/node-status.ts";
 import { awayText, chainOf, presentEngine, shardStatus } from "../status/shard-status.ts";
 import { admittedNodes } from "./admitted-nodes.ts";
@@ -42,7 +42,7 @@ import { redisClusterOf } from "./redis-cluster.ts";
 import { ClusterOperations, operateAlone } from "./cluster-operations.ts";
 import { leadershipOf } from "./cluster-shards.ts";
 import { clusterStatus } from "./cluster-status.ts";
-import { redisClusterDoor } from "./redis-cluster-door.ts";
+import { redisClusterHandler } from "./redis-cluster-handler.ts";
 import { leaderlessText } from "./log-texts.ts";
 import type { Neighbours } from "./neighbours.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
@@ -57,16 +57,16 @@ const reportMs = 500;
 /** Longer than an election takes. */
 const leaderlessMsMax = 3_000;
 
-export async function openClusterCore(options: CoreOptions): Promise<NodeCore> {
-  const core = new ClusterCore(options);
-  await core.open();
-  return core;
+export async function openClusterRuntime(options: CoreOptions): Promise<NodeRuntime> {
+  const runtime = new ClusterRuntime(options);
+  await runtime.open();
+  return runtime;
 }
 
-class ClusterCore implements NodeCore {
+class ClusterRuntime implements NodeRuntime {
   dataDirectory = "";
   readonly #options: CoreOptions;
-  readonly #start: CoreStart;
+  readonly #start: RuntimeStart;
   readonly #way: WayIn;
   /** Undefined: this node has a log of its own. */
   readonly #front: FrontHome | undefined;
@@ -75,7 +75,7 @@ class ClusterCore implements NodeCore {
   #services: ServiceEngines | undefined;
   /** Since the first request of an operator. */
   #operations: ClusterOperations | undefined;
-  #opened: ClusterDoor | undefined;
+  #opened: ClusterHandler | undefined;
   #endpoints: NodeEndpoints | undefined;
   #isReady = false;
   readonly leads = (shard: number): boolean => isLedBy(this.#node, this.#membership?.cluster, shard);
@@ -94,7 +94,7 @@ class ClusterCore implements NodeCore {
     const { cluster } = configuration;
     this.#removal = new RemovalWatch(options.gate, ports.clock);
     this.#front = frontHomeOf(configuration);
-    this.#start = new CoreStart(this.#front?.place ?? (cluster === undefined ? "its log" : "the start"));
+    this.#start = new RuntimeStart(this.#front?.place ?? (cluster === undefined ? "its log" : "the start"));
     this.#way = new WayIn({
       ...{ cluster, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, settings: options.settings },
       shards: configuration.shards,
@@ -115,12 +115,12 @@ class ClusterCore implements NodeCore {
   }
 
   /** For as long as the node runs. The router itself, if it is there already: one step less for each command. */
-  get door(): CounterDoor {
-    const { door } = this.#start;
-    return this.transactions === undefined ? door : (door.target ?? door);
+  get handler(): RequestHandler {
+    const { handler } = this.#start;
+    return this.transactions === undefined ? handler : (handler.target ?? handler);
   }
 
-  get transactions(): ClusterDoor["transactions"] {
+  get transactions(): ClusterHandler["transactions"] {
     return this.#opened?.transactions;
   }
 
@@ -191,14 +191,14 @@ class ClusterCore implements NodeCore {
     this.#neighbours?.tell(true);
   }
 
-  status(isHashed: boolean = false): CoreStatus {
+  status(isHashed: boolean = false): RuntimeStatus {
     const node = this.#node;
     const shard = node?.openShard;
     const engine = node === undefined || shard === undefined ? "none" : presentEngine(node.log);
     return {
       node: this.#membership?.node ?? shard?.status.identity?.node ?? 0,
       incarnation: shard?.status.identity?.incarnation ?? 0,
-      overloaded: node !== undefined && this.isServing && this.door.overloaded,
+      overloaded: node !== undefined && this.isServing && this.handler.overloaded,
       ...{ engine, chain: node === undefined || shard === undefined ? [] : chainOf(node.log) },
       shards: [...(node?.openShards?.entries() ?? [])].map(([number, { machine, parts, failure, status }]) => {
         const failures = { isStopped: failure !== undefined, applyFailures: status.applyFailures };
@@ -213,7 +213,7 @@ class ClusterCore implements NodeCore {
     };
   }
 
-  #stoppedReplicas(): Pick<CoreStatus, "stoppedReplicas"> {
+  #stoppedReplicas(): Pick<RuntimeStatus, "stoppedReplicas"> {
     const others = (this.#neighbours?.peers ?? []).flatMap(({ name, reachable }) => {
       const stopped = reachable ? this.#neighbours?.reports.get(name)?.stopped : undefined;
       return (stopped ?? []).map((each) => ({ ...each, node: name }));
@@ -238,10 +238,10 @@ class ClusterCore implements NodeCore {
     });
   }
 
-  doors(): readonly DoorAddress[] | undefined {
+  nodeAddresses(): readonly NodeAddress[] | undefined {
     if (this.#neighbours === undefined) return undefined;
     const own = this.isServing ? this.#ownReport() : undefined;
-    return [...(own === undefined ? [] : [{ name: this.#name, ...own.resp }]), ...this.#neighbours.doors];
+    return [...(own === undefined ? [] : [{ name: this.#name, ...own.resp }]), ...this.#neighbours.nodeAddresses];
   }
 
   redisCluster(): RedisClusterView | undefined {
@@ -270,17 +270,17 @@ class ClusterCore implements NodeCore {
     return leadershipOf(node, shard, this.#neighbours?.reports.values() ?? []);
   }
 
-  redisClusterDoor(): CounterDoor {
+  redisClusterHandler(): RequestHandler {
     const node = this.#node;
-    if (node === undefined || this.#neighbours === undefined) return this.door;
-    return redisClusterDoor(this.#start, node, () => this.redisCluster() as RedisClusterView);
+    if (node === undefined || this.#neighbours === undefined) return this.handler;
+    return redisClusterHandler(this.#start, node, () => this.redisCluster() as RedisClusterView);
   }
 
-  get backup(): NodeCore["backup"] {
+  get backup(): NodeRuntime["backup"] {
     return backupSourceOf(this.#node, this.#membership?.cluster, this.#options.ports.clock);
   }
 
-  get watched(): NodeCore["watched"] {
+  get watched(): NodeRuntime["watched"] {
     return watchedOf(this.isServing ? this.#node : undefined, this.#membership?.cluster);
   }
 
@@ -339,13 +339,13 @@ class ClusterCore implements NodeCore {
     this.#node = node;
     await node.start();
     const protocol = configuration.commitProtocol;
-    const onDoor = (door: CounterDoor): void => this.#start.serve(door);
+    const onHandler = (handler: RequestHandler): void => this.#start.serve(handler);
     const { gate } = this.#options;
-    this.#opened = new ClusterDoor({
-      ...{ node, clock: ports.clock, random: new CryptoRandom(), protocol, onDoor },
+    this.#opened = new ClusterHandler({
+      ...{ node, clock: ports.clock, random: new CryptoRandom(), protocol, onHandler },
       ...(gate === undefined ? {} : { gate }),
     });
-    onDoor(this.#opened.door);
+    onHandler(this.#opened.handler);
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 

@@ -3,7 +3,7 @@
  * transactions and batches, under idempotency keys, and searches for keys.
  */
 import { lsn, QuipuError } from "@quipu/core";
-import type { AddRequest, Caller, CounterDoor, DoorRequest } from "@quipu/shard";
+import type { AddRequest, Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import {
   clientKeyOf,
   type Command,
@@ -13,17 +13,17 @@ import {
   type Operation,
   operationsOf,
 } from "@quipu/state";
-import { ownedDoor } from "./owned-door.ts";
+import { ownerHandler } from "./owner-handler.ts";
 import type { User } from "./rights.ts";
-import { RuledDoor, withOperations } from "./ruled-door.ts";
+import { RuleGuardHandler, withOperations } from "./rule-guard-handler.ts";
 
 const none = new Uint8Array(0);
 
 /** Nothing is checked for admins, because nothing is forbidden. */
-export function guardedDoor(door: CounterDoor, user: User): CounterDoor {
-  const owned = ownedDoor(door, user);
+export function authorizingHandler(handler: RequestHandler, user: User): RequestHandler {
+  const owned = ownerHandler(handler, user);
   if (user.isAdmin) return owned;
-  return user.reachesAllKeys ? new RuledDoor(owned) : new GuardedDoor(owned, user);
+  return user.reachesAllKeys ? new RuleGuardHandler(owned) : new AuthorizingHandler(owned, user);
 }
 
 /** Why the user may not run the operation. Undefined: it may. */
@@ -32,18 +32,18 @@ export function refusalOfOperation(user: User, operation: Operation): QuipuError
   return new QuipuError("NOT_PERMITTED", refusalText(user, forbiddenKeyOf(user, operation)));
 }
 
-class GuardedDoor extends RuledDoor {
-  readonly #door: CounterDoor;
+class AuthorizingHandler extends RuleGuardHandler {
+  readonly #handler: RequestHandler;
   readonly #user: User;
 
-  constructor(door: CounterDoor, user: User) {
-    super(door);
-    this.#door = door;
+  constructor(handler: RequestHandler, user: User) {
+    super(handler);
+    this.#handler = handler;
     this.#user = user;
   }
 
-  override submit(caller: Caller, tag: number, request: DoorRequest): void {
-    if (this.#isAllowed(request)) return super.submit(caller, tag, this.#toDoor(request));
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
+    if (this.#isAllowed(request)) return super.submit(caller, tag, this.#toHandler(request));
     const error = new QuipuError("NOT_PERMITTED", this.#refusalOf(request));
     if (caller.refuse === undefined) caller.fail(tag, error);
     else caller.refuse(tag, error);
@@ -60,18 +60,18 @@ class GuardedDoor extends RuledDoor {
   }
 
   /** The door of a single shard takes one position. Who asks it directly sees its machine, and gives just that. */
-  #toDoor(request: DoorRequest): DoorRequest {
+  #toHandler(request: HandlerRequest): HandlerRequest {
     if (request.type === "write" && operationsOf(request.command).some(isOnHold)) {
       const { writable } = this.#user;
       return withOperations(request, (each) => (isOnHold(each) ? { ...each, writable } : each));
     }
-    if (request.type !== "readAfter" || typeof request.position === "number" || this.#door.machine === undefined) {
+    if (request.type !== "readAfter" || typeof request.position === "number" || this.#handler.machine === undefined) {
       return request;
     }
     return { ...request, position: request.position.get(0) ?? lsn(0) };
   }
 
-  #isAllowed(request: DoorRequest): boolean {
+  #isAllowed(request: HandlerRequest): boolean {
     switch (request.type) {
       case "ride":
         return true;
@@ -89,7 +89,7 @@ class GuardedDoor extends RuledDoor {
     }
   }
 
-  #refusalOf(request: DoorRequest): string {
+  #refusalOf(request: HandlerRequest): string {
     const { name, readable, isWriter } = this.#user;
     if (!isWriter && request.type === "write" && operationsOf(request.command).some(bringsScript)) {
       return `user ${name} may not load scripts, because it may not change any keys`;
@@ -102,7 +102,7 @@ class GuardedDoor extends RuledDoor {
   }
 
   /** The first key of an operation that the user may not read or change. */
-  #forbiddenKey(request: DoorRequest): ForbiddenKey | undefined {
+  #forbiddenKey(request: HandlerRequest): ForbiddenKey | undefined {
     if (request.type === "ride") return undefined;
     if (request.type === "add" || request.type === "onceAdd") {
       const { database, bytes, start, end } = request.type === "add" ? request : request.add;

@@ -2,8 +2,8 @@
 import type { Lsn } from "@quipu/core";
 import {
   type Caller,
-  type CounterDoor,
-  type DoorRequest,
+  type RequestHandler,
+  type HandlerRequest,
   machinesOf,
   type RecordTimes,
   searchElsewhere,
@@ -14,54 +14,54 @@ import {
 } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 
-export class PassingDoor implements CounterDoor {
-  readonly #door: CounterDoor;
+export class DelegatingHandler implements RequestHandler {
+  readonly #handler: RequestHandler;
 
-  constructor(door: CounterDoor) {
-    this.#door = door;
+  constructor(handler: RequestHandler) {
+    this.#handler = handler;
   }
 
-  submit(caller: Caller, tag: number, request: DoorRequest): void {
-    this.#door.submit(caller, tag, request);
+  submit(caller: Caller, tag: number, request: HandlerRequest): void {
+    this.#handler.submit(caller, tag, request);
   }
 
   readableNow(): CounterMachine | undefined {
-    return this.#door.readableNow();
+    return this.#handler.readableNow();
   }
 
   get machine(): CounterMachine | undefined {
-    return this.#door.machine;
+    return this.#handler.machine;
   }
 
   get machines(): readonly CounterMachine[] {
-    return machinesOf(this.#door);
+    return machinesOf(this.#handler);
   }
 
   get summaries(): readonly ShardSummary[] {
-    return summariesOf(this.#door);
+    return summariesOf(this.#handler);
   }
 
   searchElsewhere(search: ShardSearch): Promise<readonly SearchResult[]> {
-    return searchElsewhere(this.#door, search);
+    return searchElsewhere(this.#handler, search);
   }
 
   get deliveringLsn(): Lsn {
-    return this.#door.deliveringLsn;
+    return this.#handler.deliveringLsn;
   }
 
   get deliveringShard(): number {
-    return this.#door.deliveringShard ?? 0;
+    return this.#handler.deliveringShard ?? 0;
   }
 
   get deliveringTimes(): RecordTimes | undefined {
-    return this.#door.deliveringTimes;
+    return this.#handler.deliveringTimes;
   }
 
   get overloaded(): boolean {
-    return this.#door.overloaded;
+    return this.#handler.overloaded;
   }
 
   stampNowMs(): number {
-    return this.#door.stampNowMs();
+    return this.#handler.stampNowMs();
   }
 }

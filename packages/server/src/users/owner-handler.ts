@@ -1,32 +1,32 @@
 /** A door that makes idempotency keys, sessions and loaded scripts those of its user, so that no other user can reach them (decision 0077). */
-import type { Caller, CounterDoor, DoorRequest } from "@quipu/shard";
+import type { Caller, RequestHandler, HandlerRequest } from "@quipu/shard";
 import { type Operation, operationsOf, ownedId } from "@quipu/state";
-import { PassingDoor } from "../common/passing-door.ts";
+import { DelegatingHandler } from "../common/delegating-handler.ts";
 import type { User } from "./rights.ts";
-import { withOperations } from "./ruled-door.ts";
+import { withOperations } from "./rule-guard-handler.ts";
 
 /** The door itself for the user admin, and on a server without users. */
-export function ownedDoor(door: CounterDoor, { owner }: User): CounterDoor {
-  return owner === undefined ? door : new OwnedDoor(door, owner);
+export function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler {
+  return owner === undefined ? handler : new OwnerHandler(handler, owner);
 }
 
 function isLoad(operation: Operation): operation is Extract<Operation, { readonly type: "loadScript" }> {
   return operation.type === "loadScript" && operation.script !== null;
 }
 
-class OwnedDoor extends PassingDoor {
+class OwnerHandler extends DelegatingHandler {
   readonly #owner: string;
 
-  constructor(door: CounterDoor, owner: string) {
-    super(door);
+  constructor(handler: RequestHandler, owner: string) {
+    super(handler);
     this.#owner = owner;
   }
 
-  override submit(caller: Caller, tag: number, request: DoorRequest): void {
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     super.submit(caller, tag, this.#owned(request));
   }
 
-  #owned(request: DoorRequest): DoorRequest {
+  #owned(request: HandlerRequest): HandlerRequest {
     const owner = this.#owner;
     if (request.type === "onceAdd") {
       const { id, retentionMs, bornAtMs, add } = request;

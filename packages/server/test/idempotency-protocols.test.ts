@@ -4,16 +4,16 @@
  */
 import { type HttpReply, testApplication, type TestApplication } from "@quipu/testkit/fixtures/http-application";
 import type { RawClient } from "@quipu/testkit/fixtures/resp-client";
-import { openTestDoor } from "@quipu/testkit/fixtures/resp-door";
+import { openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 let redis: RawClient;
 let http: TestApplication;
 
 beforeEach(async () => {
-  const door = await openTestDoor();
-  redis = await door.client();
-  http = await testApplication(door.replica);
+  const server = await openTestServer();
+  redis = await server.client();
+  http = await testApplication(server.replica);
   await redis.ask("SET a 10");
 });
 

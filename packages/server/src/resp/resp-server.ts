@@ -1,11 +1,11 @@
-/** The RESP front door. It listens, has the connections, and offers them what they need. */
+/** The RESP server. It listens, has the connections, and offers them what they need. */
 import type { Server } from "node:net";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
-import { type CounterDoor, type KeyEvents, machinesOf } from "@quipu/shard";
+import { type RequestHandler, type KeyEvents, machinesOf } from "@quipu/shard";
 import { ClientMemory } from "../clients/client-memory.ts";
 import type { ClientStream } from "../clients/client-stream.ts";
 import { refuseConnection } from "../clients/refuse-connection.ts";
@@ -14,8 +14,8 @@ import { logInternalError } from "../common/internal-error.ts";
 import {
   connectionBacklog,
   idempotencyRetentionMsDefault,
-  type RespDoorLimits,
-  respDoorLimits,
+  type RespServerLimits,
+  respServerLimits,
 } from "../common/limits.ts";
 import { Turns } from "../common/turns.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
@@ -23,27 +23,27 @@ import type { User } from "../users/rights.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { ClusterPort } from "./base/cluster-port.ts";
 import type { RedisClusterView } from "./base/cluster-view.ts";
-import type { DoorAddress } from "./base/connection-face.ts";
-import { DoorSettings } from "./base/door-settings.ts";
+import type { NodeAddress } from "./base/connection-face.ts";
+import { ServerSettings } from "./base/server-settings.ts";
 import { LatencyEvents } from "./base/latency-events.ts";
 import { ScriptLine } from "./base/script-line.ts";
 import { SlowLog } from "./base/slow-log.ts";
-import { DoorStatistics } from "./base/statistics.ts";
+import { ServerStatistics } from "./base/statistics.ts";
 import { Connection, type ConnectionOwner } from "./connection.ts";
 import { crossProtocolWarning } from "./cross-protocol.ts";
 
-export interface RespDoorOptions {
+export interface RespServerOptions {
   /** Without it, FLUSHDB and FLUSHALL are refused. */
   readonly allowFlush?: boolean;
   readonly idempotencyRetentionMs?: number;
   /** Quipu's version, for INFO. */
   readonly version?: string;
-  readonly limits?: Partial<RespDoorLimits>;
-  /** All doors of the cluster. By default only this one. */
-  readonly doors?: () => readonly DoorAddress[] | undefined;
-  /** The limits that all doors of the process share. Otherwise the door has its own. */
+  readonly limits?: Partial<RespServerLimits>;
+  /** All servers of the cluster. By default only this one. */
+  readonly nodeAddresses?: () => readonly NodeAddress[] | undefined;
+  /** The limits that all servers of the process share. Otherwise the server has its own. */
   readonly clients?: Partial<SharedClients>;
-  /** Makes this the door for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
+  /** Makes this the server for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
   readonly cluster?: () => RedisClusterView;
   /** Answers `Q.WHY`. Undefined: the node has no archive. */
   readonly history?: Pick<HistoryReader, "read"> | undefined;
@@ -51,31 +51,31 @@ export interface RespDoorOptions {
   readonly events?: KeyEvents | undefined;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
-  /** Set if the node does not serve yet: what it waits for. Until {@link RespDoor.serve}, clients get LOADING. */
+  /** Set if the node does not serve yet: what it waits for. Until {@link RespServer.serve}, clients get LOADING. */
   readonly loading?: () => string;
 }
 
-export interface RespDoorSetup {
-  readonly replica: CounterDoor;
+export interface RespServerSetup {
+  readonly replica: RequestHandler;
   readonly users: Users;
   readonly clock: Clock;
   readonly random: Random;
   readonly bind: string;
   /** 0: any free port. */
   readonly port: number;
-  readonly options: RespDoorOptions;
+  readonly options: RespServerOptions;
   readonly log: Log;
 }
 
-export interface RespDoor {
+export interface RespServer {
   /** Adds a client that did not connect through the port. `user`: it has logged in already. */
   accept(socket: ClientStream, user?: User): void;
   readonly port: number;
   readonly connectionCount: number;
-  readonly statistics: DoorStatistics;
+  readonly statistics: ServerStatistics;
   isFlushAllowed: boolean;
   /** From now on, commands go to `replica`. */
-  serve(replica: CounterDoor): void;
+  serve(replica: RequestHandler): void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void>;
 }
@@ -86,27 +86,27 @@ const keepAliveDelayMs = 300_000;
 const stallPollMs = 5;
 
 /** Starts listening. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
-export async function startRespDoor(setup: RespDoorSetup): Promise<RespDoor> {
-  const door = new Door(setup);
-  await door.listen();
-  return door;
+export async function startRespServer(setup: RespServerSetup): Promise<RespServer> {
+  const server = new ListeningRespServer(setup);
+  await server.listen();
+  return server;
 }
 
-/** A door without a port. Clients connect only with {@link RespDoor.accept}. */
-export function embeddedRespDoor(setup: RespDoorSetup): RespDoor {
-  return new Door(setup);
+/** A server without a port. Clients connect only with {@link RespServer.accept}. */
+export function embeddedRespServer(setup: RespServerSetup): RespServer {
+  return new ListeningRespServer(setup);
 }
 
-class Door implements RespDoor, ConnectionOwner {
-  replica: CounterDoor;
+class ListeningRespServer implements RespServer, ConnectionOwner {
+  replica: RequestHandler;
   readonly clock: Clock;
   readonly random: Random;
   readonly bind: string;
-  readonly limits: RespDoorLimits;
+  readonly limits: RespServerLimits;
   readonly crossProtocol: RareWarning;
   readonly failedLogins: RareWarning;
-  readonly statistics: DoorStatistics;
-  readonly settings: DoorSettings = new DoorSettings();
+  readonly statistics: ServerStatistics;
+  readonly settings: ServerSettings = new ServerSettings();
   readonly slowLog: SlowLog = new SlowLog();
   readonly latencyEvents: LatencyEvents = new LatencyEvents();
   readonly memory: ClientMemory;
@@ -119,7 +119,7 @@ class Door implements RespDoor, ConnectionOwner {
   readonly runId: string;
   readonly startedAtMs: number;
   readonly cluster: ClusterPort | undefined;
-  readonly #setup: RespDoorSetup;
+  readonly #setup: RespServerSetup;
   readonly #server: Server;
   readonly #connections = new Map<number, Connection>();
   readonly #stalled = new Set<Connection>();
@@ -131,7 +131,7 @@ class Door implements RespDoor, ConnectionOwner {
   #onEmpty: (() => void) | undefined;
   #loading: (() => string) | undefined;
 
-  constructor(setup: RespDoorSetup) {
+  constructor(setup: RespServerSetup) {
     const { options, random, clock } = setup;
     this.#setup = setup;
     this.replica = setup.replica;
@@ -140,7 +140,7 @@ class Door implements RespDoor, ConnectionOwner {
     this.bind = setup.bind;
     this.#port = setup.port;
     this.#loading = options.loading;
-    this.limits = { ...respDoorLimits, ...options.limits };
+    this.limits = { ...respServerLimits, ...options.limits };
     this.crossProtocol = new RareWarning(setup.log, clock, crossProtocolWarning);
     this.failedLogins = new RareWarning(setup.log, clock, failedLoginWarning);
     this.memory = options.clients?.memory ?? new ClientMemory();
@@ -151,7 +151,7 @@ class Door implements RespDoor, ConnectionOwner {
     this.idempotencyRetentionMs = options.idempotencyRetentionMs ?? idempotencyRetentionMsDefault;
     this.version = options.version ?? "0.0.0";
     this.startedAtMs = clock.monotonicMs();
-    this.statistics = new DoorStatistics(clock);
+    this.statistics = new ServerStatistics(clock);
     this.cluster = options.cluster === undefined ? undefined : new ClusterPort(options.cluster, clock);
     this.runId = Array.from({ length: 5 }, () => random.uint32().toString(16).padStart(8, "0")).join("");
     this.#forgetUsers = setup.users.onChange(() => {
@@ -185,7 +185,7 @@ class Door implements RespDoor, ConnectionOwner {
     return this.#loading?.();
   }
 
-  serve(replica: CounterDoor): void {
+  serve(replica: RequestHandler): void {
     this.replica = replica;
     this.#loading = undefined;
     for (const connection of this.#connections.values()) connection.replicaChanged();
@@ -200,12 +200,12 @@ class Door implements RespDoor, ConnectionOwner {
     return this.#setup.options.events;
   }
 
-  get history(): RespDoorOptions["history"] {
+  get history(): RespServerOptions["history"] {
     return this.#setup.options.history;
   }
 
-  doors(): readonly DoorAddress[] {
-    return this.#setup.options.doors?.() ?? [{ name: "", host: this.bind, port: this.#port }];
+  nodeAddresses(): readonly NodeAddress[] {
+    return this.#setup.options.nodeAddresses?.() ?? [{ name: "", host: this.bind, port: this.#port }];
   }
 
   logInternalError(error: unknown, { address, lastCommand }: Connection["client"]): void {

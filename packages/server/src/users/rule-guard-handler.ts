@@ -2,18 +2,18 @@
  * A door for users that are no admins: they cannot lift the rules that admins have set. Their `Q.BOUND` may only narrow what
  * the rule of a counter allows, inside transactions, batches and idempotent requests, too. The state machine checks it, because rules change.
  */
-import type { Caller, DoorRequest } from "@quipu/shard";
+import type { Caller, HandlerRequest } from "@quipu/shard";
 import { type Command, isStep, type OnceCommand, type Operation, operationsOf } from "@quipu/state";
-import { PassingDoor } from "../common/passing-door.ts";
+import { DelegatingHandler } from "../common/delegating-handler.ts";
 
-export class RuledDoor extends PassingDoor {
-  override submit(caller: Caller, tag: number, request: DoorRequest): void {
+export class RuleGuardHandler extends DelegatingHandler {
+  override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     super.submit(caller, tag, withinRules(request));
   }
 }
 
 /** The same request, whose bounds may not go past the rules. */
-function withinRules(request: DoorRequest): DoorRequest {
+function withinRules(request: HandlerRequest): HandlerRequest {
   if (request.type !== "write" || !operationsOf(request.command).some(({ type }) => type === "bound")) return request;
   return withOperations(request, (each) => (each.type === "bound" ? { ...each, withinRule: true } : each));
 }
@@ -30,4 +30,4 @@ export function withOperations(request: WriteRequest, change: (operation: Operat
   return { ...request, command: changed(request.command) };
 }
 
-type WriteRequest = Extract<DoorRequest, { readonly type: "write" }>;
+type WriteRequest = Extract<HandlerRequest, { readonly type: "write" }>;

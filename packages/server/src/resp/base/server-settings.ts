@@ -1,10 +1,10 @@
-/** Settings of a door that clients can change with CONFIG SET, until the server stops. */
+/** Settings of a server that clients can change with CONFIG SET, until the server stops. */
 
 /** No command of the fast path takes this long. */
 const shortestNotedMicroseconds = 1_000;
 
-/** Settings of a door that clients can change. */
-export class DoorSettings {
+/** Settings of a server that clients can change. */
+export class ServerSettings {
   /** Commands that take longer, in microseconds, appear in the SLOWLOG. Negative: none. */
   slowlogLogSlowerThan = 10_000;
   /** Number of commands that SLOWLOG keeps. */

@@ -7,7 +7,7 @@ import type { Clock, Random } from "@quipu/core";
 import {
   type Admitted,
   Coordinator,
-  type CounterDoor,
+  type RequestHandler,
   Router,
   type TransactionRunner,
   type WriteGate,
@@ -15,7 +15,7 @@ import {
 import type { CommitProtocol } from "@quipu/state";
 import type { ClusterNode } from "./cluster-node.ts";
 
-export interface ClusterDoorOptions {
+export interface ClusterHandlerOptions {
   /** It serves. */
   readonly node: ClusterNode;
   readonly clock: Clock;
@@ -24,23 +24,23 @@ export interface ClusterDoorOptions {
   /** Of the node. */
   readonly gate?: WriteGate;
   /** Clients use another door from now on. */
-  readonly onDoor?: (door: CounterDoor) => void;
+  readonly onHandler?: (handler: RequestHandler) => void;
 }
 
-export class ClusterDoor {
-  readonly #options: ClusterDoorOptions;
-  #door: CounterDoor;
+export class ClusterHandler {
+  readonly #options: ClusterHandlerOptions;
+  #handler: RequestHandler;
   #transactions: Coordinator | undefined;
 
-  constructor(options: ClusterDoorOptions) {
+  constructor(options: ClusterHandlerOptions) {
     this.#options = options;
     const { node } = options;
-    this.#door = node.door;
+    this.#handler = node.handler;
     if (node.shards.map.shards.length > 1) this.#route();
     else if (node.openShards !== undefined) {
       node.openShards.sendAgain = (takenBack, slots): void => {
         const router = this.#route();
-        options.onDoor?.(router);
+        options.onHandler?.(router);
         router.sendAgain(takenBack, slots);
       };
     }
@@ -61,7 +61,7 @@ export class ClusterDoor {
     });
     const router = new Router({ shards, transactions: this.#behindGate(transactions), clock });
     this.#transactions = transactions;
-    this.#door = router;
+    this.#handler = router;
     if (node.openShards !== undefined) {
       node.openShards.sendAgain = (takenBack, slots): void => router.sendAgain(takenBack, slots);
     }
@@ -91,8 +91,8 @@ export class ClusterDoor {
   }
 
   /** The present one. */
-  get door(): CounterDoor {
-    return this.#door;
+  get handler(): RequestHandler {
+    return this.#handler;
   }
 
   /** Undefined while there is only one shard: a transaction is one record there. */

@@ -3,24 +3,24 @@
  * still arrive when their client has gone away. Replies come back at once.
  */
 import type { Lsn, Random } from "@quipu/core";
-import type { Caller, DoorRequest, OnceAddRequest, ReplicaDoor } from "@quipu/shard";
+import type { Caller, HandlerRequest, OnceAddRequest, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ProcessLife, Scheduler } from "../scheduler.ts";
 
-export interface RemoteDoorOptions {
-  readonly door: ReplicaDoor;
+export interface RemoteHandlerOptions {
+  readonly handler: ReplicaHandler;
   readonly life: ProcessLife;
   readonly scheduler: Scheduler;
   readonly random: Random;
   readonly latencyUs: number;
 }
 
-export class RemoteDoor implements ReplicaDoor {
-  readonly #options: RemoteDoorOptions;
+export class RemoteHandler implements ReplicaHandler {
+  readonly #options: RemoteHandlerOptions;
   /** Requests of one connection arrive in order, also when a process goes on and finds them all at once. */
   readonly #underWay: (() => void)[] = [];
 
-  constructor(options: RemoteDoorOptions) {
+  constructor(options: RemoteHandlerOptions) {
     this.#options = options;
   }
 
@@ -28,38 +28,38 @@ export class RemoteDoor implements ReplicaDoor {
     return this.#options.life;
   }
 
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
-    const { scheduler, life, random, latencyUs, door } = this.#options;
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
+    const { scheduler, life, random, latencyUs, handler } = this.#options;
     const copy = copyOf(request);
-    this.#underWay.push(() => door.submit(caller, tag, copy));
+    this.#underWay.push(() => handler.submit(caller, tag, copy));
     scheduler.schedule(random.below(latencyUs + 1), life, () => this.#underWay.shift()?.());
   }
 
   /** Nobody runs in a paused process. */
   readableNow(): CounterMachine | undefined {
-    const { life, door } = this.#options;
-    return life.held === undefined ? door.readableNow() : undefined;
+    const { life, handler } = this.#options;
+    return life.held === undefined ? handler.readableNow() : undefined;
   }
 
   get machine(): CounterMachine {
-    return this.#options.door.machine;
+    return this.#options.handler.machine;
   }
 
   get deliveringLsn(): Lsn {
-    return this.#options.door.deliveringLsn;
+    return this.#options.handler.deliveringLsn;
   }
 
   get overloaded(): boolean {
-    return this.#options.door.overloaded;
+    return this.#options.handler.overloaded;
   }
 
   stampNowMs(): number {
-    return this.#options.door.stampNowMs();
+    return this.#options.handler.stampNowMs();
   }
 }
 
 /** As it goes over a network: the buffer that a client wrote it from is used again. */
-function copyOf(request: DoorRequest<Lsn>): DoorRequest<Lsn> {
+function copyOf(request: HandlerRequest<Lsn>): HandlerRequest<Lsn> {
   if (request.type === "add") return { ...request, ...copyOfRange(request) };
   if (request.type !== "onceAdd") return request;
   const { id, add } = request;

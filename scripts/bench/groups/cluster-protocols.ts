@@ -14,7 +14,7 @@ const keysPerRead = 1_000;
 /** One run takes two to four seconds. */
 const requestsAt: Readonly<Record<number, number>> = { 1: 100_000, 16: 600_000, 64: 1_500_000 };
 
-interface DoorLoad {
+interface ServerLoad {
   readonly depth: number;
   /** 1 means redis-benchmark's own key. */
   readonly keys: number;
@@ -22,7 +22,7 @@ interface DoorLoad {
 }
 
 /** One busy key, then 100,000 random ones. There is no target for random keys at depth 1. */
-const incrementLoads: readonly DoorLoad[] = [
+const incrementLoads: readonly ServerLoad[] = [
   { depth: 1, keys: 1, target: "0.35" },
   { depth: 16, keys: 1, target: "0.5" },
   { depth: 64, keys: 1, target: "0.7" },
@@ -31,12 +31,12 @@ const incrementLoads: readonly DoorLoad[] = [
   { depth: 64, keys: keysOfRandomLoad, target: "0.3" },
 ];
 
-export async function benchmarkClusterDoors(options: BenchOptions): Promise<void> {
+export async function benchmarkClusterProtocols(options: BenchOptions): Promise<void> {
   const cluster = await startCluster(options.nodes);
   try {
     const redis = await startRedisWithReplicas(0);
     try {
-      await throughDoors(cluster, redis.ports[0] ?? 0, options);
+      await throughHandlers(cluster, redis.ports[0] ?? 0, options);
     } finally {
       await redis.stop();
     }
@@ -45,8 +45,12 @@ export async function benchmarkClusterDoors(options: BenchOptions): Promise<void
   }
 }
 
-async function throughDoors(cluster: QuipuCluster, redisPort: number, { pairs, scale }: BenchOptions): Promise<void> {
-  for (const { name, port } of await doors(cluster)) {
+async function throughHandlers(
+  cluster: QuipuCluster,
+  redisPort: number,
+  { pairs, scale }: BenchOptions,
+): Promise<void> {
+  for (const { name, port } of await servers(cluster)) {
     heading(`${cluster.name}, ${name}: redis-benchmark -c 50`, "single redis, AOF always");
     for (const { depth, keys, target } of incrementLoads) {
       const requests = requestsOf(depth, scale);
@@ -69,14 +73,14 @@ async function throughDoors(cluster: QuipuCluster, redisPort: number, { pairs, s
   }
 }
 
-async function doors(cluster: QuipuCluster): Promise<readonly { readonly name: string; readonly port: number }[]> {
+async function servers(cluster: QuipuCluster): Promise<readonly { readonly name: string; readonly port: number }[]> {
   const leader = await cluster.leader();
   if (leader === undefined) throw new Error("the nodes do not agree on a leader");
   const [follower] = await cluster.followers();
-  const leaderDoor = { name: "the leader's door", port: cluster.port(leader) };
+  const leaderHandler = { name: "the leader's server", port: cluster.port(leader) };
   return follower === undefined
-    ? [leaderDoor]
-    : [leaderDoor, { name: "a follower's door", port: cluster.port(follower) }];
+    ? [leaderHandler]
+    : [leaderHandler, { name: "a follower's server", port: cluster.port(follower) }];
 }
 
 /** A multiple of the pipeline depth, because redis-benchmark sends only complete pipelines. */

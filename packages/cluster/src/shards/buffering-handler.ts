@@ -7,9 +7,9 @@ import {
   type Caller,
   commandOf,
   defaultReplicaLimits,
-  type DoorRequest,
+  type HandlerRequest,
   noFigures,
-  type OneShardDoor,
+  type ShardHandler,
   ParkedCommands,
   type ShardSummary,
   type TakenBack,
@@ -19,20 +19,20 @@ import { type Command, isRead, type Operation } from "@quipu/state";
 interface HeldRequest {
   readonly caller: Caller;
   readonly tag: number;
-  readonly take: () => DoorRequest<Lsn>;
+  readonly take: () => HandlerRequest<Lsn>;
   readonly sinceMs: number;
 }
 
 const { requestDeadlineMs } = defaultReplicaLimits;
 
-export class HeldDoor implements OneShardDoor {
+export class BufferingHandler implements ShardHandler {
   readonly machine = undefined;
   readonly summary: ShardSummary;
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly #stampNowMs: () => number;
   readonly #parked = new ParkedCommands();
   readonly #held: HeldRequest[] = [];
-  #target: OneShardDoor | undefined;
+  #target: ShardHandler | undefined;
   #cancelWatch: (() => void) | undefined;
 
   /** `stampNowMs`: that of the shard which was split. */
@@ -43,7 +43,7 @@ export class HeldDoor implements OneShardDoor {
     this.summary = { statistics, databases, appliedLsn, logTimeMs: stampNowMs(), presentMs: stampNowMs() };
   }
 
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (this.#target !== undefined) this.#target.submit(caller, tag, request);
     else if (!this.overloaded) {
       this.#held.push({ caller, tag, take: this.#copyOf(request), sinceMs: this.#clock.monotonicMs() });
@@ -54,7 +54,7 @@ export class HeldDoor implements OneShardDoor {
     }
   }
 
-  #copyOf(request: DoorRequest<Lsn>): () => DoorRequest<Lsn> {
+  #copyOf(request: HandlerRequest<Lsn>): () => HandlerRequest<Lsn> {
     if (request.type === "ride") return () => request;
     const take = this.#parked.keep(commandOf(request) as Command);
     if (request.type === "write" || request.type === "add" || request.type === "onceAdd") {
@@ -67,7 +67,7 @@ export class HeldDoor implements OneShardDoor {
   }
 
   /** `target` serves: it gets everything that has come so far, and what still comes here. */
-  release(target: OneShardDoor): void {
+  release(target: ShardHandler): void {
     this.#target = target;
     this.#cancelWatch?.();
     for (const { caller, tag, take } of this.#held.splice(0)) target.submit(caller, tag, take());

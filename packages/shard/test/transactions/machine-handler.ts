@@ -15,10 +15,10 @@ import {
   type RunOutcome,
   type SplitCommand,
 } from "@quipu/state";
-import type { Caller, DoorRequest, ReplicaDoor } from "../../src/mod.ts";
+import type { Caller, HandlerRequest, ReplicaHandler } from "../../src/mod.ts";
 import { SentBack } from "../../src/requests/sent-back.ts";
 
-export class MachineDoor {
+export class MachineHandler {
   readonly machine: CounterMachine;
   readonly #clock: Clock;
   readonly #builder = new RecordBuilder();
@@ -37,7 +37,7 @@ export class MachineDoor {
   }
 
   /** Some slots go to a new shard, which is returned. Commands on their way are sent back. */
-  split(command: SplitCommand): MachineDoor {
+  split(command: SplitCommand): MachineHandler {
     const { machine } = this;
     this.#number = machine.lastNumber(1, 1);
     this.#builder.command(command);
@@ -48,18 +48,18 @@ export class MachineDoor {
     if (outcome?.type !== "ok") throw new SplitRefused();
     const { division } = machine;
     while (division?.next(100) === true);
-    return new MachineDoor(this.#clock, division?.child);
+    return new MachineHandler(this.#clock, division?.child);
   }
 
-  get door(): ReplicaDoor {
-    return this as unknown as ReplicaDoor;
+  get handler(): ReplicaHandler {
+    return this as unknown as ReplicaHandler;
   }
 
   stampNowMs(): number {
     return this.#clock.wallMs() + this.aheadMs;
   }
 
-  submit(caller: Caller, tag: number, request: DoorRequest): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest): void {
     if (request.type !== "write") throw new Error(`coordinators only write; this is ${request.type}`);
     this.write(caller, tag, request.command);
   }

@@ -1,10 +1,10 @@
-/** The HTTP front door: counters, status and metrics on one port. */
+/** The HTTP server: counters, status and metrics on one port. */
 import type { AddressInfo } from "node:net";
 import type { NodeBackupSource } from "@quipu/backup";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { listenFailure } from "@quipu/platform/process/listen-failure";
-import type { CounterDoor, KeyEvents, WatchedShards } from "@quipu/shard";
+import type { RequestHandler, KeyEvents, WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
 import type { ClusterAnswer, ClusterRequest } from "../api/cluster-requests.ts";
 import type { OpenTransactions } from "../api/transaction-requests.ts";
@@ -12,7 +12,7 @@ import { codeOf } from "../clients/http-problem.ts";
 import type { HistoryReader } from "../history/history-reader.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import { Overviews } from "../page/overviews.ts";
-import type { RespDoor } from "../resp/door.ts";
+import type { RespServer } from "../resp/resp-server.ts";
 import type { NodeStatus } from "../status/node-status.ts";
 import { type ApplicationOptions, createApplication, type HttpApplication } from "./application.ts";
 import { registerBackup } from "./backup.ts";
@@ -37,8 +37,8 @@ import { registerTransactions } from "./transactions.ts";
 import { registerUpstash } from "./upstash.ts";
 import { registerUsers } from "./users.ts";
 
-export interface HttpDoorOptions extends ApplicationOptions {
-  readonly replica: CounterDoor;
+export interface HttpServerOptions extends ApplicationOptions {
+  readonly replica: RequestHandler;
   /** `isHashed`: with hashes of the state, which take time. */
   readonly status: (isHashed?: boolean) => NodeStatus;
   readonly metrics: Metrics;
@@ -53,7 +53,7 @@ export interface HttpDoorOptions extends ApplicationOptions {
   /** Missing only in tests of other things. */
   readonly watched?: () => WatchedShards | undefined;
   /** The Redis port, for clients that send its commands over HTTP. Undefined: they are refused. */
-  readonly resp?: Pick<RespDoor, "accept"> | undefined;
+  readonly resp?: Pick<RespServer, "accept"> | undefined;
   /** Undefined: the node has no archive. */
   readonly history?: HistoryReader | undefined;
   /** How long close() waits for requests that are in progress or incomplete. */
@@ -63,14 +63,14 @@ export interface HttpDoorOptions extends ApplicationOptions {
 /** A request takes milliseconds. A client that sends only half of one must not delay the stop of the node. */
 const closeWaitMsDefault = 5_000;
 
-export interface HttpDoor {
+export interface HttpServer {
   readonly port: number;
   /** Accepts no more requests, answers those in progress, then resolves. */
   close(): Promise<void>;
 }
 
 /** The application without a port, for tests. */
-export async function createHttpApplication(options: HttpDoorOptions): Promise<HttpApplication> {
+export async function createHttpApplication(options: HttpServerOptions): Promise<HttpApplication> {
   const application = await createApplication(options);
   application.addHook("onRequest", (request, _reply, done) => {
     beginTrace(request, routeOf(request));
@@ -98,13 +98,13 @@ export async function createHttpApplication(options: HttpDoorOptions): Promise<H
   registerOpenTransactions(application, options.transactions);
   registerBackup(application, options.backup);
   registerPage(application);
-  const { events, users, watched, replica: door, status } = options;
+  const { events, users, watched, replica: handler, status } = options;
   if (watched !== undefined) {
     const clock = new NodeClock();
     const { transactions, metrics, history } = options;
     const { writeTimes } = metrics;
     const overviews = new Overviews({
-      door,
+      handler,
       watched,
       status: () => status(),
       transactions,
@@ -113,7 +113,7 @@ export async function createHttpApplication(options: HttpDoorOptions): Promise<H
       history,
     });
     registerOverview(application, { overviews, users, clock });
-    registerDay(application, door, overviews.day);
+    registerDay(application, handler, overviews.day);
   }
   if (events !== undefined) registerEvents(application, { events, users, clock: new NodeClock() });
   if (options.resp !== undefined) await registerUpstash(application, options.resp);
@@ -125,7 +125,7 @@ function routeOf(request: FastifyRequest): string {
   return request.routeOptions.url ?? "(none)";
 }
 
-export async function startHttpDoor(options: HttpDoorOptions, held: HeldPort): Promise<HttpDoor> {
+export async function startHttpServer(options: HttpServerOptions, held: HeldPort): Promise<HttpServer> {
   const { bind, port } = held;
   const application = await createHttpApplication(options);
   try {

@@ -7,14 +7,14 @@ import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import type { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
 import { formatCount } from "@quipu/platform/terminal/table";
-import { type CounterDoor, type ReplicaLimits, ShardDoor, type WriteGate, type WriteTimes } from "@quipu/shard";
+import { type RequestHandler, type ReplicaLimits, StableHandler, type WriteGate, type WriteTimes } from "@quipu/shard";
 import { CounterMachine } from "@quipu/state";
 import type { EngineName } from "../config/engine-names.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { DirectoryWatch } from "../data-directory/directory-watch.ts";
 
 /** What a core needs of the settings that all nodes of its cluster share. */
-export interface CoreSettings {
+export interface RuntimeSettings {
   /** Names of those in which this node differs from its cluster. */
   readonly differing: readonly string[];
   /** The cluster has an archive, or this node does not know yet: it learns that only when its state is loaded. */
@@ -37,7 +37,7 @@ export interface CoreOptions {
   /** Closed while another cluster has taken over from this one. */
   readonly gate?: WriteGate;
   /** Absent inside an application. */
-  readonly settings?: CoreSettings;
+  readonly settings?: RuntimeSettings;
   /** Takes the times of writes, for metrics. */
   readonly writeTimes?: WriteTimes;
 }
@@ -75,20 +75,20 @@ export function warnOfTornTail(log: Log, torn: TornTail): void {
   );
 }
 
-export class CoreStart {
-  readonly door: ShardDoor<CounterDoor>;
+export class RuntimeStart {
+  readonly handler: StableHandler<RequestHandler>;
   readonly serving: Promise<void>;
   /** For people; undefined: for nothing. */
   waitingFor: string | undefined;
   #hasServed = false;
-  #onDoor: (door: CounterDoor) => void = () => undefined;
+  #onHandler: (handler: RequestHandler) => void = () => undefined;
   #served: () => void = () => undefined;
   #failed: (error: unknown) => void = () => undefined;
 
   constructor(waitingFor: string) {
     this.waitingFor = waitingFor;
     const empty = new CounterMachine({});
-    this.door = new ShardDoor<CounterDoor>(
+    this.handler = new StableHandler<RequestHandler>(
       () => empty,
       () => lsn(0),
       () => this.refusal(),
@@ -109,19 +109,19 @@ export class CoreStart {
     return this.#hasServed;
   }
 
-  /** From here on `door` is what is asked. */
-  serve(door: CounterDoor | undefined): void {
+  /** From here on `handler` is what is asked. */
+  serve(handler: RequestHandler | undefined): void {
     this.#hasServed = true;
-    this.door.target = door;
+    this.handler.target = handler;
     this.waitingFor = undefined;
-    if (door !== undefined) this.#onDoor(door);
+    if (handler !== undefined) this.#onHandler(handler);
     this.#served();
   }
 
-  /** Calls `onDoor` with what is asked now, and again when that changes. */
-  onDoor(onDoor: (door: CounterDoor) => void): void {
-    this.#onDoor = onDoor;
-    if (this.door.target !== undefined) onDoor(this.door.target);
+  /** Calls `onHandler` with what is asked now, and again when that changes. */
+  onHandler(onHandler: (handler: RequestHandler) => void): void {
+    this.#onHandler = onHandler;
+    if (this.handler.target !== undefined) onHandler(this.handler.target);
   }
 
   /** After it served, a failure is the node's own affair, which it reports as fatal. */

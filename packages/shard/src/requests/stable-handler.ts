@@ -6,17 +6,17 @@ import type { Lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import {
   type Caller,
-  type CounterDoor,
-  type DoorRequest,
+  type RequestHandler,
+  type HandlerRequest,
   machinesOf,
-  type ReplicaDoor,
+  type ReplicaHandler,
   type ShardSummary,
   summariesOf,
 } from "./caller.ts";
 import { searchElsewhere, type SearchResult, type ShardSearch } from "./shard-search.ts";
 import type { RecordTimes } from "./write-times.ts";
 
-export class ShardDoor<Target extends CounterDoor = ReplicaDoor> implements CounterDoor {
+export class StableHandler<Target extends RequestHandler = ReplicaHandler> implements RequestHandler {
   /** The last replica that has served; undefined before the first. */
   target: Target | undefined;
   readonly #machine: () => CounterMachine;
@@ -30,7 +30,7 @@ export class ShardDoor<Target extends CounterDoor = ReplicaDoor> implements Coun
     this.#refusal = refusal;
   }
 
-  submit(caller: Caller, tag: number, request: DoorRequest<Lsn>): void {
+  submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (this.target !== undefined) return this.target.submit(caller, tag, request);
     if (request.type === "ride") caller.ride(tag);
     else caller.fail(tag, this.#refusal());
