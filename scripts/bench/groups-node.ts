@@ -70,7 +70,7 @@ async function open({ ports, groups, engine }: Extract<GroupsCommand, { readonly
     (engine === "raft" ? made.raft : made.multiPaxos).open(encodeGroupParameters({ group: i + 1, members })),
   );
   for (const log of await Promise.all(opened)) {
-    if (log === undefined) throw new Error("a founder keeps no part of its group");
+    if (log === undefined) throw new Error("an initial member keeps no part of its group");
     logs.push(log);
   }
 }

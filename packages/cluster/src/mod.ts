@@ -15,23 +15,23 @@ export {
 export { slotsPerDay } from "./autoscaler/day-shape.ts";
 export { type ClusterBootstrap, clusterMetadataDirectory } from "./backends/node-log.ts";
 export {
-  describeFront,
-  type FrontHome,
-  type FrontIdentity,
-  loadFront,
-  requireHome,
+  describeExternalLog,
+  type ExternalLogBackend,
+  type ExternalLogIdentity,
+  loadExternalLog,
+  requireSameService,
 } from "./backends/service-directory.ts";
-export type { ServiceHomeOptions } from "./backends/service-home.ts";
+export type { ServiceBackendOptions } from "./backends/service-backend.ts";
 export type { ServiceOf } from "./backends/snapshot-places.ts";
 export { prepareAlone, type PrepareAloneOptions } from "./bootstrap/alone.ts";
-export { requireFront } from "./bootstrap/directory.ts";
+export { requireExternalLog } from "./bootstrap/directory.ts";
 export { joinCluster, type JoinClusterOptions, requireSameCluster } from "./bootstrap/join.ts";
 export type { JoiningLink } from "./bootstrap/joining.ts";
 export { type KnownDirectory, readKnownDirectory } from "./bootstrap/known-directory.ts";
 export type { ClusterMembership } from "./bootstrap/membership.ts";
 export { prepareCluster, type PrepareClusterOptions } from "./bootstrap/prepare.ts";
 export { drawCluster } from "./bootstrap/protocol.ts";
-export { FoundingResponder, type FoundingResponderOptions } from "./bootstrap/responder.ts";
+export { BootstrapResponder, type BootstrapResponderOptions } from "./bootstrap/responder.ts";
 export { AdmittedNodes, type AdmittedNodesOptions } from "./controllers/admitted-nodes.ts";
 export {
   PlannerDriver,
@@ -44,15 +44,15 @@ export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
 export { mayRefetch } from "./logs/only-voter.ts";
 export { logStartAbove } from "./logs/stored-state.ts";
 export {
-  type FoundingLink,
-  type FoundingMessage,
+  type BootstrapLink,
+  type BootstrapMessage,
   type JoinReply,
   type JoinRequest,
   type KnownNode,
   nodesToldMax,
   type Proposal,
   type Standing,
-} from "./metadata/founding-messages.ts";
+} from "./metadata/bootstrap-messages.ts";
 export { isClusterEngine } from "./metadata/group-numbers.ts";
 export { type ClusterIdentity, IdentityRegister, newGeneration, type RecoveredShards } from "./metadata/identity.ts";
 export type { KnownCluster } from "./metadata/known-cluster.ts";

@@ -7,9 +7,9 @@ import { fileMetadataStore } from "@quipu/log";
 import { stride } from "@quipu/processes/testing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
-import { storeFront } from "../src/backends/service-directory.ts";
+import { storeExternalLog } from "../src/backends/service-directory.ts";
 import { ClusterNode, prepareAlone } from "../src/mod.ts";
-import { type FoundingHost, FoundingWorld } from "./founding-world.ts";
+import { type BootstrapHost, BootstrapWorld } from "./bootstrap-world.ts";
 
 /** Small files, because a simulated disk copies them at each power failure. */
 const wal = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, groupsMax: 16, hardStateBytesMax: 128 };
@@ -20,7 +20,11 @@ const never = (error: unknown): void => {
 };
 
 /** Starts a node as packages/server does. Resolves when it serves. */
-async function start(world: FoundingWorld, { name, disk, store }: FoundingHost, shards?: number): Promise<ClusterNode> {
+async function start(
+  world: BootstrapWorld,
+  { name, disk, store }: BootstrapHost,
+  shards?: number,
+): Promise<ClusterNode> {
   const random = new SeededRandom(name.charCodeAt(name.length - 1));
   const { cluster, node: number, bootstrap } = await prepareAlone({ disk, store, random, onFatal: never });
   const node = new ClusterNode({
@@ -37,7 +41,7 @@ async function start(world: FoundingWorld, { name, disk, store }: FoundingHost, 
   return node;
 }
 
-async function add(world: FoundingWorld, node: ClusterNode, key: string): Promise<string> {
+async function add(world: BootstrapWorld, node: ClusterNode, key: string): Promise<string> {
   const caller = new RecordingCaller();
   const [database, start, end, delta] = [0, 0, key.length, 1];
   node.handler.submit(caller, 1, { type: "add", database, bytes: bytes(key), start, end, delta });
@@ -46,7 +50,7 @@ async function add(world: FoundingWorld, node: ClusterNode, key: string): Promis
 }
 
 /** A data directory with some counters, after a power failure. */
-async function countedAlone(world: FoundingWorld, host: FoundingHost): Promise<void> {
+async function countedAlone(world: BootstrapWorld, host: BootstrapHost): Promise<void> {
   const node = await start(world, host);
   for (let value = 1; value <= 5; value++) expect(await add(world, node, "stock")).toBe(`1:${value}`);
   world.crash(host);
@@ -54,7 +58,7 @@ async function countedAlone(world: FoundingWorld, host: FoundingHost): Promise<v
 
 describe("a single node", () => {
   test("becomes leader at once, without an election timeout", async () => {
-    const world = new FoundingWorld({ seed: 1, names: ["n1"] });
+    const world = new BootstrapWorld({ seed: 1, names: ["n1"] });
     const startedMs = world.clock.monotonicMs();
     const node = await start(world, world.host("n1"));
     expect(world.clock.monotonicMs() - startedMs).toBeLessThanOrEqual(100);
@@ -63,7 +67,7 @@ describe("a single node", () => {
   });
 
   test("has the configured number of shards", async () => {
-    const world = new FoundingWorld({ seed: 2, names: ["n1"] });
+    const world = new BootstrapWorld({ seed: 2, names: ["n1"] });
     const node = await start(world, world.host("n1"), 4);
     expect(node.shards.map.shards).toEqual([0, 1, 2, 3]);
     world.crash(world.host("n1"));
@@ -73,7 +77,7 @@ describe("a single node", () => {
   test("keeps all acknowledged changes if the power fails at any operation of its first start and its first writes", async () => {
     let isOver = false;
     for (let survives = 0; !isOver; survives += stride()) {
-      const world = new FoundingWorld({ seed: 10 + survives, names: ["n1"] });
+      const world = new BootstrapWorld({ seed: 10 + survives, names: ["n1"] });
       const host = world.host("n1");
       let left = survives;
       let isOff = false;
@@ -101,7 +105,7 @@ describe("a single node", () => {
   });
 
   test("refuses an incomplete directory, and one of another kind", async () => {
-    const world = new FoundingWorld({ seed: 3, names: ["n1"] });
+    const world = new BootstrapWorld({ seed: 3, names: ["n1"] });
     const host = world.host("n1");
     await countedAlone(world, host);
     for (const path of host.disk.paths()) if (path.startsWith("metadata/")) await host.disk.remove(path);
@@ -112,7 +116,7 @@ describe("a single node", () => {
     world.wipe(host);
     await host.disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(host.disk, "metadata");
-    await storeFront(metadata, 0, { engine: "etcd", prefix: "/quipu", log: "a", node: 1, incarnation: 1 });
+    await storeExternalLog(metadata, 0, { engine: "etcd", prefix: "/quipu", log: "a", node: 1, incarnation: 1 });
     await metadata.close?.();
     await expect(start(world, host)).rejects.toThrow("in front of etcd");
   });
@@ -120,12 +124,12 @@ describe("a single node", () => {
 
 describe("a single node that is restarted with others", () => {
   test("accepts them into its cluster, under any name and without waiting for them", async () => {
-    const world = new FoundingWorld({ seed: 4, names: ["a", "b", "c"] });
-    const [a, b, c] = ["a", "b", "c"].map((name) => world.host(name)) as [FoundingHost, FoundingHost, FoundingHost];
+    const world = new BootstrapWorld({ seed: 4, names: ["a", "b", "c"] });
+    const [a, b, c] = ["a", "b", "c"].map((name) => world.host(name)) as [BootstrapHost, BootstrapHost, BootstrapHost];
     await countedAlone(world, b);
     world.start(b);
     await world.until(() => b.membership !== undefined);
-    expect(b.membership).toMatchObject({ node: 1, origin: "member", foundedWith: ["b", "a", "c"] });
+    expect(b.membership).toMatchObject({ node: 1, origin: "member", bootstrappedWith: ["b", "a", "c"] });
     world.start(a);
     world.start(c);
     await world.until(() => a.membership !== undefined && c.membership !== undefined);
@@ -137,7 +141,7 @@ describe("a single node that is restarted with others", () => {
   });
 
   test("another node reports that it waits to be admitted", async () => {
-    const world = new FoundingWorld({ seed: 6, names: ["a", "b"] });
+    const world = new BootstrapWorld({ seed: 6, names: ["a", "b"] });
     const [a, b] = [world.host("a"), world.host("b")];
     await countedAlone(world, b);
     world.start(b);
@@ -148,7 +152,7 @@ describe("a single node that is restarted with others", () => {
 
   test("two nodes with data are two clusters: one or both are refused", async () => {
     for (const isSecondLater of [false, true]) {
-      const world = new FoundingWorld({ seed: 5, names: ["n1", "n2"] });
+      const world = new BootstrapWorld({ seed: 5, names: ["n1", "n2"] });
       const [one, two] = [world.host("n1"), world.host("n2")];
       await countedAlone(world, one);
       await countedAlone(world, two);

@@ -1,4 +1,4 @@
-/** Complete nodes: founding, restarts, snapshots, lost and damaged disks. */
+/** Complete nodes: bootstrap, restarts, snapshots, lost and damaged disks. */
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
@@ -28,7 +28,7 @@ const trimAll = async (cluster: TestCluster, numbers: readonly number[]): Promis
 };
 
 describe("a cluster of three", () => {
-  test("is founded, serves on every node, and has the same state everywhere", async () => {
+  test("is bootstrapped, serves on every node, and has the same state everywhere", async () => {
     const cluster = new TestCluster(3);
     await cluster.startAll();
     expect(await cluster.add(1, "a")).toBe("1:1");
@@ -337,7 +337,7 @@ describe("a disk that is lost or damaged", () => {
 
 describe("the power fails while a node becomes a member", () => {
   for (const joins of [false, true]) {
-    test(`${joins ? "joining" : "founding"}: at whatever operation of the disk, the next start goes on or begins anew`, async () => {
+    test(`${joins ? "joining" : "bootstrap"}: at whatever operation of the disk, the next start goes on or begins anew`, async () => {
       const generations = new Set<number>();
       for (let survives = 1, isOver = false; !isOver; survives += stride()) {
         const cluster = new TestCluster(3, { settings });

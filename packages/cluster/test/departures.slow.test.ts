@@ -12,7 +12,7 @@ interface Operator {
 }
 
 class ShrinkingCluster extends PlacedCluster {
-  readonly struckOff: number[] = [];
+  readonly decommissioned: number[] = [];
 
   override get leader(): number {
     return this.hosts.find(({ node }) => node?.metadataGroup?.inspect().role === "leader")?.number ?? 0;
@@ -32,8 +32,8 @@ class ShrinkingCluster extends PlacedCluster {
       this.host(nodeOf(member)).node?.chainVersionsReached;
     const members = new MemberChanges({ node, clock, nameOf, reachedBy });
     const moves = new ShardMoves({ node, clock, nameOf, behind: (number) => members.behind(number) });
-    const strikeOff = (number: number): Promise<void> => Promise.resolve(void this.struckOff.push(number));
-    return { departures: new Departures({ node, clock, nameOf, members, moves, strikeOff }), moves };
+    const decommission = (number: number): Promise<void> => Promise.resolve(void this.decommissioned.push(number));
+    return { departures: new Departures({ node, clock, nameOf, members, moves, decommission }), moves };
   }
 
   /** Runs the cluster until the request has ended. */
@@ -82,7 +82,7 @@ describe("a node that leaves", () => {
     expect(cluster.leader).not.toBe(4);
     expect(await cluster.ask("drain", 4)).toBe("true");
     expect(await cluster.ask("remove", 4)).toBe("true");
-    expect(cluster.struckOff).toEqual([4]);
+    expect(cluster.decommissioned).toEqual([4]);
     cluster.crash(4);
     expect(cluster.members).toEqual([1, 2, 3]);
     expect([cluster.placement(1)?.nodes, cluster.placement(2)?.nodes].flat()).not.toContain(4);

@@ -1,12 +1,12 @@
 /**
  * Nodes join a cluster through the address of one of its nodes, while messages are lost, repeated and late, and the power of the new nodes
- * fails at any moment. Each gets one number, and the roster has no node too many.
+ * fails at any moment. Each gets one number, and the node registry has no node too many.
  */
 import { SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
 import {
-  FoundingResponder,
+  BootstrapResponder,
   joinCluster,
   type JoiningLink,
   type JoinReply,
@@ -14,7 +14,7 @@ import {
   type KnownCluster,
   readKnownDirectory,
 } from "../src/mod.ts";
-import { FoundingHost } from "./founding-world.ts";
+import { BootstrapHost } from "./bootstrap-world.ts";
 
 type Handler = (from: string, message: unknown) => void;
 
@@ -27,7 +27,7 @@ interface WorldOptions {
   readonly isForgetful?: boolean;
 }
 
-class JoiningHost extends FoundingHost {
+class JoiningHost extends BootstrapHost {
   known: KnownCluster | undefined;
   node = 0;
   isAlive = { value: false };
@@ -37,8 +37,8 @@ class World {
   readonly clock = new ManualClock();
   readonly random: SeededRandom;
   readonly hosts: readonly JoiningHost[];
-  /** Ports of the nodes in the roster; their places are their numbers. */
-  readonly roster: number[] = [1];
+  /** Ports of the nodes in the node registry; their places are their numbers. */
+  readonly registry: number[] = [1];
   readonly #options: WorldOptions;
   readonly #handlers: Map<string, Handler> = new Map();
   lost: number;
@@ -59,7 +59,7 @@ class World {
       send: (to: string, message: object) => this.#send(name, to, message),
       onMessage: (handler: Handler) => void this.#handlers.set(name, handler),
     };
-    new FoundingResponder({
+    new BootstrapResponder({
       link,
       cluster,
       numberOf: () => undefined,
@@ -69,8 +69,8 @@ class World {
 
   async #admit(cluster: number, { port }: JoinRequest): Promise<JoinReply> {
     await new Promise<void>((resolve) => void this.clock.setTimer(this.random.below(400), resolve));
-    const place = this.#options.isForgetful === true ? -1 : this.roster.indexOf(port);
-    const node = place < 0 ? this.roster.push(port) : place + 1;
+    const place = this.#options.isForgetful === true ? -1 : this.registry.indexOf(port);
+    const node = place < 0 ? this.registry.push(port) : place + 1;
     return { type: "joined", cluster, node, name: `n${node}`, nodes: [{ name: `n${node}`, node, host: "h", port }] };
   }
 
@@ -155,7 +155,7 @@ async function chaos(seed: number, isForgetful = false): Promise<void> {
   await world.until(() => world.hosts.every(({ node }) => node > 0));
   expect(world.hosts.map(({ error }) => error)).toEqual(world.hosts.map(() => undefined));
   expect(new Set(world.hosts.map(({ node }) => node)).size).toBe(4);
-  expect(world.roster).toHaveLength(5);
+  expect(world.registry).toHaveLength(5);
   for (const { disk, node } of world.hosts) {
     expect(await readKnownDirectory(disk)).toMatchObject({ identity: undefined, name: `n${node}` });
   }

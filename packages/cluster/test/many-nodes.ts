@@ -10,16 +10,16 @@ export interface IdleTraffic {
   readonly byType: ReadonlyMap<string, number>;
 }
 
-const founders = 3;
+const initialMembers = 3;
 
 /** Grows a cluster to so many nodes, lets it come to rest, and counts for some seconds. */
 export async function idleTraffic(nodes: number, seconds = 5, restMs = 45_000): Promise<IdleTraffic> {
-  const cluster = new TestCluster(nodes, { shards: 1 }, founders);
-  for (let number = 1; number <= founders; number++) void cluster.start(number);
+  const cluster = new TestCluster(nodes, { shards: 1 }, initialMembers);
+  for (let number = 1; number <= initialMembers; number++) void cluster.start(number);
   const isServing = (count: number): boolean =>
     cluster.hosts.slice(0, count).every(({ node }) => node?.isServing === true);
-  await cluster.until(() => isServing(founders));
-  for (let number = founders + 1; number <= nodes; number++) void cluster.start(number, true);
+  await cluster.until(() => isServing(initialMembers));
+  for (let number = initialMembers + 1; number <= nodes; number++) void cluster.start(number, true);
   await cluster.until(() => isServing(nodes), 600_000);
   const configuration = (): { readonly voters: readonly number[]; readonly learners: readonly number[] } =>
     cluster.host(1).up.metadataGroup?.inspect().configuration ?? { voters: [], learners: [] };

@@ -56,7 +56,7 @@ describe("a damaged log", () => {
     await refusedToStart(cluster, 1);
   });
 
-  test("of a founder is moved aside after others have joined, and reported before there is a quorum", async () => {
+  test("of an initial member is moved aside after others have joined, and reported before there is a quorum", async () => {
     const cluster = new TestCluster(3, {}, 1);
     void cluster.start(1);
     await cluster.until(() => cluster.host(1).node?.isServing === true);

@@ -2,8 +2,8 @@
 import fc from "fast-check";
 import type { MemberId } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import { nextPlacement } from "../src/controllers/placement-keeper.ts";
-import { nextFounders } from "../src/logs/placed-members.ts";
+import { nextPlacement } from "../src/controllers/placement-controller.ts";
+import { nextInitialMembers } from "../src/logs/placed-members.ts";
 import { drainPlan } from "../src/placement/drain-plan.ts";
 import {
   decodePlacement,
@@ -65,7 +65,7 @@ describe("a placement", () => {
   });
 });
 
-test("a node that does not know who keeps the log names no founder that is about to forget it", () => {
+test("a node that does not know who keeps the log names no initial member that is about to forget it", () => {
   const placement = {
     ...place(undefined, { ...request, nodes: [2, 5] }),
     leaving: [],
@@ -73,18 +73,23 @@ test("a node that does not know who keeps the log names no founder that is about
     isCopied: true,
   };
   const cluster = { voters: [1, 2, 3, 4, 5] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
-  const unknown = { cluster, placement, keepers: undefined, serves: () => false };
-  expect(nextFounders({ ...unknown, areFixed: false })).toEqual([2, 5]);
-  expect(nextFounders({ ...unknown, areFixed: true })).toEqual([2, 5]);
+  const unknown = { cluster, placement, segmentMembers: undefined, serves: () => false };
+  expect(nextInitialMembers({ ...unknown, areFixed: false })).toEqual([2, 5]);
+  expect(nextInitialMembers({ ...unknown, areFixed: true })).toEqual([2, 5]);
 });
 
 test("a node that was let go does not found the next group, though it still votes in the present one", () => {
   const placement = { ...place(undefined, { ...request, nodes: [1, 3] }), leaving: [], drained: [] };
   const cluster = { voters: [1, 2, 3] as MemberId[], outgoing: [], learners: [], learnersNext: [] };
   const members = [1, 2] as MemberId[];
-  const options = { cluster, placement, keepers: { voters: members, members }, serves: (member: number) => member < 3 };
-  expect(nextFounders({ ...options, areFixed: false })).toEqual([1]);
-  expect(nextFounders({ ...options, areFixed: true })).toEqual([1, 3]);
+  const options = {
+    cluster,
+    placement,
+    segmentMembers: { voters: members, members },
+    serves: (member: number) => member < 3,
+  };
+  expect(nextInitialMembers({ ...options, areFixed: false })).toEqual([1]);
+  expect(nextInitialMembers({ ...options, areFixed: true })).toEqual([1, 3]);
 });
 
 describe("a node that is emptied", () => {
@@ -121,9 +126,9 @@ test("a node that keeps the log, and had left the cluster when the shard was pla
     ...{ cluster: [1, 2, 3] as MemberId[], at: { group: 9, index: 5 }, isWhole: true },
     ...{ serves: () => true, isGone: () => false },
   };
-  const copied = nextPlacement(placement, { ...log, keepers: { voters: members, members, isSettled: true } });
+  const copied = nextPlacement(placement, { ...log, segmentMembers: { voters: members, members, isSettled: true } });
   expect(copied).toMatchObject({ isCopied: true, leaving: [3, 4] });
-  expect(nextPlacement(copied, { ...log, keepers: { voters: members, members, isSettled: true } }).drained).toEqual([
-    4,
-  ]);
+  expect(
+    nextPlacement(copied, { ...log, segmentMembers: { voters: members, members, isSettled: true } }).drained,
+  ).toEqual([4]);
 });

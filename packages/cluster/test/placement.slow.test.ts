@@ -63,7 +63,7 @@ test("a node that was down while its replica moved away gets it again", async ()
   expect(await cluster.count(4, key)).toBe("1:3");
 });
 
-test("a cluster knows from its founding how many replicas a shard is to have", async () => {
+test("a cluster knows from its bootstrap how many replicas a shard is to have", async () => {
   const cluster = new PlacedCluster(3, { replicas: 5 });
   await cluster.startAll();
   await cluster.until(() => cluster.hosts.every(({ node }) => node?.placements?.replicas === 5));

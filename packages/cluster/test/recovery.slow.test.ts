@@ -111,7 +111,7 @@ async function goesOn(number: number, left: Left, newCluster: number, initialEng
   void cluster.start(number, false, { cluster: newCluster, initialEngine });
   await cluster.until(() => cluster.host(number).node?.isServing === true);
   const { identity, member } = cluster.host(number).up.status;
-  expect(identity).toMatchObject({ cluster: newCluster, state: "member", founders: [number] });
+  expect(identity).toMatchObject({ cluster: newCluster, state: "member", initialMembers: [number] });
   expect(member).not.toBe(memberOf(number, 0));
   for (const other of cluster.hosts)
     if (other.number !== number) void cluster.start(other.number, true, { cluster: newCluster });
@@ -133,7 +133,7 @@ async function goesOn(number: number, left: Left, newCluster: number, initialEng
 }
 
 describe("recovery", () => {
-  test("changes nothing without confirmation; with it, the node founds a new cluster that empty nodes can join", async () => {
+  test("changes nothing without confirmation; with it, the node bootstraps a new cluster that empty nodes can join", async () => {
     const { number, left, stored } = await lostQuorum();
     const world = new TestCluster(3);
     const would = await recover(world, left, false);
@@ -350,7 +350,7 @@ describe("recovery of several shards", () => {
       if (!isOver && survives % 30 !== 0) continue;
       const cluster = new TestCluster(3, { shards: shardCount, settings, cluster: report?.toCluster as number });
       Object.assign(cluster.host(2), left);
-      void cluster.start(2, false, { bootstrap: { type: "found", founders: [2] } });
+      void cluster.start(2, false, { bootstrap: { type: "found", initialMembers: [2] } });
       await cluster.until(() => cluster.host(2).node?.isServing === true);
       expect(await addAll({ cluster, number: 2 })).toEqual(keys.map(() => "1:3"));
       for (const number of [1, 3]) void cluster.start(number, true);

@@ -1,4 +1,4 @@
-/** Clusters with several shards: founding, restarts, snapshots, damage, members, engines. */
+/** Clusters with several shards: bootstrap, restarts, snapshots, damage, members, engines. */
 import { nodeOf } from "@quipu/consensus";
 import { type KeyValueStore, QuipuError } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -54,7 +54,7 @@ const expectOneState = async (cluster: TestCluster): Promise<void> => {
 };
 
 describe("a cluster of four shards", () => {
-  test("is founded, has keys in all shards, and serves each on every node", async () => {
+  test("is bootstrapped, has keys in all shards, and serves each on every node", async () => {
     const cluster = newCluster();
     await cluster.startAll();
     expect(new Set(keys.map((key) => shardOf(cluster, 1, key))).size).toBe(shardCount);

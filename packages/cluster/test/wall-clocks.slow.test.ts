@@ -1,5 +1,5 @@
 /** Clocks that stay wrong on some nodes of a cluster: log time follows most of the voters, and runs at the normal speed. */
-import { foundingConfiguration, type MemberId, memberId } from "@quipu/consensus";
+import { bootstrapConfiguration, type MemberId, memberId } from "@quipu/consensus";
 import type { PeerMessage } from "@quipu/protocol";
 import { LogClock } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
@@ -33,7 +33,7 @@ class Clocks {
     const { clock } = this;
     this.wrongMs = Array.from({ length: count }, () => 0);
     const ids = this.wrongMs.map((_, i) => memberId(i + 1));
-    const configuration = foundingConfiguration(ids.slice(0, count - learners), ids.slice(count - learners));
+    const configuration = bootstrapConfiguration(ids.slice(0, count - learners), ids.slice(count - learners));
     const handlers = new Map<MemberId, OnTime>();
     for (const [i, member] of ids.entries()) {
       const own = {

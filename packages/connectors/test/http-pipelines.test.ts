@@ -10,7 +10,7 @@ import { startHttpServer } from "quipudb/http/http-server";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";
 import { describe, expect, test } from "vitest";
-import { HttpFront } from "../src/gateway/http-front.ts";
+import { HttpProxy } from "../src/gateway/http-proxy.ts";
 import { onlyNode } from "./only-node.ts";
 
 async function openServer(): Promise<number> {
@@ -32,14 +32,14 @@ async function openServer(): Promise<number> {
 
 /** The HTTP side of a gateway with one node. */
 async function openGateway(): Promise<number> {
-  const front = new HttpFront({
+  const proxy = new HttpProxy({
     nodes: onlyNode({ http: await openServer() }),
     clock: new NodeClock(),
     log: silentLog,
   });
-  await new Promise<void>((resolve) => front.server.listen(0, "127.0.0.1", resolve));
-  afterTest(() => front.close());
-  const address = front.server.address();
+  await new Promise<void>((resolve) => proxy.server.listen(0, "127.0.0.1", resolve));
+  afterTest(() => proxy.close());
+  const address = proxy.server.address();
   return typeof address === "object" && address !== null ? address.port : 0;
 }
 

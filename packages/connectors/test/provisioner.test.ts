@@ -107,9 +107,9 @@ class PaperCluster implements NodeProvider {
       return Promise.resolve({ text: "" });
     }
     if (request.type === "order") {
-      const roster = { nodes: [...this.nodes.values()], nextNode: this.#nextNode };
+      const registry = { nodes: [...this.nodes.values()], nextNode: this.#nextNode };
       try {
-        this.#planning = withOrder(this.#planning, request, roster, this.nowMs);
+        this.#planning = withOrder(this.#planning, request, registry, this.nowMs);
       } catch (error) {
         return Promise.reject(error as Error);
       }

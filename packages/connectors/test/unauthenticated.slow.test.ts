@@ -17,9 +17,9 @@ import { loadConfiguration } from "quipudb/config/load";
 import { openNode } from "quipudb/node/node";
 import { beforeAll, describe, expect, test } from "vitest";
 import { GatewayNodes } from "../src/gateway/gateway-nodes.ts";
-import { HttpFront } from "../src/gateway/http-front.ts";
+import { HttpProxy } from "../src/gateway/http-proxy.ts";
 import { connectTimeoutMs } from "../src/gateway/limits.ts";
-import { RespFront } from "../src/gateway/resp-front.ts";
+import { RespProxy } from "../src/gateway/resp-proxy.ts";
 
 const root = temporaryDirectory();
 const secret = "the-secret-of-the-first-user";
@@ -152,10 +152,10 @@ describe("a gateway", () => {
     change(nodes);
     const options = { nodes, clock, log: silentLog, connectionsMax: clientsMax };
     const ports: number[] = [];
-    for (const front of [new RespFront(options), new HttpFront(options)]) {
-      await once(front.server.listen(0, "127.0.0.1"), "listening");
-      afterTest(() => front.close());
-      ports.push((front.server.address() as AddressInfo).port);
+    for (const proxy of [new RespProxy(options), new HttpProxy(options)]) {
+      await once(proxy.server.listen(0, "127.0.0.1"), "listening");
+      afterTest(() => proxy.close());
+      ports.push((proxy.server.address() as AddressInfo).port);
     }
     const [resp = 0, http = 0] = ports;
     return { clock, resp, http, node };

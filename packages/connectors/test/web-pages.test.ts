@@ -15,14 +15,14 @@ import { refusalOfPage } from "quipudb/http/web-pages";
 import { Metrics } from "quipudb/metrics/metrics";
 import { Users } from "quipudb/users/users";
 import { describe, expect, test } from "vitest";
-import { RespFront } from "../src/gateway/resp-front.ts";
+import { RespProxy } from "../src/gateway/resp-proxy.ts";
 import { onlyNode } from "./only-node.ts";
 
 async function openGateway(resp: number): Promise<number> {
-  const front = new RespFront({ nodes: onlyNode({ resp }), clock: new NodeClock(), log: silentLog });
-  await new Promise<void>((resolve) => front.server.listen(0, "127.0.0.1", resolve));
-  afterTest(() => front.close());
-  const address = front.server.address();
+  const proxy = new RespProxy({ nodes: onlyNode({ resp }), clock: new NodeClock(), log: silentLog });
+  await new Promise<void>((resolve) => proxy.server.listen(0, "127.0.0.1", resolve));
+  afterTest(() => proxy.close());
+  const address = proxy.server.address();
   return typeof address === "object" && address !== null ? address.port : 0;
 }
 

@@ -18,11 +18,11 @@ export const votersMax = 32;
 export const emptyConfiguration: Configuration = freeze({ voters: [], outgoing: [], learners: [], learnersNext: [] });
 
 /** The configuration of a new group, with at least one voter. Voters and learners must not overlap. */
-export function foundingConfiguration(voters: readonly MemberId[], learners: readonly MemberId[] = []): Configuration {
+export function bootstrapConfiguration(voters: readonly MemberId[], learners: readonly MemberId[] = []): Configuration {
   const configuration = enterChange(emptyConfiguration, voters, learners);
   invariant(
     configuration !== undefined,
-    `invalid founding configuration: voters ${voters.join()}; learners ${learners.join()}`,
+    `invalid bootstrap configuration: voters ${voters.join()}; learners ${learners.join()}`,
   );
   return leaveJoint(configuration);
 }

@@ -58,7 +58,7 @@ export interface LogStart {
   readonly configuration: Configuration;
 }
 
-/** What a member finds on its disk at start. A new member has a zero hard state, the founding start and no entries. */
+/** What a member finds on its disk at start. A new member has a zero hard state, the bootstrap start and no entries. */
 export interface RestoredState {
   readonly hardState: HardState;
   readonly start: LogStart;

@@ -2,7 +2,7 @@
 export {
   emptyConfiguration,
   enterChange,
-  foundingConfiguration,
+  bootstrapConfiguration,
   isJoint,
   isLearner,
   isVoter,

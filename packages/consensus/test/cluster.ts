@@ -7,7 +7,7 @@ import {
   type Effect,
   emptyConfiguration,
   type Entry,
-  foundingConfiguration,
+  bootstrapConfiguration,
   type HardState,
   type Input,
   type LogStart,
@@ -59,8 +59,8 @@ export interface ClusterOptions<Message> {
   readonly write?: (disk: Disk, persist: PersistOf<Message>) => Disk;
 }
 
-export function foundingState(voters: readonly MemberId[], learners: readonly MemberId[] = []): RestoredState {
-  const configuration = foundingConfiguration(voters, learners);
+export function bootstrapState(voters: readonly MemberId[], learners: readonly MemberId[] = []): RestoredState {
+  const configuration = bootstrapConfiguration(voters, learners);
   return restoredState({ start: { index: logIndex(0), term: term(0), configuration } });
 }
 

@@ -8,7 +8,7 @@ import {
   type Configuration,
   emptyConfiguration,
   enterChange,
-  foundingConfiguration,
+  bootstrapConfiguration,
   isJoint,
   isLearner,
   isQuorum,
@@ -98,7 +98,7 @@ const someTarget = fc
 describe("changes of members", () => {
   test("property: random sequences of changes match the model, and quorums of consecutive configurations intersect", () => {
     const holds = (targets: readonly { voters: number[]; learners: number[] }[]): void => {
-      let configuration = foundingConfiguration(ids(1, 2, 3));
+      let configuration = bootstrapConfiguration(ids(1, 2, 3));
       for (const { voters, learners } of targets) {
         const entered = enterChange(configuration, ids(...voters), ids(...learners));
         const overlap = voters.some((member) => learners.includes(member));
@@ -124,12 +124,12 @@ describe("changes of members", () => {
 
   test("the check detects that a direct step from old to new voters would be unsafe", () => {
     const straight = (): void =>
-      expectIntersecting(foundingConfiguration(ids(1, 2, 3)), foundingConfiguration(ids(3, 4, 5)));
+      expectIntersecting(bootstrapConfiguration(ids(1, 2, 3)), bootstrapConfiguration(ids(3, 4, 5)));
     expect(straight).toThrow("quorums apart");
   });
 
   test("a voter that becomes a learner waits in learnersNext while joint", () => {
-    const entered = enterChange(foundingConfiguration(ids(1, 2, 3)), ids(1, 2, 4), ids(3, 5)) as Configuration;
+    const entered = enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(1, 2, 4), ids(3, 5)) as Configuration;
     expect(entered).toEqual({
       voters: ids(1, 2, 4),
       outgoing: ids(1, 2, 3),
@@ -137,12 +137,12 @@ describe("changes of members", () => {
       learnersNext: ids(3),
     });
     expect(isLearner(entered, memberId(3))).toBe(false);
-    expect(leaveJoint(entered)).toEqual(foundingConfiguration(ids(1, 2, 4), ids(3, 5)));
+    expect(leaveJoint(entered)).toEqual(bootstrapConfiguration(ids(1, 2, 4), ids(3, 5)));
   });
 
   test("changes of learners only need one step", () => {
-    const entered = enterChange(foundingConfiguration(ids(1, 2, 3)), ids(3, 2, 1), ids(5, 4));
-    expect(entered).toEqual(foundingConfiguration(ids(1, 2, 3), ids(4, 5)));
+    const entered = enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(3, 2, 1), ids(5, 4));
+    expect(entered).toEqual(bootstrapConfiguration(ids(1, 2, 3), ids(4, 5)));
   });
 
   test.each([
@@ -153,19 +153,19 @@ describe("changes of members", () => {
     ["too many voters", Array.from({ length: votersMax + 1 }, (_, place) => place + 1), []],
     ["too many members", [1, 2, 3], Array.from({ length: membersMax - 2 }, (_, place) => place + 4)],
   ])("invalid: %s", (_, voters, learners) => {
-    expect(enterChange(foundingConfiguration(ids(1, 2, 3)), ids(...voters), ids(...learners))).toBeUndefined();
+    expect(enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(...voters), ids(...learners))).toBeUndefined();
   });
 
   test("outgoing members count towards the limit while the configuration is joint", () => {
     const many = Array.from({ length: membersMax }, (_, place) => memberId(place + 2));
-    expect(enterChange(foundingConfiguration(ids(1)), many.slice(0, 3), many.slice(3))).toBeUndefined();
-    expect(enterChange(foundingConfiguration(ids(1)), many.slice(0, 3), many.slice(4))).toBeDefined();
+    expect(enterChange(bootstrapConfiguration(ids(1)), many.slice(0, 3), many.slice(3))).toBeUndefined();
+    expect(enterChange(bootstrapConfiguration(ids(1)), many.slice(0, 3), many.slice(4))).toBeDefined();
   });
 });
 
 describe("helper functions", () => {
   test("sameConfiguration compares every list", () => {
-    const base = enterChange(foundingConfiguration(ids(1, 2, 3)), ids(1, 2, 4), ids(3, 5)) as Configuration;
+    const base = enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(1, 2, 4), ids(3, 5)) as Configuration;
     expect(sameConfiguration(base, { ...base })).toBe(true);
     for (const list of ["voters", "outgoing", "learners", "learnersNext"] as const) {
       expect(sameConfiguration(base, { ...base, [list]: ids(9) })).toBe(false);
@@ -176,21 +176,21 @@ describe("helper functions", () => {
   test("the empty configuration has no members, and a new cluster needs a voter", () => {
     expect(membersOf(emptyConfiguration)).toEqual([]);
     expect(isJoint(emptyConfiguration)).toBe(false);
-    expect(() => foundingConfiguration([])).toThrow("invalid founding configuration");
-    expect(() => foundingConfiguration(ids(1, 2), ids(2))).toThrow("invalid founding configuration");
+    expect(() => bootstrapConfiguration([])).toThrow("invalid bootstrap configuration");
+    expect(() => bootstrapConfiguration(ids(1, 2), ids(2))).toThrow("invalid bootstrap configuration");
   });
 
   test("leaving a configuration that is not joint changes nothing", () => {
-    const simple = foundingConfiguration(ids(3, 1, 2), ids(4));
+    const simple = bootstrapConfiguration(ids(3, 1, 2), ids(4));
     expect(leaveJoint(simple)).toBe(simple);
   });
 
   test("a configuration is immutable", () => {
-    const configuration = foundingConfiguration(ids(1, 2, 3));
+    const configuration = bootstrapConfiguration(ids(1, 2, 3));
     expect(() => (configuration.voters as MemberId[]).push(memberId(4))).toThrow(TypeError);
   });
 });
 
 function sameAs(configuration: Configuration, voters: readonly number[], learners: readonly number[]): boolean {
-  return sameConfiguration(configuration, foundingConfiguration(ids(...voters), ids(...learners)));
+  return sameConfiguration(configuration, bootstrapConfiguration(ids(...voters), ids(...learners)));
 }

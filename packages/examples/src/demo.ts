@@ -96,17 +96,17 @@ export async function runDemo(options: DemoOptions, resources: DemoResources): P
   const isTour = options.isTour === true;
   const services = isTour ? await Services.start() : undefined;
   resources.services = services;
-  const founders = isTour ? 1 : nodes;
+  const initialMembers = isTour ? 1 : nodes;
   const cluster = await LocalCluster.prepare({
     directory: resources.directory,
     nodes,
-    founders,
+    initialMembers,
     startTimeoutMs,
     extraArguments: ["--log-level", "error", ...(services?.settings ?? [])],
     argumentsOf: (name) => (isTour && name === "n1" ? ["--engine", "local"] : []),
   });
   resources.cluster = cluster;
-  await cluster.startFounders(founders);
+  await cluster.startInitialMembers(initialMembers);
   // The first one: it is killed too, if it leads, and its page then leads to the others.
   options.output.write(`watch it in a browser: ${cluster.nodes[0]?.server.httpUrl}/\n`);
   const client = await connect(cluster.url, { requestTimeoutMs });

@@ -27,7 +27,7 @@ export { type Completion, WriteAheadLog } from "./write-ahead-log/write-ahead-lo
 export { damagedLogsMax, setAside } from "./write-ahead-log/set-aside.ts";
 export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";
-export { decodeChain, encodeChain, foundedChain, isNamed } from "./virtual-log/chain.ts";
+export { decodeChain, encodeChain, bootstrappedChain, isNamed } from "./virtual-log/chain.ts";
 export type { ChainMembers } from "./virtual-log/chain-members.ts";
 export { decodeLogWords, encodeLogWords } from "./virtual-log/log-words.ts";
 export type { VirtualLogMutation } from "./virtual-log/mutation.ts";
@@ -48,7 +48,7 @@ export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";
 export type { GroupMutation } from "./engines/group/mutation.ts";
 export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } from "./engines/group/parameters.ts";
-export { foundingStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
+export { bootstrapStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
 export type { GroupPlacement } from "./engines/group/next-members.ts";
 export { learnersToPromote } from "./engines/group/promotion.ts";
 export { groupSettings, type GroupSettings } from "./engines/group/settings.ts";

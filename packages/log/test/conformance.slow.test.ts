@@ -68,7 +68,7 @@ logletConformance("virtual log over local", async () => {
     reopen: async () => {
       disk = disk.crash();
       opened = await open(disk);
-      invariant(opened.log.chain().segments.length === 1, "the chain was founded twice");
+      invariant(opened.log.chain().segments.length === 1, "the chain was bootstrapped twice");
       return opened.log;
     },
     close: async () => {

@@ -106,11 +106,11 @@ class Chaos {
   constructor(cluster: TestCluster, random: SeededRandom) {
     this.#cluster = cluster;
     this.#random = random;
-    for (const member of cluster.founders) this.#began(member);
+    for (const member of cluster.initialMembers) this.#began(member);
   }
 
   async act(): Promise<void> {
-    const members = this.#cluster.founders;
+    const members = this.#cluster.initialMembers;
     const member = members[this.#random.below(members.length)] as MemberId;
     const draw = this.#random.below(100);
     const node = this.#cluster.nodes.get(member);
@@ -130,7 +130,7 @@ class Chaos {
   async heal(): Promise<void> {
     this.#cluster.heal();
     this.#cluster.lossPercent = 0;
-    for (const member of this.#cluster.founders) if (!this.#cluster.nodes.has(member)) await this.#start(member);
+    for (const member of this.#cluster.initialMembers) if (!this.#cluster.nodes.has(member)) await this.#start(member);
     await this.#cluster.until(() => [...this.#open.values()].every(({ alive }) => !alive));
     // A candidate of Multi-Paxos may need a snapshot before it leads.
     for (let round = 0; round < 200 && this.#cluster.leader() === undefined; round++) await this.#installAll();
@@ -229,7 +229,7 @@ class Chaos {
 
   async #installAll(): Promise<void> {
     await this.#cluster.forMs(200);
-    for (const member of this.#cluster.founders) await this.#install(member);
+    for (const member of this.#cluster.initialMembers) await this.#install(member);
   }
 
   async #install(member: MemberId): Promise<void> {

@@ -1,5 +1,5 @@
 /** The engines of a node as a whole: groups that come and go, their clock, a damaged disk, a reader that is broken. */
-import { type Entry, foundingConfiguration, type LogIndex, type MemberId, term } from "@quipu/consensus";
+import { type Entry, bootstrapConfiguration, type LogIndex, type MemberId, term } from "@quipu/consensus";
 import { lsn } from "@quipu/core";
 import { encodeGroupState } from "@quipu/protocol";
 import fc from "fast-check";
@@ -9,15 +9,15 @@ import { startTicks } from "../src/engines/group/ticks.ts";
 import { decodeGroupParameters, encodeGroupParameters, type GroupWrite, type Loglet } from "../src/mod.ts";
 import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
 
-const first = (cluster: TestCluster): string => encodeGroupParameters({ group: 1, members: cluster.founders });
+const first = (cluster: TestCluster): string => encodeGroupParameters({ group: 1, members: cluster.initialMembers });
 
 describe("groups", () => {
   test("several, of both engines, on one write-ahead log and one hub go on beside each other, and come back after a restart", async () => {
     const cluster = await TestCluster.open({ seed: 1 });
     await cluster.untilLeader();
-    const parameters = encodeGroupParameters({ group: 2, members: cluster.founders });
+    const parameters = encodeGroupParameters({ group: 2, members: cluster.initialMembers });
     const second = new Map<MemberId, Loglet>();
-    for (const member of cluster.founders)
+    for (const member of cluster.initialMembers)
       second.set(member, await cluster.openGroup(member, "multi-paxos", parameters));
     const member = cluster.follower();
     for (let i = 0; i < 5; i++) {
@@ -57,7 +57,7 @@ describe("groups", () => {
     const cluster = await TestCluster.open({ seed: 2 });
     const member = await cluster.untilLeader();
     const { engines } = cluster.node(member);
-    const parameters = encodeGroupParameters({ group: 2, members: cluster.founders });
+    const parameters = encodeGroupParameters({ group: 2, members: cluster.initialMembers });
     await cluster.openGroup(member, "raft", parameters);
     expect(engines.made()).toEqual([1, 2]);
     await cluster.until(engines.raft.discard(parameters));
@@ -93,9 +93,9 @@ describe("groups", () => {
       );
       await expect(engines.raft.open(text)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     }
-    const full = { group: 7, members: cluster.founders, after: 9 as LogIndex };
+    const full = { group: 7, members: cluster.initialMembers, after: 9 as LogIndex };
     expect(decodeGroupParameters(encodeGroupParameters(full))).toEqual(full);
-    expect(encodeGroupParameters({ group: 7, members: cluster.founders })).toBe('{"group":7,"members":[1,2,3]}');
+    expect(encodeGroupParameters({ group: 7, members: cluster.initialMembers })).toBe('{"group":7,"members":[1,2,3]}');
   });
 
   test("closed: nothing is taken any more, what was under way ends, a start later finds everything", async () => {
@@ -138,7 +138,7 @@ test("bytes that are not of this engine are refused with LOG_CORRUPT", async () 
   const written = (group: number, write: GroupWrite): Promise<void> =>
     cluster.until(new Promise((resolve) => wal.write(group, write, () => resolve())));
   const opened = (group: number): Promise<unknown> =>
-    cluster.until(engines.raft.open(encodeGroupParameters({ group, members: cluster.founders })));
+    cluster.until(engines.raft.open(encodeGroupParameters({ group, members: cluster.initialMembers })));
   const good = wal.hardState(1) as Uint8Array;
   await written(3, { hardState: Uint8Array.of(9, 9, 9) });
   await expect(opened(3)).rejects.toMatchObject(corrupt);
@@ -146,12 +146,12 @@ test("bytes that are not of this engine are refused with LOG_CORRUPT", async () 
   await expect(opened(4)).rejects.toMatchObject(corrupt);
   await written(5, { hardState: good, restartAt: 8 });
   await expect(opened(5)).rejects.toMatchObject(corrupt);
-  const start = { index: 0 as LogIndex, term: term(0), configuration: foundingConfiguration(cluster.founders) };
+  const start = { index: 0 as LogIndex, term: term(0), configuration: bootstrapConfiguration(cluster.initialMembers) };
   const others = encodeGroupState({ engine: "multi-paxos", hardState: { term: term(0), vote: undefined }, start });
   await written(6, { hardState: others });
   await expect(opened(6)).rejects.toMatchObject(corrupt);
   await written(7, { hardState: others, records: [Uint8Array.of(77)] });
-  const paxos = engines.multiPaxos.open(encodeGroupParameters({ group: 7, members: cluster.founders }));
+  const paxos = engines.multiPaxos.open(encodeGroupParameters({ group: 7, members: cluster.initialMembers }));
   await expect(cluster.until(paxos)).rejects.toMatchObject(corrupt);
 });
 

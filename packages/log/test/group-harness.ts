@@ -43,8 +43,8 @@ export interface ClusterOptions {
   readonly multiPaxosMutation?: MultiPaxosMutation;
   /** Of the first group; Raft, if absent. */
   readonly engine?: GroupEngine;
-  /** Founders, by node number. */
-  readonly founders?: readonly number[];
+  /** Initial members, by node number. */
+  readonly initialMembers?: readonly number[];
 }
 
 interface Event {
@@ -77,7 +77,7 @@ const limits = { segmentBytes: 512 * 1024, frameBytesMax: 192 * 1024, hardStateB
 export class TestCluster {
   readonly random: SeededRandom;
   readonly nodes: Map<MemberId, ClusterNode> = new Map();
-  readonly founders: readonly MemberId[];
+  readonly initialMembers: readonly MemberId[];
   readonly engine: GroupEngine;
   readonly #options: ClusterOptions;
   readonly #disks: Map<MemberId, SimulatedDisk> = new Map();
@@ -89,7 +89,7 @@ export class TestCluster {
   nowMs = 0;
   /** Numbers of groups that were given out. */
   planned = 1;
-  /** Founding voters of the groups that are prepared; those of the first, if absent. */
+  /** Bootstrap voters of the groups that are prepared; those of the first, if absent. */
   plannedMembers: readonly MemberId[] | undefined;
   /** Groups that a member has removed from its disk, as "member/group". */
   readonly #forgotten: Set<string> = new Set();
@@ -102,12 +102,12 @@ export class TestCluster {
     this.engine = options.engine ?? "raft";
     this.random = new SeededRandom(options.seed ?? 1);
     this.lossPercent = options.lossPercent ?? 0;
-    this.founders = (options.founders ?? [1, 2, 3]).map((node) => memberOf(node, 0));
+    this.initialMembers = (options.initialMembers ?? [1, 2, 3]).map((node) => memberOf(node, 0));
   }
 
   static async open(options: ClusterOptions = {}): Promise<TestCluster> {
     const cluster = new TestCluster(options);
-    for (const member of cluster.founders) await cluster.start(member);
+    for (const member of cluster.initialMembers) await cluster.start(member);
     return cluster;
   }
 
@@ -153,7 +153,7 @@ export class TestCluster {
       hub,
       clock,
       random: new SeededRandom(this.random.uint32()),
-      plan: () => Promise.resolve({ group: ++this.planned, members: this.plannedMembers ?? this.founders }),
+      plan: () => Promise.resolve({ group: ++this.planned, members: this.plannedMembers ?? this.initialMembers }),
       mayMake: (group) => !this.#forgotten.has(`${member}/${group}`),
       beforeForgotten: (group) => Promise.resolve(void this.#forgotten.add(`${member}/${group}`)),
       settings: {
@@ -169,7 +169,7 @@ export class TestCluster {
       ...(multiPaxosMutation !== undefined && { multiPaxosMutation }),
     });
     started.engines = engines;
-    const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.founders : [] });
+    const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.initialMembers : [] });
     const log = await this.until(engineOf(engines, this.engine).open(parameters));
     invariant(log !== undefined, `member ${member} keeps no part of the log`);
     const node: ClusterNode = { member, life, hub, wal, engines, log, fatal, disk };

@@ -418,10 +418,11 @@ describe("a member that was switched off", () => {
     const cluster = await TestCluster.open({ engine: "multi-paxos", seed: 5, settings });
     const leader = await cluster.untilLeader();
     for (let i = 0; i < 20; i++) await cluster.until(cluster.node(leader).log.append([bytesOf(`r${i}`)]));
-    for (const member of cluster.founders) await cluster.until(() => cluster.group(member).inspect().delivered >= 20);
+    for (const member of cluster.initialMembers)
+      await cluster.until(() => cluster.group(member).inspect().delivered >= 20);
     const promised = cluster.group(leader).inspect().term;
-    for (const member of cluster.founders) cluster.crash(member);
-    for (const member of cluster.founders) {
+    for (const member of cluster.initialMembers) cluster.crash(member);
+    for (const member of cluster.initialMembers) {
       await cluster.start(member);
       cluster.isolate(member);
       const { committed, term: now, role } = cluster.group(member).inspect();

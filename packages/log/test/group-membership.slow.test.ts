@@ -48,7 +48,7 @@ describe("the keeper", () => {
     const cluster = await TestCluster.open({ seed: 10 });
     const leader = await withRecords(cluster);
     const gone = [...cluster.nodes.keys()].find((member) => member !== leader) as MemberId;
-    const voters = cluster.founders.filter((member) => member !== gone);
+    const voters = cluster.initialMembers.filter((member) => member !== gone);
     await cluster.until(cluster.group(leader).changeMembers(voters, []));
     cluster.crash(gone);
     await cluster.forMs(5000);
@@ -63,7 +63,7 @@ describe("the keeper", () => {
     const cluster = await TestCluster.open({ seed: 11, settings: { belongs: () => true } });
     const leader = await withRecords(cluster);
     const out = cluster.follower();
-    const voters = cluster.founders.filter((member) => member !== out);
+    const voters = cluster.initialMembers.filter((member) => member !== out);
     await cluster.until(cluster.group(leader).changeMembers(voters, []));
     expect(votersOf(cluster, leader)).toEqual(voters);
     await cluster.until(() => votersOf(cluster, leader).length === 3);
@@ -100,7 +100,7 @@ describe("the keeper", () => {
     cluster.crash(fourth);
     cluster.crash(cluster.follower());
     await cluster.forMs(30_000);
-    expect(new Set(votersOf(cluster, await cluster.untilLeader()))).toEqual(new Set(cluster.founders));
+    expect(new Set(votersOf(cluster, await cluster.untilLeader()))).toEqual(new Set(cluster.initialMembers));
   });
 
   test("a voter that is to be switched off gives its vote to a learner", async () => {
@@ -177,7 +177,7 @@ describe("changes by hand", () => {
     const cluster = await TestCluster.open({ seed: 6, settings: { promoteLearners: false } });
     const leader = await withRecords(cluster);
     const [gone] = [...cluster.nodes.keys()].filter((member) => member !== leader) as [MemberId];
-    const voters = cluster.founders.filter((member) => member !== gone);
+    const voters = cluster.initialMembers.filter((member) => member !== gone);
     await cluster.until(cluster.group(leader).changeMembers(voters, [gone]));
     const { configuration, configurationIndex, delivered } = cluster.group(leader).inspect();
     expect(configuration).toEqual({ voters, outgoing: [], learners: [gone], learnersNext: [] });
@@ -188,11 +188,11 @@ describe("changes by hand", () => {
     const cluster = await TestCluster.open({ seed: 7, settings: { promoteLearners: false } });
     const leader = await withRecords(cluster);
     const [gone] = [...cluster.nodes.keys()].filter((member) => member !== leader) as [MemberId];
-    const voters = cluster.founders.filter((member) => member !== gone);
+    const voters = cluster.initialMembers.filter((member) => member !== gone);
     const refused = { code: "OVERLOADED", outcome: "definite" };
     await expect(cluster.group(gone).changeMembers(voters, [])).rejects.toMatchObject(refused);
     const first = cluster.group(leader).changeMembers(voters, []);
-    await expect(cluster.group(leader).changeMembers(cluster.founders, [])).rejects.toMatchObject(refused);
+    await expect(cluster.group(leader).changeMembers(cluster.initialMembers, [])).rejects.toMatchObject(refused);
     await cluster.until(first);
   });
 
@@ -202,7 +202,7 @@ describe("changes by hand", () => {
     const [gone] = [...cluster.nodes.keys()].filter((member) => member !== leader) as [MemberId];
     cluster.isolate(leader);
     const change = cluster.group(leader).changeMembers(
-      cluster.founders.filter((member) => member !== gone),
+      cluster.initialMembers.filter((member) => member !== gone),
       [],
     );
     const end = change.then(
@@ -216,7 +216,7 @@ describe("changes by hand", () => {
 test("every member refuses to change the members of a Multi-Paxos group", async () => {
   const cluster = await TestCluster.open({ engine: "multi-paxos", seed: 9 });
   const leader = await cluster.untilLeader();
-  const change = cluster.group(leader).changeMembers(cluster.founders.slice(0, 2), []);
+  const change = cluster.group(leader).changeMembers(cluster.initialMembers.slice(0, 2), []);
   await expect(change).rejects.toMatchObject({ code: "INVALID_CONFIGURATION", outcome: "definite" });
   // One that was never asked keeps no part of it, and is not let in.
   await expect(cluster.start(memberOf(4, 0))).rejects.toThrow("keeps no part of the log");

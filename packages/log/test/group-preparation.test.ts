@@ -19,12 +19,12 @@ async function refused(cluster: TestCluster, call: Promise<unknown>): Promise<un
 const made = (cluster: TestCluster, member: MemberId): readonly number[] => cluster.node(member).engines.made();
 
 describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
-  test("has a leader when it is there, and a part on every founding voter; each opens it by its parameters", async () => {
+  test("has a leader when it is there, and a part on every bootstrap voter; each opens it by its parameters", async () => {
     const cluster = await TestCluster.open({ seed: 1 });
     await cluster.untilLeader();
     const parameters = await cluster.until(prepare(cluster, two, engine));
-    expect(decodeGroupParameters(parameters)).toEqual({ group: 2, members: cluster.founders });
-    const views = cluster.founders.flatMap((member) =>
+    expect(decodeGroupParameters(parameters)).toEqual({ group: 2, members: cluster.initialMembers });
+    const views = cluster.initialMembers.flatMap((member) =>
       cluster
         .node(member)
         .engines.groups()
@@ -32,9 +32,9 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
         .map((group) => [group.engine, group.inspect().role === "leader"]),
     );
     expect(views.filter(([, leads]) => leads === true)).toEqual([[engine, true]]);
-    await cluster.until(() => cluster.founders.every((member) => made(cluster, member).includes(2)));
+    await cluster.until(() => cluster.initialMembers.every((member) => made(cluster, member).includes(2)));
     const logs: Loglet[] = [];
-    for (const member of cluster.founders) logs.push(await cluster.openGroup(member, engine, parameters));
+    for (const member of cluster.initialMembers) logs.push(await cluster.openGroup(member, engine, parameters));
     expect(logs.map((log) => log.engine)).toEqual([engine, engine, engine]);
     for (const [i, log] of logs.entries()) await cluster.until(log.append([bytesOf(`from ${i}`)]));
     const readings = logs.map((log) => new Reading(log));
@@ -59,7 +59,11 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
   });
 
   test("waits for a majority; a member that was down meanwhile finds its part again when it is announced", async () => {
-    const cluster = await TestCluster.open({ seed: 3, founders: [1, 2, 3], settings: { prepareDeadlineTicks: 2000 } });
+    const cluster = await TestCluster.open({
+      seed: 3,
+      initialMembers: [1, 2, 3],
+      settings: { prepareDeadlineTicks: 2000 },
+    });
     cluster.plannedMembers = members(1, 2, 3, 4, 5);
     cluster.crash(three);
     const prepared = prepare(cluster, one, engine);
@@ -79,7 +83,7 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
     await cluster.untilLeader();
     await cluster.start(four, "join");
     const parameters = await cluster.until(prepare(cluster, four, engine));
-    const leads = cluster.founders.filter((member) =>
+    const leads = cluster.initialMembers.filter((member) =>
       cluster
         .node(member)
         .engines.groups()
@@ -119,7 +123,7 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
     const cluster = await TestCluster.open({ seed: 6 });
     await cluster.untilLeader();
     const parameters = await cluster.until(prepare(cluster, one, engine));
-    await cluster.until(() => cluster.founders.every((member) => made(cluster, member).includes(2)));
+    await cluster.until(() => cluster.initialMembers.every((member) => made(cluster, member).includes(2)));
     const log = await cluster.openGroup(three, engine, parameters);
     await cluster.until(engineOf(cluster.node(one).engines, engine).discard(parameters));
     await cluster.until(() => made(cluster, two).length === 1);
@@ -135,10 +139,10 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
     await cluster.untilLeader();
     const parameters = await cluster.until(prepare(cluster, one, engine));
     const logs: Loglet[] = [];
-    for (const member of cluster.founders) logs.push(await cluster.openGroup(member, engine, parameters));
+    for (const member of cluster.initialMembers) logs.push(await cluster.openGroup(member, engine, parameters));
     await cluster.until(engineOf(cluster.node(one).engines, engine).discard(parameters));
     await cluster.forMs(1000);
-    expect(cluster.founders.map((member) => made(cluster, member).length)).toEqual([1, 2, 2]);
+    expect(cluster.initialMembers.map((member) => made(cluster, member).length)).toEqual([1, 2, 2]);
     await cluster.until((logs[2] as Loglet).append([bytesOf("a")]));
   });
 
@@ -146,7 +150,9 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
     const cluster = await TestCluster.open({ seed: 8 });
     await cluster.untilLeader();
     const announce = async (group: number): Promise<void> => {
-      cluster.node(one).hub.send(two, { type: "groupMade", group, engine, members: cluster.founders, learners: [] });
+      cluster
+        .node(one)
+        .hub.send(two, { type: "groupMade", group, engine, members: cluster.initialMembers, learners: [] });
       await cluster.forMs(1000);
     };
     await announce(7);
@@ -183,7 +189,7 @@ describe.each(bothEngines)("%s: a group that is prepared", (engine) => {
 
 test("a group of one engine is not opened as one of the other", async () => {
   const cluster = await TestCluster.open({ seed: 10 });
-  const parameters = encodeGroupParameters({ group: 1, members: cluster.founders });
+  const parameters = encodeGroupParameters({ group: 1, members: cluster.initialMembers });
   const opened = cluster.node(one).engines.multiPaxos.open(parameters);
   expect(await refused(cluster, opened)).toMatchObject({ code: "LOG_CORRUPT" });
 });

@@ -9,10 +9,10 @@ test("a live member is not replaced, even if another one claims to be its succes
   const leader = await cluster.untilLeader();
   await cluster.until(cluster.node(leader).log.append([bytesOf("a")]));
   // Late words of a generation that is gone, or a second process with the number of a node that runs.
-  for (const member of cluster.founders) await cluster.start(memberOf(member, 77), "join");
+  for (const member of cluster.initialMembers) await cluster.start(memberOf(member, 77), "join");
   await cluster.forMs(5000);
-  for (const member of cluster.founders) {
-    expect(cluster.group(member).inspect().configuration.voters).toEqual(cluster.founders);
+  for (const member of cluster.initialMembers) {
+    expect(cluster.group(member).inspect().configuration.voters).toEqual(cluster.initialMembers);
     await cluster.until(cluster.node(member).log.append([bytesOf("b")]));
   }
 });

@@ -6,16 +6,16 @@ import type { AnyGroup } from "../src/engines/group/group.ts";
 import { bothEngines, bytesOf, type ClusterOptions, Reading, TestCluster } from "./group-harness.ts";
 
 /** 0.5 s above the shortest election timeout. */
-const settings = { sleepAfterTicks: 20 };
+const settings = { quiesceAfterTicks: 20 };
 
 function sleeps(cluster: TestCluster, member: number): boolean {
-  return (cluster.group(member as never) as AnyGroup).sleep.isAsleep;
+  return (cluster.group(member as never) as AnyGroup).quiesce.isQuiesced;
 }
 
 const sleeping = (cluster: TestCluster): readonly boolean[] =>
   [...cluster.nodes.keys()].map((member) => sleeps(cluster, member));
 
-async function sleepingCluster(options: ClusterOptions): Promise<TestCluster> {
+async function quiescedCluster(options: ClusterOptions): Promise<TestCluster> {
   const cluster = await TestCluster.open({ settings, ...options });
   const leader = await cluster.untilLeader();
   await cluster.until(cluster.node(leader).log.append([bytesOf("before")]));
@@ -30,21 +30,21 @@ const ends = (promise: Promise<unknown>): Promise<string> =>
   );
 
 describe.each(bothEngines)("%s:", (engine) => {
-  test("all members fall asleep, and stay so: same leader, same term, nothing but pulses on the network", async () => {
-    const cluster = await sleepingCluster({ engine });
+  test("all members fall asleep, and stay so: same leader, same term, nothing but node heartbeats on the network", async () => {
+    const cluster = await quiescedCluster({ engine });
     const before = cluster.group(cluster.follower()).inspect();
     const sent = cluster.framesSent;
     await cluster.forMs(60_000);
     expect(sleeping(cluster)).toEqual([true, true, true]);
     expect(cluster.group(cluster.follower()).inspect()).toEqual(before);
-    // Three nodes, two others each; in two ticks of 50 ms a pulse, and a word about whom each hears.
+    // Three nodes, two others each; in two ticks of 50 ms a node heartbeat, and a word about whom each hears.
     expect(cluster.framesSent - sent).toBeLessThanOrEqual(2 * 3 * 2 * 10 * 60 + 6);
   });
 
   test("an append on any member is as fast as in a group that is awake, and reaches all members", async () => {
     for (const place of [0, 1, 2]) {
-      const cluster = await sleepingCluster({ engine, seed: place + 1 });
-      const { log } = cluster.node(cluster.founders[place] as never);
+      const cluster = await quiescedCluster({ engine, seed: place + 1 });
+      const { log } = cluster.node(cluster.initialMembers[place] as never);
       const readings = [...cluster.nodes.values()].map((node) => new Reading(node.log));
       const sinceMs = cluster.nowMs;
       await cluster.until(log.append([bytesOf("x")]));
@@ -55,7 +55,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("a tail on any member covers what was appended", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     for (const { log } of cluster.nodes.values()) {
       const { last } = await cluster.until(cluster.node(cluster.follower()).log.append([bytesOf("y")]));
       await cluster.until(() => sleeping(cluster).every(Boolean));
@@ -64,7 +64,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("a leader that was cut off in its sleep answers no read, whatever the others have written since", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     const leader = await cluster.untilLeader();
     cluster.isolate(leader);
     const others = [...cluster.nodes.keys()].filter((member) => member !== leader);
@@ -75,14 +75,14 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("a leader's death is noticed in sleep, and the others elect another within seconds", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     const leader = await cluster.untilLeader();
     cluster.crash(leader);
     await cluster.until(() => cluster.leader() !== undefined && cluster.leader() !== leader, 5_000);
   });
 
   test("a leader that returns before its absence is noticed finds the others awake", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     await cluster.restart(await cluster.untilLeader());
     await cluster.until(() => cluster.leader() !== undefined, 5_000);
     await cluster.until(ends(cluster.node(cluster.follower()).log.append([bytesOf("z")])));
@@ -90,7 +90,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("a sleeping leader reports that a member has failed, so that no operator relies on it", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     const leader = await cluster.untilLeader();
     const dead = cluster.follower();
     const isActive = (): boolean | undefined =>
@@ -105,7 +105,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("with one member dead the others sleep; it gets what it missed when it is back", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     const follower = cluster.follower();
     const leader = await cluster.untilLeader();
     cluster.isolate(follower);
@@ -119,7 +119,7 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("no member sleeps while one lacks entries", async () => {
-    const cluster = await sleepingCluster({ engine });
+    const cluster = await quiescedCluster({ engine });
     const follower = cluster.follower();
     // Its disk answers no more.
     cluster.node(follower).wal.write = () => undefined;
@@ -132,13 +132,13 @@ describe.each(bothEngines)("%s:", (engine) => {
 test("the groups of a node that is gone wake one after another", async () => {
   const cluster = await TestCluster.open({ settings: { ...settings, wakesPerTick: 1 } });
   for (let group = 2; group <= 12; group++) {
-    const parameters = encodeGroupParameters({ group, members: cluster.founders });
-    for (const member of cluster.founders) await cluster.openGroup(member, "raft", parameters);
+    const parameters = encodeGroupParameters({ group, members: cluster.initialMembers });
+    for (const member of cluster.initialMembers) await cluster.openGroup(member, "raft", parameters);
   }
   const groupsOf = (member: number): readonly AnyGroup[] =>
     cluster.node(member as never).engines.groups() as readonly AnyGroup[];
-  const all = (): readonly AnyGroup[] => cluster.founders.flatMap((member) => groupsOf(member));
-  await cluster.until(() => all().every(({ sleep }) => sleep.isAsleep));
+  const all = (): readonly AnyGroup[] => cluster.initialMembers.flatMap((member) => groupsOf(member));
+  await cluster.until(() => all().every(({ quiesce }) => quiesce.isQuiesced));
   const leader = memberOf(1, 0);
   const elsewhere = (): readonly AnyGroup[] =>
     all().filter(({ leadership: { role, leader: known } }) => role === "leader" && known !== leader);
@@ -146,10 +146,12 @@ test("the groups of a node that is gone wake one after another", async () => {
     for (const group of elsewhere()) group.transferLeadership(leader);
     await cluster.forMs(1000);
   }
-  await cluster.until(() => all().every(({ sleep, leadership }) => sleep.isAsleep && leadership.leader === leader));
+  await cluster.until(() =>
+    all().every(({ quiesce, leadership }) => quiesce.isQuiesced && leadership.leader === leader),
+  );
   cluster.crash(leader);
   const [left] = [...cluster.nodes.keys()];
-  const awake = (): number => groupsOf(left as number).filter(({ sleep }) => !sleep.isAsleep).length;
+  const awake = (): number => groupsOf(left as number).filter(({ quiesce }) => !quiesce.isQuiesced).length;
   await cluster.until(() => awake() > 0);
   expect(awake()).toBeLessThanOrEqual(2);
   await cluster.until(() => groupsOf(left as number).every(({ leadership }) => leadership.leader !== leader), 10_000);

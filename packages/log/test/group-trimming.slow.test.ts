@@ -145,7 +145,7 @@ describe.each(bothEngines)("%s:", (engine) => {
     const acknowledged: string[] = [];
     for (let i = 0; i < 24; i++) {
       await cluster.untilLeader();
-      const member = cluster.founders[i % 3] as MemberId;
+      const member = cluster.initialMembers[i % 3] as MemberId;
       const { log } = cluster.node(member);
       for (const text of [`${i}a`, `${i}b`]) {
         await cluster.until(log.append([bytesOf(text)])).then(

@@ -2,7 +2,7 @@
 import {
   type Configuration,
   type CoreView,
-  foundingConfiguration,
+  bootstrapConfiguration,
   type LogIndex,
   type MemberId,
   memberOf,
@@ -52,7 +52,7 @@ test("every move ends with the wanted voters, with as many that have all data at
     fc.property(someMembers(1), someMembers(1), fc.nat(), (before, wanted, seed) => {
       const without = (from: readonly MemberId[], of: readonly MemberId[]): MemberId[] =>
         from.filter((member) => !of.includes(member));
-      let configuration = foundingConfiguration(before, without(wanted, before));
+      let configuration = bootstrapConfiguration(before, without(wanted, before));
       let leader = before[seed % before.length] as MemberId;
       const placement = {
         voters: wanted.length,
@@ -74,7 +74,7 @@ test("every move ends with the wanted voters, with as many that have all data at
         // No leader is taken out while it leads.
         expect(step.voters).toContain(leader);
         expect(step.voters.length).toBeGreaterThanOrEqual(least);
-        configuration = foundingConfiguration(step.voters, step.learners);
+        configuration = bootstrapConfiguration(step.voters, step.learners);
       }
       expect([...configuration.voters]).toEqual(wanted.toSorted((left, right) => left - right));
       expect(configuration.learners).toEqual([]);
@@ -85,7 +85,7 @@ test("every move ends with the wanted voters, with as many that have all data at
 
 test("a voter that is down never gets a vote that the others need", () => {
   const [first, second, third, fourth] = members as [MemberId, MemberId, MemberId, MemberId];
-  const configuration = foundingConfiguration([first, second, third]);
+  const configuration = bootstrapConfiguration([first, second, third]);
   const placement = { voters: 1, stays: (member: MemberId) => member === first, hasState: () => true };
   const next = (mayGo: readonly MemberId[], behind: readonly MemberId[]): unknown =>
     nextMembers(viewOf(first, configuration, behind), { ...placement, mayGo: (each) => mayGo.includes(each) }, lagMax);
@@ -97,7 +97,7 @@ test("a voter that is down never gets a vote that the others need", () => {
 
 test("nobody goes before another one has all data in its place", () => {
   const [first, second, third, fourth] = members as [MemberId, MemberId, MemberId, MemberId];
-  const configuration = foundingConfiguration([first, second, third], [fourth]);
+  const configuration = bootstrapConfiguration([first, second, third], [fourth]);
   const placement = {
     voters: 3,
     stays: (member: MemberId) => member !== third,

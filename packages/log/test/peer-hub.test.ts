@@ -92,10 +92,10 @@ describe("where two members cannot hear each other", () => {
     expect([wayTo(2), wayTo(3)]).toEqual([2, 3]);
   });
 
-  test("a pulse keeps what its sender said fresh, so while nothing changes that is said rarely", () => {
+  test("a node heartbeat keeps what its sender said fresh, so while nothing changes that is said rarely", () => {
     const { hub, sent, arrive } = makeHub();
-    const pulse: PeerMessage = { type: "pulse", life: 5 };
-    const ofPeer = encodePeerFrame({ cluster: 9, from: memberId(2), to: memberId(1), message: pulse });
+    const nodeHeartbeat: PeerMessage = { type: "nodeHeartbeat", life: 5 };
+    const ofPeer = encodePeerFrame({ cluster: 9, from: memberId(2), to: memberId(1), message: nodeHeartbeat });
     const isPassedOn = (): boolean => {
       sent.length = 0;
       arrive(3, frame(9, 3, 2));
@@ -104,7 +104,7 @@ describe("where two members cannot hear each other", () => {
     arrive(2, links(2, [1], [1]));
     const ticks = 40;
     for (let tick = 0; tick < ticks; tick++) {
-      hub.send(memberId(2), pulse);
+      hub.send(memberId(2), nodeHeartbeat);
       arrive(2, ofPeer);
       hub.tick(everyTick);
     }

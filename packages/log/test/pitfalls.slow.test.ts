@@ -119,12 +119,14 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
     async (engine) => {
       const cluster = await TestCluster.open({ engine, seed: 2, settings: { rewriteBytesMax: 20_000 } });
       const acknowledged: string[] = [];
-      const victim = cluster.founders[2] as MemberId;
+      const victim = cluster.initialMembers[2] as MemberId;
       let rounds = 0;
       for (let operations = 0, isOver = false; !isOver; operations += stride()) {
         await cluster.untilLeader();
         const text = `round ${operations}`;
-        const { last } = await cluster.until(cluster.node(cluster.founders[0] as MemberId).log.append([bytesOf(text)]));
+        const { last } = await cluster.until(
+          cluster.node(cluster.initialMembers[0] as MemberId).log.append([bytesOf(text)]),
+        );
         acknowledged.push(text);
         await cluster.until(() => cluster.group(victim).inspect().delivered >= last);
         const { start, last: lastBefore } = cluster.group(victim).inspect();

@@ -1,7 +1,7 @@
-/** Founding the chain of a log: the first loglet is discarded only if the chain does not name it. */
+/** Bootstrap the chain of a log: the first loglet is discarded only if the chain does not name it. */
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
-import { encodeChain, foundedChain } from "../src/virtual-log/chain.ts";
+import { encodeChain, bootstrappedChain } from "../src/virtual-log/chain.ts";
 import type { VirtualLogOptions } from "../src/virtual-log/options.ts";
 import { found } from "../src/virtual-log/stored-chain.ts";
 
@@ -10,7 +10,7 @@ test.each([
   { winner: "other", expected: ["own"] },
 ])("the store says that the write has lost, and the chain names the $winner loglet", async ({ winner, expected }) => {
   const discarded: string[] = [];
-  const value = encodeChain(foundedChain(lsn(1), { engine: "test", parameters: winner }));
+  const value = encodeChain(bootstrappedChain(lsn(1), { engine: "test", parameters: winner }));
   const metadata = { compareAndSet: () => Promise.resolve(false), get: () => Promise.resolve({ version: 1, value }) };
   const engine = {
     prepare: () => Promise.resolve("own"),

@@ -1,5 +1,5 @@
 /** Switching a virtual log live: appends, readers and crashes across segments. */
-import { foundingConfiguration, memberId } from "@quipu/consensus";
+import { bootstrapConfiguration, memberId } from "@quipu/consensus";
 import { lsn, type Lsn } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
@@ -430,7 +430,7 @@ describe("replication", () => {
     const replication: LogReplication = {
       startAt: (position) => Uint8Array.of(position),
       installed: async (start) => void asked.push(`installed ${start.join()}`),
-      configuration: () => foundingConfiguration([memberId(1)]),
+      configuration: () => bootstrapConfiguration([memberId(1)]),
       agreedUpTo: () => lsn(0),
       onSnapshotNeeded: (handler) => void handlers.push(handler),
     };

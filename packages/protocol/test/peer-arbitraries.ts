@@ -303,10 +303,10 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   }),
   fc.record({ type: fc.constant("groupMadeReply"), group: u32, ready: fc.boolean() }),
   fc.record({ type: fc.constant("groupDropped"), group: u32 }),
-  fc.record({ type: fc.constant("sleep"), group: u32, term, attempt: positive, last: index }),
-  fc.record({ type: fc.constant("sleepReply"), group: u32, term, attempt: positive }),
+  fc.record({ type: fc.constant("quiesce"), group: u32, term, attempt: positive, last: index }),
+  fc.record({ type: fc.constant("quiesceReply"), group: u32, term, attempt: positive }),
   fc.record({ type: fc.constant("wake"), group: u32 }),
-  fc.record({ type: fc.constant("pulse"), life: randomId }),
+  fc.record({ type: fc.constant("nodeHeartbeat"), life: randomId }),
   fc.record({ type: fc.constant("wallTime"), wallMs: fc.maxSafeNat() }),
   fc.record({ type: fc.constant("links"), hears: ascendingMembers(0), reaches: ascendingMembers(0) }),
   fc.record({
@@ -338,14 +338,14 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
       return { type: "hostReply" as const, shard, request, totalBytes, offset, data };
     }),
   fc.record({
-    type: fc.constant("diskAge"),
+    type: fc.constant("diskWatermark"),
     starts: positive,
     tag: randomId,
     frames: fc.maxSafeNat(),
     follows: randomId,
   }),
   fc.record({
-    type: fc.constant("diskAgeSeen"),
+    type: fc.constant("diskWatermarkSeen"),
     starts: positive,
     tag: randomId,
     frames: fc.maxSafeNat(),

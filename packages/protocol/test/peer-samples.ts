@@ -270,17 +270,21 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
     "51504601 f65dd8fa 1f000000 ffeeddccbbaa 01000000 03040000 2c 07000000",
   ],
   [
-    "sleep",
-    { type: "sleep", group: 7, term: reign(5), attempt: 2, last: at(300) },
+    "quiesce",
+    { type: "quiesce", group: 7, term: reign(5), attempt: 2, last: at(300) },
     "51504601 779d677c 23000000 ffeeddccbbaa 01000000 03040000 2d 070000000502ac02",
   ],
   [
-    "sleepReply",
-    { type: "sleepReply", group: 7, term: reign(5), attempt: 2 },
+    "quiesceReply",
+    { type: "quiesceReply", group: 7, term: reign(5), attempt: 2 },
     "51504601 b691eabd 21000000 ffeeddccbbaa 01000000 03040000 2e 070000000502",
   ],
   ["wake", { type: "wake", group: 7 }, "51504601 262778bd 1f000000 ffeeddccbbaa 01000000 03040000 2f 07000000"],
-  ["pulse", { type: "pulse", life: 5 }, "51504601 4742ba54 21000000 ffeeddccbbaa 01000000 03040000 30 050000000000"],
+  [
+    "nodeHeartbeat",
+    { type: "nodeHeartbeat", life: 5 },
+    "51504601 4742ba54 21000000 ffeeddccbbaa 01000000 03040000 30 050000000000",
+  ],
   [
     "wallTime",
     { type: "wallTime", wallMs: 1_700_000_000_000 },
@@ -317,13 +321,13 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
     "51504601 eb4da2d4 21000000 ffeeddccbbaa 01000000 03040000 3c 070000000501",
   ],
   [
-    "diskAge",
-    { type: "diskAge", starts: 3, tag: 5, frames: 300, follows: 4 },
+    "diskWatermark",
+    { type: "diskWatermark", starts: 3, tag: 5, frames: 300, follows: 4 },
     "51504601 0de5e26f 2a000000 ffeeddccbbaa 01000000 03040000 3f 03050000000000ac02040000000000",
   ],
   [
-    "diskAgeSeen",
-    { type: "diskAgeSeen", starts: 3, tag: 5, frames: 300, alone: true },
+    "diskWatermarkSeen",
+    { type: "diskWatermarkSeen", starts: 3, tag: 5, frames: 300, alone: true },
     "51504601 d3c6235d 25000000 ffeeddccbbaa 01000000 03040000 40 03050000000000ac0201",
   ],
   [

@@ -28,7 +28,7 @@ export interface ShardSplit {
 
 /** What a map has besides its ranges. */
 export interface ShardHistory {
-  /** By shard: since when it has its slots. Missing: since the cluster was founded. */
+  /** By shard: since when it has its slots. Missing: since the cluster was bootstrapped. */
   readonly epochs: ReadonlyMap<number, number>;
   /** The number of the next shard. Numbers are never reused. */
   readonly nextShard: number;
@@ -121,7 +121,7 @@ export class ShardMap implements ShardHistory {
     return this.splits.find((split) => split.shard === shard);
   }
 
-  /** The split that has created, or is to create, the shard. Undefined: the cluster was founded with it. */
+  /** The split that has created, or is to create, the shard. Undefined: the cluster was bootstrapped with it. */
   birthOf(shard: number): ShardSplit | undefined {
     const isBirth = ({ child }: ShardSplit): boolean => child === shard;
     return this.past.find(isBirth) ?? this.splits.find(isBirth);

@@ -3,11 +3,11 @@ import { QuipuError } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { expect, test } from "vitest";
 import type { LeaderRequest } from "../src/api/cluster-requests.ts";
-import type { Roster } from "../src/api/roster.ts";
+import type { NodeRegistry } from "../src/api/node-registry.ts";
 import { AbandonedJoins, abandonedMs } from "../src/cluster/abandoned-joins.ts";
 
 const address = { host: "10.0.0.1", port: 7381 };
-const roster: Roster = {
+const registry: NodeRegistry = {
   nodes: [
     { name: "n1", node: 1, address },
     { name: "n2", node: 2, address, isNew: true },
@@ -30,7 +30,7 @@ class Leader {
     },
   });
 
-  async run(ms: number, present: Roster | null = roster): Promise<void> {
+  async run(ms: number, present: NodeRegistry | null = registry): Promise<void> {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.nowMs += 500) {
       this.joins.look(present ?? undefined, (name) => this.reachable.has(name));
       await new Promise(setImmediate);

@@ -10,7 +10,7 @@ import type { LocalNode } from "../src/local-cluster/local-cluster.ts";
 
 const directory = temporaryDirectory();
 
-/** An election takes about a second, more on a busy machine. Without a detour, each request would fail after 10 s. */
+/** An election takes about a second, more on a busy machine. Without a relay, each request would fail after 10 s. */
 const serviceMsMax = 5_000;
 
 async function increments(node: LocalNode): Promise<number> {

@@ -1,4 +1,4 @@
-/** Real clusters whose nodes have other addresses than in the roster, and a node that was replaced while it was away. */
+/** Real clusters whose nodes have other addresses than in the node registry, and a node that was replaced while it was away. */
 import { cpSync, rmSync } from "node:fs";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -39,10 +39,10 @@ async function whenStatus(
 }
 
 /**
- * The leader of a new cluster stores the roster shortly after it starts to serve; until then, operators are told that there is
+ * The leader of a new cluster stores the node registry shortly after it starts to serve; until then, operators are told that there is
  * none.
  */
-async function whenRosterIsWritten({ name, server }: LocalNode): Promise<void> {
+async function whenRegistryIsWritten({ name, server }: LocalNode): Promise<void> {
   await operate(server.httpUrl, "promote", name);
 }
 
@@ -64,13 +64,13 @@ test(
     const before = await prepare(directory);
     await before.startAll();
     expect(await ask(before.nodes[0] as LocalNode, "INCRBY", "kept", "5")).toBe(5);
-    await whenRosterIsWritten(before.nodes[0] as LocalNode);
+    await whenRegistryIsWritten(before.nodes[0] as LocalNode);
     await before.stop();
     const after = await prepare(directory);
     const [first] = after.nodes as readonly [LocalNode];
     const old = before.nodes.map(({ peerPort }) => `127.0.0.1:${peerPort}`);
     const started: Promise<void>[] = [];
-    // Start the nodes one after another, while each still has the old roster. Once the last one runs, the cluster may store the
+    // Start the nodes one after another, while each still has the old registry. Once the last one runs, the cluster may store the
     // new addresses at any moment.
     for (const node of after.nodes) {
       started.push(node.server.restart());

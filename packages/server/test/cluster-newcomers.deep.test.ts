@@ -17,8 +17,13 @@ afterEach(() => {
   for (const each of running.splice(0)) each.killNow();
 });
 
-async function prepare(nodes: number, founders: number): Promise<LocalCluster> {
-  const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes, founders, startTimeoutMs });
+async function prepare(nodes: number, initialMembers: number): Promise<LocalCluster> {
+  const cluster = await LocalCluster.prepare({
+    directory: temporaryDirectory(),
+    nodes,
+    initialMembers,
+    startTimeoutMs,
+  });
   running.push(cluster);
   return cluster;
 }
@@ -62,7 +67,7 @@ const add = (first: LocalNode, { name, peerPort }: LocalNode): Promise<void> =>
 
 test("a new node joins a cluster whose leader is not in its list", { timeout: 200_000 }, async () => {
   const cluster = await prepare(4, 1);
-  await cluster.startFounders(1);
+  await cluster.startInitialMembers(1);
   const [one, two, three, four] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode, LocalNode];
   await add(one, two);
   await join(cluster, one, [three, four]);
@@ -82,9 +87,9 @@ test("a new node joins a cluster whose leader is not in its list", { timeout: 20
 
 test("a node that was down rejoins a cluster whose leader is newer", { timeout: 200_000 }, async () => {
   const cluster = await prepare(5, 3);
-  await cluster.startFounders(3);
+  await cluster.startInitialMembers(3);
   const [one, two, , four, five] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode, LocalNode, LocalNode];
-  // The roster on its disk does not contain the newer node.
+  // The node registry on its disk does not contain the newer node.
   await operate(one, "promote", two.name);
   await whenStatus(cluster, two, ({ nodes }) => nodes.length === 3 && nodes.every(({ node }) => node !== null));
   await two.server.stop("SIGTERM");

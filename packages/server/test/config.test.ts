@@ -283,7 +283,7 @@ describe("a cluster", () => {
     expect(load({ ...alone, advertise: "fd00::1" })?.advertise).toEqual({ host: "fd00::1", port: 7381 });
   });
 
-  test("a node that is not among the founders joins them", () => {
+  test("a node that is not among the initial members joins them", () => {
     const seeds = "10.0.0.1:7381, 10.0.0.2:7381";
     expect(load({ name: "n9", join: seeds })).toMatchObject({
       name: "n9",

@@ -172,13 +172,13 @@ describe("on request", () => {
     "a cluster of one node starts on its own disk, and moves to raft when it grows",
     { timeout: 120_000 },
     async () => {
-      const options = { directory: temporaryDirectory(), nodes: 3, founders: 1 };
+      const options = { directory: temporaryDirectory(), nodes: 3, initialMembers: 1 };
       const cluster = await LocalCluster.prepare({
         ...options,
         argumentsOf: (name) => (name === "n1" ? ["--engine", "local"] : []),
       });
       try {
-        await cluster.startFounders(1);
+        await cluster.startInitialMembers(1);
         const [one, two] = cluster.nodes;
         const ask = (node: typeof one, ...words: readonly string[]): Promise<unknown> =>
           RawConnection.askOnce(node?.server.respPort ?? 0, ...words);

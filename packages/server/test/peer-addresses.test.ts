@@ -1,10 +1,10 @@
-/** Which addresses a node uses for others if the roster and its own list differ. */
+/** Which addresses a node uses for others if the node registry and its own list differ. */
 import { beforeEach, describe, expect, test } from "vitest";
-import type { Roster } from "../src/api/roster.ts";
+import type { NodeRegistry } from "../src/api/node-registry.ts";
 import { PeerAddresses } from "../src/cluster/peer-addresses.ts";
 
 const at = (port: number): { readonly host: string; readonly port: number } => ({ host: "10.0.0.1", port });
-const roster = (...nodes: readonly (readonly [name: string, port: number])[]): Roster => ({
+const registry = (...nodes: readonly (readonly [name: string, port: number])[]): NodeRegistry => ({
   nodes: nodes.map(([name, port], index) => ({ name, node: index + 1, address: at(port) })),
   nextNode: nodes.length + 1,
 });
@@ -21,18 +21,18 @@ describe("addresses", () => {
     nowMs = 0;
     addresses = new PeerAddresses("n1", listed, { monotonicMs: () => nowMs });
   });
-  const choose = (known: Roster | undefined, ...reachable: readonly string[]): unknown =>
+  const choose = (known: NodeRegistry | undefined, ...reachable: readonly string[]): unknown =>
     [...addresses.choose(known?.nodes ?? addresses.listed, (name) => reachable.includes(name))].map(
       ([name, { port }]) => `${name}=${port}`,
     );
 
-  test("come from the command line until there is a roster", () => {
+  test("come from the command line until there is a node registry", () => {
     expect(choose(undefined)).toEqual(["n2=2", "n3=3"]);
-    expect(choose(roster(["n1", 1], ["n2", 2], ["n4", 4]))).toEqual(["n2=2", "n4=4"]);
+    expect(choose(registry(["n1", 1], ["n2", 2], ["n4", 4]))).toEqual(["n2=2", "n4=4"]);
   });
 
-  test("are tried in turn if a node is not at its address in the roster", () => {
-    const known = roster(["n1", 1], ["n2", 22]);
+  test("are tried in turn if a node is not at its address in the node registry", () => {
+    const known = registry(["n1", 1], ["n2", 22]);
     expect(choose(known)).toEqual(["n2=22"]);
     nowMs = 1_999;
     expect(choose(known)).toEqual(["n2=22"]);
@@ -42,20 +42,20 @@ describe("addresses", () => {
     expect(choose(known)).toEqual(["n2=22"]);
   });
 
-  test("an address that works stays in use, also when the roster changes to it", () => {
-    const known = roster(["n1", 1], ["n2", 22]);
+  test("an address that works stays in use, also when the node registry changes to it", () => {
+    const known = registry(["n1", 1], ["n2", 22]);
     choose(known);
     nowMs = 2_000;
     expect(choose(known)).toEqual(["n2=2"]);
     nowMs = 60_000;
     expect(choose(known, "n2")).toEqual(["n2=2"]);
-    expect(choose(roster(["n1", 1], ["n2", 2]), "n2")).toEqual(["n2=2"]);
+    expect(choose(registry(["n1", 1], ["n2", 2]), "n2")).toEqual(["n2=2"]);
   });
 
   test("a node that moves to an unlisted address is found", () => {
-    expect(choose(roster(["n1", 1], ["n2", 2]), "n2")).toEqual(["n2=2"]);
-    expect(choose(roster(["n1", 1], ["n2", 99]), "n2")).toEqual(["n2=2"]);
+    expect(choose(registry(["n1", 1], ["n2", 2]), "n2")).toEqual(["n2=2"]);
+    expect(choose(registry(["n1", 1], ["n2", 99]), "n2")).toEqual(["n2=2"]);
     nowMs = 2_000;
-    expect(choose(roster(["n1", 1], ["n2", 99]))).toEqual(["n2=99"]);
+    expect(choose(registry(["n1", 1], ["n2", 99]))).toEqual(["n2=99"]);
   });
 });

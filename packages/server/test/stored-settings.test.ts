@@ -47,8 +47,13 @@ function own(flags: Flags): OwnSettings {
 }
 
 /** As the next node reads them from the state. */
-function after(stored: StoredSettings, flags: Flags, owner: string | null = "7", isFounder = false): StoredSettings {
-  const next = settingsAfterStart(stored, { own: own(flags), owner, isFounder });
+function after(
+  stored: StoredSettings,
+  flags: Flags,
+  owner: string | null = "7",
+  isInitialMember = false,
+): StoredSettings {
+  const next = settingsAfterStart(stored, { own: own(flags), owner, isInitialMember });
   return storedSettingsSchema.parse(JSON.parse(JSON.stringify(next)));
 }
 
@@ -59,7 +64,7 @@ const warned = (stored: StoredSettings, flags: Flags): readonly string[] =>
 test("a node with the secrets alone takes over everything, and no secret is stored or sent", () => {
   expect(full.values).toMatchObject({ ...plain, "allowed-hosts": ["app.example.com"] });
   for (const flags of [secrets, everything]) {
-    expect(settingsAfterStart(full, { own: own(flags), owner: "7", isFounder: false })).toBe(full);
+    expect(settingsAfterStart(full, { own: own(flags), owner: "7", isInitialMember: false })).toBe(full);
     expect(refusalOf(full.values, own(flags))).toBeUndefined();
     expect(warned(full, flags)).toEqual([]);
   }
@@ -102,10 +107,10 @@ test("other flags change nothing and cause a warning; --change-settings changes 
   expect(changed.version).toBe(full.version + 1);
 });
 
-test("founders add what the first of them lacked, until an operator has changed something", () => {
-  const founded = after(after(noSettings, {}, "7", true), everything, "7", true);
-  expect(founded.values).toEqual(full.values);
-  const changed = after(founded, { ...secrets, "change-settings": "allow-flush" });
+test("initial members add what the first of them lacked, until an operator has changed something", () => {
+  const bootstrapped = after(after(noSettings, {}, "7", true), everything, "7", true);
+  expect(bootstrapped.values).toEqual(full.values);
+  const changed = after(bootstrapped, { ...secrets, "change-settings": "allow-flush" });
   expect(after(changed, everything, "7", true)).toEqual(changed);
 });
 

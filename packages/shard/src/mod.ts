@@ -29,7 +29,7 @@ export type {
   ClusterMutation,
   CheckpointerMutation,
   EventMutation,
-  FoundingMutation,
+  BootstrapMutation,
   ReplicaMutation,
   ShardMutation,
 } from "./common/mutation.ts";

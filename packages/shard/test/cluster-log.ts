@@ -2,7 +2,7 @@
  * A log in memory that several nodes share. Positions have gaps, as in Raft (no-ops, configurations). The test can disconnect
  * or trim the handle of each node separately. It implements the interfaces of a replicating engine.
  */
-import { type Configuration, foundingConfiguration, memberId } from "@quipu/consensus";
+import { type Configuration, bootstrapConfiguration, memberId } from "@quipu/consensus";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { Appended, Chain, LogDelivery, LogReplication, Subscription, Tail, VirtualLog } from "@quipu/log";
 
@@ -129,7 +129,7 @@ export class ClusterLog implements VirtualLog, LogReplication {
   }
 
   configuration(): Configuration {
-    return foundingConfiguration(this.#common.handles.map((_, i) => memberId(i + 1)));
+    return bootstrapConfiguration(this.#common.handles.map((_, i) => memberId(i + 1)));
   }
 
   onSnapshotNeeded(handler: (source: number, atLeast: Lsn) => void): void {

@@ -54,7 +54,7 @@ export async function startCluster(
   const name = nodes === 1 ? `quipu, a single process${on}` : `quipu, ${nodes} nodes${on}`;
   const cluster = new QuipuCluster(name, directory, servers);
   try {
-    // Together: a cluster is founded when all its listed nodes run.
+    // Together: a cluster is bootstrapped when all its listed nodes run.
     await Promise.all([...servers.values()].map((server) => server.restart()));
     await cluster.untilWhole();
   } catch (error) {
@@ -154,7 +154,7 @@ export class QuipuCluster implements Peer {
         await this.#request({ type: "switchEngine", engine: name, endpoints }, this.names[0] ?? "");
         return;
       } catch (error) {
-        // A cluster that was just founded, or that changes its leader, refuses the switch for a moment.
+        // A cluster that was just bootstrapped, or that changes its leader, refuses the switch for a moment.
         if (!/OVERLOADED|NOQUORUM/u.test(String(error)) || performance.now() > deadlineMs) throw error;
         await pause(lookPauseMs);
       }
@@ -169,7 +169,7 @@ export class QuipuCluster implements Peer {
         await this.#request({ type: "moveShard", shard, to }, this.names[0] ?? "");
         return;
       } catch (error) {
-        // A cluster that was just founded refuses it for a moment.
+        // A cluster that was just bootstrapped refuses it for a moment.
         if (performance.now() > deadlineMs) throw error;
         await pause(lookPauseMs);
       }

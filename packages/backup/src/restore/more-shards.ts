@@ -76,12 +76,12 @@ export async function divideShard(
   writer: RestoreWriter,
   options: {
     readonly plan: MoreShards;
-    readonly founder: number;
+    readonly initialMember: number;
     readonly clock: Pick<Clock, "endOfTurn">;
     readonly done: (shard: number, machine: CounterMachine) => Promise<void>;
   },
 ): Promise<void> {
-  const { plan, founder, clock, done } = options;
+  const { plan, initialMember, clock, done } = options;
   for (const { child, epoch, leaving } of plan.splits.filter((split) => split.shard === shard)) {
     const staying = (machine.slots ?? everySlotOf(plan, shard)).without(leaving);
     const base = lsn(machine.appliedLsn + 2); // Behind the record of the split.
@@ -91,7 +91,7 @@ export async function divideShard(
       throw new QuipuError("CONFLICT", text);
     }
     const divided = (await divideState(machine, clock, () => false)) as CounterMachine;
-    const childWriter = new RestoreWriter(divided, founder, machine.logTimeMs);
+    const childWriter = new RestoreWriter(divided, initialMember, machine.logTimeMs);
     await divideShard(child, divided, childWriter, options);
   }
   await done(shard, machine);

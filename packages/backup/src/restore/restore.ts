@@ -1,5 +1,5 @@
 /**
- * Makes an empty data directory that of the only founder of a new cluster, whose logs go on above the states of a backup
+ * Makes an empty data directory that of the only initial member of a new cluster, whose logs go on above the states of a backup
  * (decision 0045). The identity is written last: until then, no server starts on the directory.
  */
 import {
@@ -68,7 +68,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   let { map } = plan;
   const stores = new ShardStores(store);
   const generation = newGeneration(random, undefined);
-  const founder = memberOf(node, generation);
+  const initialMember = memberOf(node, generation);
   const nowMs = clock.wallMs();
   const ageMs = Math.max(0, nowMs - cutMs);
   const positions = new Map<number, Lsn>();
@@ -78,7 +78,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
   const later = await givenOutBy(options.later ?? [], clock);
   let keys = 0;
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
-    await writeState(stores.of(shard), machine, shard, founder);
+    await writeState(stores.of(shard), machine, shard, initialMember);
     if (shard === 0) options.onSystemState?.(machine);
     positions.set(shard, machine.appliedLsn);
     for (const database of machine.databases) keys += database.keys;
@@ -88,7 +88,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       backup,
       shard,
       clock,
-      founder,
+      initialMember,
       ageMs,
       nowMs,
       skip,
@@ -100,7 +100,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
       for (const each of restored.skipped) skipped.push(each);
       if (restored.lateByClock !== undefined) lateByClock.push(restored.lateByClock);
       if (split !== undefined) map = withSplit(map, split, plan);
-      await divideShard(restored.shard, machine, writer, { plan, founder, clock, done });
+      await divideShard(restored.shard, machine, writer, { plan, initialMember, clock, done });
     }
   }
   const others = [...positions].filter(([shard]) => shard !== 0);
@@ -114,7 +114,7 @@ export async function restoreBackup(options: RestoreBackupOptions): Promise<Rest
     incarnation: 1,
     state: "new",
     attempt: 0,
-    founders: [node],
+    initialMembers: [node],
     startsAfter: positions.get(0) ?? 0,
     ...(map.shards.length === 1 ? {} : { shards: ofSeveral }),
   });
@@ -148,7 +148,7 @@ async function writeState(
   store: KeyValueStore,
   machine: CounterMachine,
   shard: number,
-  founder: MemberId,
+  initialMember: MemberId,
 ): Promise<void> {
   const frozen = machine.freezeChanges();
   for (let more = true; more;) {
@@ -159,6 +159,6 @@ async function writeState(
   frozen.release();
   const batch = store.batch();
   putStateHash(batch, machine.appliedLsn, machine.stateHash());
-  putLogStart(batch, founder, logStartAbove(shard, founder, machine.appliedLsn));
+  putLogStart(batch, initialMember, logStartAbove(shard, initialMember, machine.appliedLsn));
   await batch.write({ sync: true });
 }

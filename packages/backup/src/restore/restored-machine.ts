@@ -53,7 +53,7 @@ export interface RestoredMachinesOptions {
   readonly shard: BackupShard;
   readonly clock: Pick<Clock, "endOfTurn">;
   /** Member of the new cluster. */
-  readonly founder: number;
+  readonly initialMember: number;
   /** How long ago the cut was. */
   readonly ageMs: number;
   /** How far counters with the rule ONLYUP jump ahead. */
@@ -91,13 +91,13 @@ export interface RestoredMachine {
  * parts do not belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
-  const { backup, founder, ageMs, skip, forgotten } = options;
+  const { backup, initialMember, ageMs, skip, forgotten } = options;
   const { cutMs } = backup.description;
   const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
   let withOwnLog: Numbers | undefined;
   for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
     if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
-    const writer = new RestoreWriter(machine, founder, machine.logTimeMs);
+    const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
     if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
     machine.forgetLocks(options.later?.token, options.nowMs);

@@ -18,7 +18,7 @@ export interface DeparturesOptions {
   /** The name of a node, for people. */
   readonly nameOf: (node: number) => string;
   /** Removes the node from the list of those that the cluster lets in. */
-  readonly strikeOff: (node: number) => Promise<void>;
+  readonly decommission: (node: number) => Promise<void>;
 }
 
 /** A transfer takes a round trip and an election; the core gives up after an election timeout. */
@@ -45,7 +45,7 @@ export class Departures {
 
   /** Takes an empty node out of the cluster. Resolves when its process can be stopped; to false as {@link drain} does. */
   async remove(node: number, untilMs: number): Promise<boolean> {
-    const { moves, strikeOff } = this.#options;
+    const { moves, decommission } = this.#options;
     this.requireOthers(node);
     this.#requireEmpty(node);
     if (await this.#handOver(node)) return false;
@@ -59,7 +59,7 @@ export class Departures {
     }
     await this.#takeOut(node, untilMs);
     // Only now: other nodes have no connection to one that is not listed, and the logs may have needed it until here.
-    await strikeOff(node);
+    await decommission(node);
     // A node that leads in the meantime may not know that yet. If there is one, this one learns of it by asking the others.
     await this.#options.node.metadata?.get(drainingKey);
     // It may have asked to be let in again before that.

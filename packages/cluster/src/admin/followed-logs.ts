@@ -64,8 +64,8 @@ export class FollowedLogs {
     const splitting = splitText(this.#options.node);
     if (splitting !== undefined) return splitting;
     return this.#first((shard) => {
-      const { keepers } = this.#options.node.logOf(shard);
-      const isNeeded = typeof keepers === "object" && keepers.members.some(isLeftOver);
+      const { segmentMembers } = this.#options.node.logOf(shard);
+      const isNeeded = typeof segmentMembers === "object" && segmentMembers.members.some(isLeftOver);
       if (isNeeded) return `${this.#logName(shard)} still needs ${this.#options.nameOf(left)}`;
       return this.#unsettled(shard);
     });
@@ -81,10 +81,10 @@ export class FollowedLogs {
     if (isAmong(node, voters) && takers.some((member) => learners.includes(member)))
       return `${name} still votes in the cluster`;
     return this.#first((shard) => {
-      const { keepers } = this.#options.node.logOf(shard);
-      if (typeof keepers !== "object" || !isAmong(node, keepers.voters)) return undefined;
+      const { segmentMembers } = this.#options.node.logOf(shard);
+      if (typeof segmentMembers !== "object" || !isAmong(node, segmentMembers.voters)) return undefined;
       // Each log promotes its own learners, so all nodes may vote in it while some only follow in the cluster. Then no node can take the vote.
-      const hasTaker = takers.some((member) => !keepers.voters.includes(member));
+      const hasTaker = takers.some((member) => !segmentMembers.voters.includes(member));
       return hasTaker ? `${name} still votes in ${this.#logName(shard)}` : undefined;
     });
   }
@@ -92,8 +92,10 @@ export class FollowedLogs {
   /** Whether the node votes on the metadata, or in a log that is on every node. */
   votes(view: CoreView, node: number): boolean {
     const log = this.#first((shard) => {
-      const { keepers } = this.#options.node.logOf(shard);
-      return typeof keepers === "object" && isAmong(node, keepers.voters) ? this.#logName(shard) : undefined;
+      const { segmentMembers } = this.#options.node.logOf(shard);
+      return typeof segmentMembers === "object" && isAmong(node, segmentMembers.voters)
+        ? this.#logName(shard)
+        : undefined;
     });
     return isAmong(node, view.configuration.voters) || log !== undefined;
   }
@@ -111,26 +113,26 @@ export class FollowedLogs {
   #unsettled(shard: number): string | undefined {
     const log = this.#options.node.logOf(shard);
     if (log.log.chain().next !== undefined) return `${this.#logName(shard)} is moving to another segment`;
-    const { keepers } = log;
-    if (keepers === undefined) return `the leader of the cluster has no part in ${this.#logName(shard)} yet`;
-    if (keepers === "service" || keepers.isSettled) return undefined;
+    const { segmentMembers } = log;
+    if (segmentMembers === undefined) return `the leader of the cluster has no part in ${this.#logName(shard)} yet`;
+    if (segmentMembers === "service" || segmentMembers.isSettled) return undefined;
     return `the members of ${this.#logName(shard)} are being changed`;
   }
 
   #membersBehind(shard: number, { members, voters, isAlive, stays }: ClusterMembers): string | undefined {
-    const { keepers } = this.#options.node.logOf(shard);
-    if (typeof keepers !== "object") return undefined;
+    const { segmentMembers } = this.#options.node.logOf(shard);
+    if (typeof segmentMembers !== "object") return undefined;
     const log = this.#logName(shard);
-    const gone = keepers.members.find((member) => !members.includes(member));
+    const gone = segmentMembers.members.find((member) => !members.includes(member));
     if (gone !== undefined) return `${log} still needs ${this.#nameOf(gone)}, which has left the cluster`;
-    const remaining = keepers.voters.filter(stays);
+    const remaining = segmentMembers.voters.filter(stays);
     // A node that is down cannot be taken in, and one that is to be switched off gets no vote. They must not keep others from being replaced.
     const draining = this.#options.node.placements?.draining ?? [];
     const mayVote = (member: MemberId): boolean => isAlive(member) && !draining.includes(nodeOf(member));
-    const missing = voters.filter((member) => mayVote(member) && !keepers.voters.includes(member));
+    const missing = voters.filter((member) => mayVote(member) && !segmentMembers.voters.includes(member));
     const [first] = missing.filter(stays);
     // Where the log has as many voters as it can, a node gets its vote only after another one has left.
-    const coming = learnersToPromote(keepers.voters.length, missing.length, groupSettings.votersMax);
+    const coming = learnersToPromote(segmentMembers.voters.length, missing.length, groupSettings.votersMax);
     if (first !== undefined && coming > 0) return `${this.#nameOf(first)} does not vote in ${log} yet`;
     const running = remaining.filter(isAlive).length;
     return running * 2 > remaining.length ? undefined : fewRunning(running, remaining.length, log);

@@ -1,4 +1,4 @@
-/** Announces splits of shards. {@link SplitKeeper} carries them out. */
+/** Announces splits of shards. {@link SplitController} carries them out. */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ShardSplit, SlotSet } from "@quipu/routing";
 import { changeMap } from "../metadata/shard-map-register.ts";

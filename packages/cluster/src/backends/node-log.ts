@@ -13,8 +13,8 @@ import {
   setAside,
 } from "@quipu/log";
 import type { ClusterMutation, WriterIdentity } from "@quipu/shard";
-import { AgeCheck, type SetBack } from "../disk-rollback/age-check.ts";
-import { AgeRegister } from "../disk-rollback/age-register.ts";
+import { RollbackCheck, type SetBack } from "../disk-rollback/rollback-check.ts";
+import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
 import { keepsAlone } from "../logs/kept-alone.ts";
 import { clusterWalDirectory, isDamage, isUsed, openWal, type WalOptions } from "../logs/node-wal.ts";
@@ -22,19 +22,19 @@ import { onlyVoterDamage, OnlyVoterRegister, onlyVoterSetBack } from "../logs/on
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import { type ClusterIdentity, IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import type { NodeHome } from "./node-home.ts";
+import type { LogBackend } from "./log-backend.ts";
 import { type ServiceOf, snapshotPlaces } from "./snapshot-places.ts";
 
 export type ClusterBootstrap =
-  /** Node numbers, equal on all founders and this node among them. */
-  { readonly type: "found"; readonly founders: readonly number[] } | { readonly type: "join" };
+  /** Node numbers, equal on all initial members and this node among them. */
+  { readonly type: "found"; readonly initialMembers: readonly number[] } | { readonly type: "join" };
 
 export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   /** Undefined: this node is alone, and no other can come as long as this process lives. */
   readonly network: Network | undefined;
   readonly cluster: number;
   readonly node: number;
-  /** Used only where the disk has no identity. A founder that lost its disk has to join. */
+  /** Used only where the disk has no identity. An initial member that lost its disk has to join. */
   readonly bootstrap: ClusterBootstrap;
   /** See {@link snapshotPlaces}. */
   readonly serviceOf?: ServiceOf;
@@ -45,7 +45,7 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   };
 }
 
-export interface ClusterLog extends NodeHome {
+export interface ClusterLog extends LogBackend {
   readonly identity: IdentityRegister;
   readonly hub: PeerHub;
   readonly opening: OpeningChain;
@@ -54,7 +54,7 @@ export interface ClusterLog extends NodeHome {
   /** Where the nodes of the cluster are, for the next start. */
   readonly known: KnownClusterRegister;
   /** Whether other nodes know that this disk once had more. */
-  readonly ages: Pick<AgeCheck, "setBack" | "settled">;
+  readonly ages: Pick<RollbackCheck, "setBack" | "settled">;
   /**
    * The disk was set back. Closes the log, and makes sure that what is opened next is another member. Rejects with LOG_CORRUPT where
    * no other node has what this one has lost.
@@ -91,7 +91,7 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
     return {
       ...opened,
       member: identity.member,
-      isAlone: () => opening.company.isAlone,
+      isAlone: () => opening.singleNode.isAlone,
       opened: opening.opened,
       linkOf: (shard) => opening.linkOf(shard),
       nextIdentity: (above) => nextIdentity(identity, options.mutations?.cluster, above),
@@ -122,7 +122,7 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
   let damage = await identify(options, identity, metadataDamage);
   const onlyVoter = new OnlyVoterRegister(metadata);
   await onlyVoter.load();
-  const ages = new AgeRegister(metadata, options.clock);
+  const ages = new WatermarkRegister(metadata, options.clock);
   await ages.load();
   // What a full disk does not take is told again by the others.
   closers.push(() => ages.close().catch(() => undefined));
@@ -143,7 +143,7 @@ interface Files {
   readonly identity: IdentityRegister;
   readonly metadata: MetadataStore;
   readonly onlyVoter: OnlyVoterRegister;
-  readonly ages: AgeRegister;
+  readonly ages: WatermarkRegister;
 }
 
 /** From write-ahead log to metadata store, as the present member; or a text that says how its log is damaged. */
@@ -161,7 +161,7 @@ async function openMember(
   const own = openPeerHub({ network: options.network ?? noNetwork, cluster: options.cluster, member: identity.member });
   let opening: OpeningChain | undefined;
   const configuration = (): Configuration | undefined => opening?.engines.group(metadataGroup)?.configuration;
-  const ages = new AgeCheck({
+  const ages = new RollbackCheck({
     hub: own,
     clock: options.clock,
     register,
@@ -256,13 +256,16 @@ async function identify(
   }
   const hasLog = await isUsed(options.disk, clusterWalDirectory);
   const damage = metadataDamage ?? (hasLog ? "there is a log, but nothing that says whose" : undefined);
-  const founders = bootstrap.type === "found" ? bootstrap.founders : [];
-  const isFounder = bootstrap.type === "found" && damage === undefined;
-  invariant(!isFounder || founders.includes(node), `node ${node} is not among the founders ${founders.join()}`);
-  const isOld = isFounder || mutations?.cluster === "rejoin-under-old-identity";
+  const initialMembers = bootstrap.type === "found" ? bootstrap.initialMembers : [];
+  const isInitialMember = bootstrap.type === "found" && damage === undefined;
+  invariant(
+    !isInitialMember || initialMembers.includes(node),
+    `node ${node} is not among the initial members ${initialMembers.join()}`,
+  );
+  const isOld = isInitialMember || mutations?.cluster === "rejoin-under-old-identity";
   const generation = isOld ? 0 : newGeneration(random, undefined);
   const fresh = { incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-  await identity.store({ cluster, node, generation, ...fresh, founders: isOld ? founders : [] });
+  await identity.store({ cluster, node, generation, ...fresh, initialMembers: isOld ? initialMembers : [] });
   return damage;
 }
 
@@ -272,6 +275,13 @@ async function becomeAnother(options: ClusterLogOptions, identity: IdentityRegis
   if (options.mutations?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
   else {
     const generation = newGeneration(options.random, present.generation);
-    await identity.store({ ...present, generation, state: "new", founders: [], startsAfter: 0, shards: undefined });
+    await identity.store({
+      ...present,
+      generation,
+      state: "new",
+      initialMembers: [],
+      startsAfter: 0,
+      shards: undefined,
+    });
   }
 }

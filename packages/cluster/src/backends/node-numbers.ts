@@ -6,7 +6,13 @@
 import { QuipuError, type Random } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { WriterIdentity } from "@quipu/shard";
-import { describeFront, type FrontHome, type FrontIdentity, loadFront, storeFront } from "./service-directory.ts";
+import {
+  describeExternalLog,
+  type ExternalLogBackend,
+  type ExternalLogIdentity,
+  loadExternalLog,
+  storeExternalLog,
+} from "./service-directory.ts";
 
 /** In the service: what log it is, and the next number. */
 const frontsKey = "fronts";
@@ -34,32 +40,35 @@ export class NodeNumbers {
   /** The node's own file. */
   readonly #metadata: MetadataStore;
   readonly #registers: MetadataStore;
-  readonly #home: FrontHome;
+  readonly #backend: ExternalLogBackend;
   readonly #random: Random;
 
   constructor(options: {
     readonly metadata: MetadataStore;
     readonly registers: MetadataStore;
-    readonly home: FrontHome;
+    readonly backend: ExternalLogBackend;
     readonly random: Random;
   }) {
     this.#metadata = options.metadata;
     this.#registers = options.registers;
-    this.#home = options.home;
+    this.#backend = options.backend;
     this.#random = options.random;
   }
 
   /** The number of this directory; a new directory gets one now. Rejects with INVALID_CONFIGURATION where another log lives there. */
   async node(): Promise<number> {
-    const own = await loadFront(this.#metadata);
+    const own = await loadExternalLog(this.#metadata);
     if (own !== undefined) {
       const fronts = await this.#fronts();
       if (fronts?.value.log === own.identity.log) return own.identity.node;
       const found = fronts === undefined ? "nothing of it is there" : "what is there now is another log";
-      throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeFront(this.#home)} But ${found}.`);
+      throw new QuipuError(
+        "INVALID_CONFIGURATION",
+        `the data directory ${describeExternalLog(this.#backend)} But ${found}.`,
+      );
     }
     const { log, node } = await this.#takeNumber();
-    await storeFront(this.#metadata, 0, { ...this.#home, log, node, incarnation: 0 });
+    await storeExternalLog(this.#metadata, 0, { ...this.#backend, log, node, incarnation: 0 });
     return node;
   }
 
@@ -79,8 +88,8 @@ export class NodeNumbers {
       if (last >= incarnationMax) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `node ${node} has no number left`);
       const incarnation = last + 1;
       if (!(await this.#registers.compareAndSet(startsKey(node), version, encode({ incarnation })))) continue;
-      const identity: FrontIdentity = { ...own.identity, incarnation };
-      await storeFront(this.#metadata, own.version, identity);
+      const identity: ExternalLogIdentity = { ...own.identity, incarnation };
+      await storeExternalLog(this.#metadata, own.version, identity);
       return { node, incarnation };
     }
     throw new QuipuError(
@@ -129,8 +138,8 @@ export class NodeNumbers {
     throw new QuipuError("OVERLOADED", `node ${node} has just started or stopped; retry`);
   }
 
-  async #own(): Promise<{ readonly version: number; readonly identity: FrontIdentity }> {
-    const own = await loadFront(this.#metadata);
+  async #own(): Promise<{ readonly version: number; readonly identity: ExternalLogIdentity }> {
+    const own = await loadExternalLog(this.#metadata);
     if (own === undefined) throw new QuipuError("STORE_CORRUPT", "the node has no identity");
     return own;
   }

@@ -8,7 +8,7 @@ import type { ExternalService, LogletName } from "@quipu/log";
 import { SnapshotRepository } from "@quipu/shard";
 import type { OpeningChain } from "../logs/cluster-chain.ts";
 import { isClusterEngine, metadataGroup } from "../metadata/group-numbers.ts";
-import type { SnapshotPlaces } from "./node-home.ts";
+import type { SnapshotPlaces } from "./log-backend.ts";
 
 type SnapshotService = Pick<ExternalService, "blobs" | "valueBytesMax">;
 

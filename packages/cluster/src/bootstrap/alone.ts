@@ -1,5 +1,5 @@
 /**
- * A node that is started without others: a cluster of one. Its first start founds that cluster, without a name and without a word to
+ * A node that is started without others: a cluster of one. Its first start bootstraps that cluster, without a name and without a word to
  * anybody, so that it may be opened to others later ({@link Opening}), under any name.
  */
 import { type Disk, type KeyValueStore, QuipuError, type Random } from "@quipu/core";
@@ -12,7 +12,7 @@ import { requireNoRecovery } from "../metadata/recovery-register.ts";
 import { kindOfDirectory, withoutIdentity } from "./directory.ts";
 import { type ClusterMembership, membershipOf } from "./membership.ts";
 import { drawCluster } from "./protocol.ts";
-import { FoundingRegister } from "./register.ts";
+import { BootstrapRegister } from "./register.ts";
 
 export interface PrepareAloneOptions {
   /** Rooted in the data directory, which this process holds. */
@@ -39,7 +39,7 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
   try {
     const identity = new IdentityRegister(metadata);
     const present = await identity.load();
-    const opened = await new FoundingRegister(metadata).load();
+    const opened = await new BootstrapRegister(metadata).load();
     const known = await new KnownClusterRegister(metadata).load();
     if (present !== undefined) {
       await requireNoRecovery(metadata, present);
@@ -47,7 +47,7 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
       await onlyVoter.load();
       // Other nodes could have joined, but none has.
       const isAlone = (opened?.names.length ?? 1) === 1 && (known?.nodes.length ?? 1) === 1;
-      if (!isAlone || !isFoundedAlone(present) || !onlyVoter.isOnlyVoter(present)) {
+      if (!isAlone || !isBootstrappedAlone(present) || !onlyVoter.isOnlyVoter(present)) {
         throw ofOthers(`is that of node ${present.node} of cluster ${present.cluster}`);
       }
       return membershipOf(present, "member", undefined);
@@ -58,16 +58,16 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
     const kind = await kindOfDirectory(disk, store, metadata, undefined);
     if (kind !== "empty") throw withoutIdentity("the data directory holds a log");
     const fresh = { generation: 0, incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-    await identity.store({ cluster: drawCluster(random), node, ...fresh, founders: [node] });
-    return membershipOf(identity.present, "founded", undefined);
+    await identity.store({ cluster: drawCluster(random), node, ...fresh, initialMembers: [node] });
+    return membershipOf(identity.present, "bootstrapped", undefined);
   } finally {
     await metadata.close?.();
   }
 }
 
-/** Or recovered so. Where it was founded by a list of one name, a founding register says that. */
-export function isFoundedAlone({ founders }: ClusterIdentity): boolean {
-  return founders.length === 1 && founders[0] === node;
+/** Or recovered so. Where it was bootstrapped by a list of one name, a bootstrap register says that. */
+export function isBootstrappedAlone({ initialMembers }: ClusterIdentity): boolean {
+  return initialMembers.length === 1 && initialMembers[0] === node;
 }
 
 function ofOthers(what: string): QuipuError {

@@ -19,7 +19,7 @@ export interface ConversationOptions {
   readonly signal?: { readonly isStopped: boolean };
 }
 
-/** Between two rounds of questions: a cluster of nodes that are up is founded in two or three of them. */
+/** Between two rounds of questions: a cluster of nodes that are up is bootstrapped in two or three of them. */
 const askIntervalMs = 250;
 /** A node that will be no member continues to answer for so long, so that the others see why. */
 const refusalMs = 2_000;

@@ -1,12 +1,12 @@
-/** What a data directory is, as far as founding and joining have to know. */
+/** What a data directory is, as far as bootstrap and joining have to know. */
 import { type Disk, type KeyValueStore, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { loadLogStart, stateRange } from "@quipu/shard";
 import { clusterMetadataDirectory } from "../backends/node-log.ts";
-import { describeFront, loadFront } from "../backends/service-directory.ts";
+import { describeExternalLog, loadExternalLog } from "../backends/service-directory.ts";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
 import { IdentityRegister } from "../metadata/identity.ts";
-import { FoundingRegister } from "./register.ts";
+import { BootstrapRegister } from "./register.ts";
 
 /** Of a directory without a cluster's identity. */
 export type DirectoryKind = "empty" | "damaged";
@@ -17,9 +17,9 @@ export async function kindOfDirectory(
   metadata: MetadataStore,
   metadataDamage: string | undefined,
 ): Promise<DirectoryKind> {
-  const front = await loadFront(metadata);
+  const front = await loadExternalLog(metadata);
   if (front !== undefined) {
-    throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeFront(front.identity)}`);
+    throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(front.identity)}`);
   }
   const hasState = await holdsState(store);
   // A cluster's state says how its log goes on; this one would be mistaken for a part of whatever cluster the node joins.
@@ -28,7 +28,7 @@ export async function kindOfDirectory(
   return hasState || hasLog || metadataDamage !== undefined ? "damaged" : "empty";
 }
 
-/** In place of founding a cluster on what is left of another. */
+/** In place of bootstrap a cluster on what is left of another. */
 export function withoutIdentity(what: string): QuipuError {
   const text = `${what}, but ${clusterMetadataDirectory}/ does not say whose: was it removed?`;
   return new QuipuError("LOG_CORRUPT", `${text} Restore the data directory as a whole.`);
@@ -43,9 +43,9 @@ async function holdsState(store: KeyValueStore): Promise<boolean> {
  * Rejects with INVALID_CONFIGURATION where the directory is, or may any moment become, that of a cluster's node: a node in front of
  * a service must not write there.
  */
-export async function requireFront(metadata: MetadataStore): Promise<void> {
+export async function requireExternalLog(metadata: MetadataStore): Promise<void> {
   const identity = await new IdentityRegister(metadata).load();
-  const accepted = await new FoundingRegister(metadata).load();
+  const accepted = await new BootstrapRegister(metadata).load();
   if (identity === undefined && accepted === undefined) return;
   const what =
     identity === undefined

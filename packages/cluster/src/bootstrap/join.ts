@@ -1,6 +1,6 @@
 /** Makes a node with an empty data directory part of a cluster that runs: {@link Joining}, and what it leaves on the disk. */
 import { openMetadata } from "../backends/node-log.ts";
-import type { FoundingLink, JoinRequest } from "../metadata/founding-messages.ts";
+import type { BootstrapLink, JoinRequest } from "../metadata/bootstrap-messages.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { converse } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
@@ -36,7 +36,7 @@ export async function joinCluster(
       node,
       bootstrap: { type: "join" },
       origin: "joined",
-      foundedWith: undefined,
+      bootstrappedWith: undefined,
     } as const;
     return { membership, known: { name, nodes } };
   } finally {
@@ -54,7 +54,7 @@ export async function requireSameCluster(
   cluster: number,
 ): Promise<void> {
   const { link } = options;
-  const asking: FoundingLink = {
+  const asking: BootstrapLink = {
     name,
     names: [name, ...link.seeds],
     send: (to, message) => link.send(to, message),

@@ -5,23 +5,23 @@
  *   ask               ─────────────────────────▶
  *                     ◀─────────────────────────  answer: member of a cluster
  *   join              ─────────────────────────▶  connects to the address of the joining node, to check it;
- *                     ◀─────────────────────────  the leader adds it to the roster: joined, with name, number and other nodes
+ *                     ◀─────────────────────────  the leader adds it to the node registry: joined, with name, number and other nodes
  *
  * It asks all, so that it never joins one of two clusters by chance, and joins through one. Any message may be lost and is repeated: the
  * cluster recognizes a node by its address, so a repeated request gets the same number.
  */
 import { QuipuError, type Random } from "@quipu/core";
 import {
-  type FoundingMessage,
+  type BootstrapMessage,
   type JoinRequest,
   type KnownNode,
-  parseFoundingMessage,
-} from "../metadata/founding-messages.ts";
+  parseBootstrapMessage,
+} from "../metadata/bootstrap-messages.ts";
 
 /** The addresses that the node was given, and what it hears from there. */
 export interface JoiningLink {
   readonly seeds: readonly string[];
-  send(seed: string, message: FoundingMessage): void;
+  send(seed: string, message: BootstrapMessage): void;
   onMessage(handler: (from: string, message: unknown) => void): void;
   /** Why there is no connection to a seed. `isRefusal`: one of the two nodes does not accept the other. */
   problemOf(seed: string): { readonly text: string; readonly isRefusal: boolean } | undefined;
@@ -93,7 +93,7 @@ export class Joining {
   }
 
   receive(_from: string, value: unknown): Promise<void> {
-    const message = parseFoundingMessage(value);
+    const message = parseBootstrapMessage(value);
     if (message === undefined || !("question" in message)) return Promise.resolve();
     const seed = this.#seedOf(message.question);
     if (seed === undefined) return Promise.resolve();

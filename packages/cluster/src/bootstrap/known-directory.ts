@@ -6,7 +6,7 @@ import { isDamage } from "../logs/node-wal.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
 import { membershipOf } from "./membership.ts";
-import { FoundingRegister } from "./register.ts";
+import { BootstrapRegister } from "./register.ts";
 
 export interface KnownDirectory {
   readonly identity: ClusterIdentity | undefined;
@@ -23,10 +23,11 @@ export async function readKnownDirectory(disk: Disk): Promise<KnownDirectory> {
   try {
     metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
     const identity = await new IdentityRegister(metadata).load();
-    const founding = await new FoundingRegister(metadata).load();
+    const bootstrap = await new BootstrapRegister(metadata).load();
     const cluster = await new KnownClusterRegister(metadata).load();
-    const foundedWith = identity === undefined ? undefined : membershipOf(identity, "member", founding).foundedWith;
-    return { identity, cluster, name: cluster?.name ?? foundedWith?.[(identity?.node ?? 0) - 1] };
+    const bootstrappedWith =
+      identity === undefined ? undefined : membershipOf(identity, "member", bootstrap).bootstrappedWith;
+    return { identity, cluster, name: cluster?.name ?? bootstrappedWith?.[(identity?.node ?? 0) - 1] };
   } catch (error) {
     if (isDamage(error) || (error instanceof QuipuError && error.code === "STORE_CORRUPT")) return nothing;
     throw error;

@@ -6,18 +6,18 @@
  * The node does not wait for others that are not there: it has all the data, and serves.
  */
 import { QuipuError } from "@quipu/core";
-import { type FoundingLink, parseFoundingMessage } from "../metadata/founding-messages.ts";
+import { type BootstrapLink, parseBootstrapMessage } from "../metadata/bootstrap-messages.ts";
 
 /** Rounds of questions until those that do not answer are taken for absent: a second. */
 const roundsMax = 4;
 
 export class Opening {
-  readonly #link: FoundingLink;
+  readonly #link: BootstrapLink;
   readonly #cluster: number;
   readonly #silent: Set<string>;
   #rounds = 0;
 
-  constructor(link: FoundingLink, cluster: number) {
+  constructor(link: BootstrapLink, cluster: number) {
     this.#link = link;
     this.#cluster = cluster;
     this.#silent = new Set(link.names.filter((name) => name !== link.name));
@@ -36,7 +36,7 @@ export class Opening {
 
   /** Rejects with INVALID_CONFIGURATION where another node belongs to another cluster. */
   receive(from: string, value: unknown): Promise<void> {
-    const message = parseFoundingMessage(value);
+    const message = parseBootstrapMessage(value);
     if (message?.type === "ask") {
       const standing = { state: "member", cluster: this.#cluster, number: "unknown" } as const;
       this.#link.send(from, { type: "answer", question: message.question, standing, names: this.#link.names });

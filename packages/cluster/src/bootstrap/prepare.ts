@@ -1,17 +1,17 @@
-/** A node's way into a cluster, at each start: at once where its disk says which one, else by founding one or joining. */
+/** A node's way into a cluster, at each start: at once where its disk says which one, else by bootstrap one or joining. */
 import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
-import type { FoundingMutation } from "@quipu/shard";
+import type { BootstrapMutation } from "@quipu/shard";
 import { openMetadata } from "../backends/node-log.ts";
-import { checkNames, type FoundingLink, type Proposal } from "../metadata/founding-messages.ts";
+import { checkNames, type BootstrapLink, type Proposal } from "../metadata/bootstrap-messages.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { requireNoRecovery } from "../metadata/recovery-register.ts";
-import { isFoundedAlone } from "./alone.ts";
+import { isBootstrappedAlone } from "./alone.ts";
 import { converse } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
 import { type ClusterMembership, membershipOf } from "./membership.ts";
 import { Opening } from "./opening.ts";
-import { FoundingProtocol } from "./protocol.ts";
-import { FoundingRegister } from "./register.ts";
+import { BootstrapProtocol } from "./protocol.ts";
+import { BootstrapRegister } from "./register.ts";
 
 export interface PrepareClusterOptions {
   /** Rooted in the data directory, which this process holds. */
@@ -19,7 +19,7 @@ export interface PrepareClusterOptions {
   readonly store: KeyValueStore;
   readonly clock: Clock;
   readonly random: Random;
-  readonly link: FoundingLink;
+  readonly link: BootstrapLink;
   /** The disk failed: the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** For people: whom the node waits for, and why; called when that changes. */
@@ -27,13 +27,13 @@ export interface PrepareClusterOptions {
   /** Looked at several times a second; then the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
   /** Tests only. */
-  readonly mutation?: FoundingMutation;
+  readonly mutation?: BootstrapMutation;
 }
 
 /**
  * Resolves when the node may start as a member; until then it writes nothing but registers of its metadata. Rejects with
- * INVALID_CONFIGURATION where it can be none: two nodes have data of their own, the cluster's roster lacks its name, the peers are of
- * several clusters. The link's handler goes on answering for a new cluster; a {@link FoundingResponder}, made at once, replaces it.
+ * INVALID_CONFIGURATION where it can be none: two nodes have data of their own, the cluster's registry lacks its name, the peers are of
+ * several clusters. The link's handler goes on answering for a new cluster; a {@link BootstrapResponder}, made at once, replaces it.
  */
 export async function prepareCluster(options: PrepareClusterOptions): Promise<ClusterMembership> {
   const { disk, store, link, random, onWaiting = (): void => undefined, mutation } = options;
@@ -42,11 +42,11 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
   try {
     const identity = new IdentityRegister(metadata);
     const present = await identity.load();
-    const register = new FoundingRegister(metadata);
+    const register = new BootstrapRegister(metadata);
     await register.load();
     if (present !== undefined) {
       await requireNoRecovery(metadata, present);
-      if (register.present === undefined && isFoundedAlone(present)) {
+      if (register.present === undefined && isBootstrappedAlone(present)) {
         const { cluster } = present;
         const { name: coordinator, names } = link;
         await converse(new Opening(link, cluster), options, () => register.store({ cluster, coordinator, names }));
@@ -54,20 +54,20 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
       return membershipOf(present, "member", register.present);
     }
     const kind = await kindOfDirectory(disk, store, metadata, damage);
-    const protocol = new FoundingProtocol({ link, random, register, kind, onWaiting, mutation });
+    const protocol = new BootstrapProtocol({ link, random, register, kind, onWaiting, mutation });
     const result = await converse(protocol, options, async (reached) => {
-      if (reached.type === "founder") await identity.store(founderOf(reached.proposal, link.name));
+      if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });
-    if (result.type === "founder") return membershipOf(identity.present, "founded", register.present);
+    if (result.type === "initialMember") return membershipOf(identity.present, "bootstrapped", register.present);
     const { cluster, node } = result;
-    return { cluster, node, bootstrap: { type: "join" }, origin: "joined", foundedWith: undefined };
+    return { cluster, node, bootstrap: { type: "join" }, origin: "joined", bootstrappedWith: undefined };
   } finally {
     await metadata.close?.();
   }
 }
 
-function founderOf({ cluster, names }: Proposal, name: string): ClusterIdentity {
-  const founders = names.map((_, place) => place + 1);
+function initialMemberOf({ cluster, names }: Proposal, name: string): ClusterIdentity {
+  const initialMembers = names.map((_, place) => place + 1);
   const fresh = { generation: 0, incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
-  return { cluster, node: names.indexOf(name) + 1, ...fresh, founders };
+  return { cluster, node: names.indexOf(name) + 1, ...fresh, initialMembers };
 }

@@ -4,37 +4,37 @@
  * Two phases. The coordinator (the first name) proposes a cluster once every listed node has
  * answered and fits; each puts it on its disk and says so; when all have, the coordinator commits, durably. The others ask
  * until somebody says that the cluster is there. So a node which is told of a cluster that its disk does not know has lost that
- * disk: it joins, under a new generation, and never has the vote of a founder.
+ * disk: it joins, under a new generation, and never has the vote of an initial member.
  *
  * At most one proposal is committed. A coordinator commits only what its own disk has accepted last, and whoever puts
  * something else in the place of a proposal gets the word of that one's coordinator first. Acknowledgements count only in
  * the life of the coordinator that asked for them, and a late proposal fails on what it expects of its addressee.
  */
 import { QuipuError, type Random, unreachable } from "@quipu/core";
-import type { FoundingMutation } from "@quipu/shard";
+import type { BootstrapMutation } from "@quipu/shard";
 import {
-  type FoundingLink,
+  type BootstrapLink,
   isSameNames,
-  parseFoundingMessage,
+  parseBootstrapMessage,
   type Proposal,
   type Standing,
-} from "../metadata/founding-messages.ts";
+} from "../metadata/bootstrap-messages.ts";
 import type { DirectoryKind } from "./directory.ts";
-import type { FoundingRegister } from "./register.ts";
+import type { BootstrapRegister } from "./register.ts";
 
 /** What came of it. */
-export type FoundingResult =
-  /** Every founder, the coordinator included: what it has accepted is a cluster. */
-  | { readonly type: "founder"; readonly proposal: Proposal }
+export type BootstrapResult =
+  /** Every initial member, the coordinator included: what it has accepted is a cluster. */
+  | { readonly type: "initialMember"; readonly proposal: Proposal }
   | { readonly type: "joiner"; readonly cluster: number; readonly node: number };
 
-export interface FoundingProtocolOptions {
-  readonly link: FoundingLink;
+export interface BootstrapProtocolOptions {
+  readonly link: BootstrapLink;
   readonly random: Random;
-  readonly register: FoundingRegister;
+  readonly register: BootstrapRegister;
   readonly kind: DirectoryKind;
   readonly onWaiting: (text: string) => void;
-  readonly mutation: FoundingMutation | undefined;
+  readonly mutation: BootstrapMutation | undefined;
 }
 
 interface Heard {
@@ -58,8 +58,8 @@ interface Attempt {
   readonly sent: Set<string>;
 }
 
-export class FoundingProtocol {
-  readonly #options: FoundingProtocolOptions;
+export class BootstrapProtocol {
+  readonly #options: BootstrapProtocolOptions;
   readonly #heard: Map<string, Heard> = new Map();
   #life: number;
   #round = 0;
@@ -67,15 +67,15 @@ export class FoundingProtocol {
   /** Of this node as coordinator. */
   #attempt: Attempt | undefined;
   #waitingText = "";
-  #result: FoundingResult | undefined;
+  #result: BootstrapResult | undefined;
 
-  constructor(options: FoundingProtocolOptions) {
+  constructor(options: BootstrapProtocolOptions) {
     this.#options = options;
     this.#life = options.random.uint32();
   }
 
   /** Set once. The owner makes it durable. */
-  get result(): FoundingResult | undefined {
+  get result(): BootstrapResult | undefined {
     return this.#result;
   }
 
@@ -89,7 +89,7 @@ export class FoundingProtocol {
   }
 
   async receive(from: string, value: unknown): Promise<void> {
-    const message = parseFoundingMessage(value);
+    const message = parseBootstrapMessage(value);
     if (message === undefined || !this.#others.includes(from)) return;
     switch (message.type) {
       case "ask": {
@@ -148,14 +148,14 @@ export class FoundingProtocol {
 
   #standingFor(name: string): Standing {
     const result = this.#result;
-    if (result?.type === "founder") {
+    if (result?.type === "initialMember") {
       const place = result.proposal.names.indexOf(name);
       return { state: "member", cluster: result.proposal.cluster, number: place < 0 ? null : place + 1 };
     }
     const { kind } = this.#options;
     const accepted = this.#accepted;
     if (kind !== "empty" || accepted === undefined) return { state: kind };
-    return { state: "founding", cluster: accepted.cluster, coordinator: accepted.coordinator };
+    return { state: "bootstrap", cluster: accepted.cluster, coordinator: accepted.coordinator };
   }
 
   #wait(text: string): void {
@@ -188,9 +188,9 @@ export class FoundingProtocol {
       throw refused(`${clusters}: no node can join both. List the nodes of one cluster.`);
     }
     const { cluster } = first;
-    const accepted = this.#options.mutation === "empty-disk-founds" ? this.#asIfAccepted(cluster) : this.#accepted;
+    const accepted = this.#options.mutation === "empty-disk-bootstraps" ? this.#asIfAccepted(cluster) : this.#accepted;
     if (accepted?.cluster === cluster) {
-      this.#result = { type: "founder", proposal: accepted };
+      this.#result = { type: "initialMember", proposal: accepted };
       return;
     }
     const told = members.find(({ number }) => typeof number === "number")?.number;
@@ -226,11 +226,13 @@ export class FoundingProtocol {
     const damaged = names.filter(isDamaged);
     if (damaged.length > 0) {
       const lost = `the data directory of ${damaged.join(", ")} has lost the identity of its node`;
-      return this.#wait(`${lost}: its cluster takes it back, but none can be founded with it. Empty it to found one.`);
+      return this.#wait(
+        `${lost}: its cluster takes it back, but none can be bootstrapped with it. Empty it to found one.`,
+      );
     }
     const absent = this.#others.filter((name) => !fresh.has(name));
     if (absent.length > 0)
-      return this.#wait(`an answer from ${absent.join(", ")}: a cluster is founded by all of its nodes`);
+      return this.#wait(`an answer from ${absent.join(", ")}: a cluster is bootstrapped by all of its nodes`);
     const [coordinator] = names;
     if (coordinator !== this.#me) return this.#wait(`${coordinator}, which creates the cluster`);
     await this.#propose(fresh, isTick);
@@ -253,7 +255,7 @@ export class FoundingProtocol {
     }
     const missing = this.#options.link.names.filter((name) => !isAgreed(name));
     const isEnough = missing.length === 0 || this.#options.mutation === "commit-before-all-accepted";
-    if (isEnough && isAgreed(this.#me)) this.#result = { type: "founder", proposal };
+    if (isEnough && isAgreed(this.#me)) this.#result = { type: "initialMember", proposal };
     else this.#wait(`${missing.join(", ")} to join the new cluster`);
   }
 
@@ -300,7 +302,7 @@ export class FoundingProtocol {
 }
 
 function acceptedBy(standing: Standing | undefined): Pick<Proposal, "cluster" | "coordinator"> | undefined {
-  return standing?.state === "founding" ? standing : undefined;
+  return standing?.state === "bootstrap" ? standing : undefined;
 }
 
 /** 1 .. 2^48 - 1, as frames have room for. */

@@ -1,14 +1,14 @@
 /**
- * The cluster that a node has agreed to found, or that it has opened to others, in a register of its metadata file. A founding is
+ * The cluster that a node has agreed to found, or that it has opened to others, in a register of its metadata file. A bootstrap is
  * committed by the identity beside it.
  */
 import { QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
-import { parseProposal, type Proposal } from "../metadata/founding-messages.ts";
+import { parseProposal, type Proposal } from "../metadata/bootstrap-messages.ts";
 
-const foundingKey = "founding";
+const bootstrapKey = "bootstrap";
 
-export class FoundingRegister {
+export class BootstrapRegister {
   readonly #metadata: MetadataStore;
   #proposal: Proposal | undefined;
   #version = 0;
@@ -22,7 +22,7 @@ export class FoundingRegister {
   }
 
   async load(): Promise<Proposal | undefined> {
-    const stored = await this.#metadata.get(foundingKey);
+    const stored = await this.#metadata.get(bootstrapKey);
     if (stored === undefined) return undefined;
     this.#version = stored.version;
     this.#proposal = decode(stored.value);
@@ -32,8 +32,8 @@ export class FoundingRegister {
   /** Durable when it resolves. */
   async store(proposal: Proposal): Promise<void> {
     const value = new TextEncoder().encode(JSON.stringify(proposal));
-    if (!(await this.#metadata.compareAndSet(foundingKey, this.#version, value))) {
-      throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's founding at the same time");
+    if (!(await this.#metadata.compareAndSet(bootstrapKey, this.#version, value))) {
+      throw new QuipuError("DATA_DIRECTORY_IN_USE", "another process changed the node's bootstrap at the same time");
     }
     this.#version += 1;
     this.#proposal = proposal;
@@ -50,8 +50,8 @@ function decode(value: Uint8Array): Proposal {
   try {
     proposal = parseProposal(JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(value)));
   } catch (cause) {
-    throw new QuipuError("STORE_CORRUPT", "the founding of the node does not decode", { cause });
+    throw new QuipuError("STORE_CORRUPT", "the bootstrap of the node does not decode", { cause });
   }
-  if (proposal === undefined) throw new QuipuError("STORE_CORRUPT", "the stored founding of the node is invalid");
+  if (proposal === undefined) throw new QuipuError("STORE_CORRUPT", "the stored bootstrap of the node is invalid");
   return proposal;
 }

@@ -1,17 +1,17 @@
 /** On a node that belongs to a cluster: tells nodes that do not belong to one yet that the cluster exists and which number they have, or lets them in. */
 import {
-  type FoundingLink,
+  type BootstrapLink,
   type JoinReply,
   type JoinRequest,
-  parseFoundingMessage,
-} from "../metadata/founding-messages.ts";
+  parseBootstrapMessage,
+} from "../metadata/bootstrap-messages.ts";
 
-export interface FoundingResponderOptions {
-  readonly link: FoundingLink;
+export interface BootstrapResponderOptions {
+  readonly link: BootstrapLink;
   readonly cluster: number;
   /**
-   * The number of that name in the cluster's roster; undefined: it is not in it; "unknown": this node does not know the
-   * roster yet, and is asked again. Only members of the cluster are told numbers by their own disk.
+   * The number of that name in the cluster's registry; undefined: it is not in it; "unknown": this node does not know the
+   * registry yet, and is asked again. Only members of the cluster are told numbers by their own disk.
    */
   readonly numberOf: (name: string) => number | "unknown" | undefined;
   /** Lets a new node in. Must not reject. Absent: this node cannot. */
@@ -22,20 +22,20 @@ export interface FoundingResponderOptions {
 const joiningMax = 32;
 
 /**
- * To be made as soon as the node knows its cluster, before it waits for a quorum: the other founders may be waiting for this very word.
+ * To be made as soon as the node knows its cluster, before it waits for a quorum: the other initial members may be waiting for this very word.
  */
-export class FoundingResponder {
-  readonly #options: FoundingResponderOptions;
+export class BootstrapResponder {
+  readonly #options: BootstrapResponderOptions;
   /** Nodes that are being let in. They repeat their request in the meantime. */
   readonly #joining: Set<string> = new Set();
 
-  constructor(options: FoundingResponderOptions) {
+  constructor(options: BootstrapResponderOptions) {
     this.#options = options;
     options.link.onMessage((from, value) => this.#receive(from, value));
   }
 
   #receive(from: string, value: unknown): void {
-    const message = parseFoundingMessage(value);
+    const message = parseBootstrapMessage(value);
     const { link, cluster, numberOf } = this.#options;
     if (message?.type === "join") void this.#join(from, message.question, message.request);
     if (message?.type !== "ask") return;

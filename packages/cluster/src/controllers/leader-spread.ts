@@ -2,7 +2,7 @@
  * Spreads the leaders of a cluster's shards over its nodes, with a rule that each node follows by itself: every shard has an order
  * of the voters, another one for each shard, and whoever leads it hands it to the first of them that is well. The orders
  * are such that each node is the first choice of as many shards as any other, and so is each of those that remain when one is
- * away. Where two nodes cannot hear each other, neither of them is well: whoever hears all leads, so that nothing needs a detour.
+ * away. Where two nodes cannot hear each other, neither of them is well: whoever hears all leads, so that nothing needs a relay.
  *
  * Against flapping: a member has to have been well for some time before it is given anything, for twice as long each
  * time that it fell ill again soon after; a shard that came back is given away later each time; and a node gives away a few

@@ -5,8 +5,8 @@ import type { ClusterMutation } from "@quipu/shard";
 import type { ClusterLog } from "../backends/node-log.ts";
 import type { LogView } from "../logs/log-view.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
-import { PlacementKeeper } from "./placement-keeper.ts";
-import { ReplicaFollower } from "./replica-follower.ts";
+import { PlacementController } from "./placement-controller.ts";
+import { ReplicaController } from "./replica-controller.ts";
 
 export interface NodePlacementOptions {
   readonly log: ClusterLog;
@@ -23,21 +23,21 @@ export interface NodePlacementOptions {
 }
 
 export class NodePlacement {
-  readonly #follower: ReplicaFollower;
-  readonly #keeper: PlacementKeeper;
+  readonly #follower: ReplicaController;
+  readonly #controller: PlacementController;
 
   constructor({ log, logs, shards, cluster, mutation, ...common }: NodePlacementOptions) {
     const { placements, chainOf, engines: groups } = log.opening;
     const parts = { ...common, member: log.member, placements, chainOf };
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
-    this.#keeper = new PlacementKeeper({ ...parts, logs, cluster, mutation });
+    this.#controller = new PlacementController({ ...parts, logs, cluster, mutation });
     const onLog = (shard: number, opened: LogView["log"]): void => logs.get(shard)?.reopened(opened);
-    this.#follower = new ReplicaFollower({ ...parts, groups, shards, logs, onLog, mutation });
+    this.#follower = new ReplicaController({ ...parts, groups, shards, logs, onLog, mutation });
   }
 
   /** Resolves when no replica comes or goes any more. */
   async close(): Promise<void> {
-    this.#keeper.close();
+    this.#controller.close();
     await this.#follower.close();
   }
 }

@@ -12,7 +12,7 @@ import {
   SnapshotPublisher,
   type SnapshotRepository,
 } from "@quipu/shard";
-import type { SnapshotPlaces } from "../backends/node-home.ts";
+import type { SnapshotPlaces } from "../backends/log-backend.ts";
 import type { LogView } from "../logs/log-view.ts";
 
 export interface ServiceSnapshotsOptions {

@@ -25,7 +25,7 @@ import {
   decodeChain,
   encodeChain,
   encodeGroupParameters,
-  foundedChain,
+  bootstrappedChain,
   isNamed,
   groupEngines,
   type GroupEngines,
@@ -47,12 +47,12 @@ import { knownMap, openShardMap } from "../metadata/shard-map-register.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { replicaNodes } from "../placement/placement.ts";
 import { Placements } from "../placement/placements.ts";
-import { Company } from "./company.ts";
+import { SingleNodeTracker } from "./single-node.ts";
 import { localInCluster } from "./local-in-cluster.ts";
 import type { OpenWal } from "./node-wal.ts";
 import { OneWriter } from "./one-writer.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
-import { nextFounders } from "./placed-members.ts";
+import { nextInitialMembers } from "./placed-members.ts";
 import { ShardChain } from "./shard-chain.ts";
 
 export interface ClusterChainOptions {
@@ -61,11 +61,11 @@ export interface ClusterChainOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: Partial<GroupSettings>;
-  /** Of a cluster that is founded here: what keeps its log at first. Its nodes agree, or the first one decides. */
+  /** Of a cluster that is bootstrapped here: what keeps its log at first. Its nodes agree, or the first one decides. */
   readonly initialEngine?: string;
-  /** Of a cluster that is founded here: into how many shards its slots are divided; of any other: how many it has to have. */
+  /** Of a cluster that is bootstrapped here: into how many shards its slots are divided; of any other: how many it has to have. */
   readonly shards?: number;
-  /** Of a cluster that is founded here: how many replicas a shard has that nobody places by hand. */
+  /** Of a cluster that is bootstrapped here: how many replicas a shard has that nobody places by hand. */
   readonly replicas?: number;
   /** Further engines, by name. */
   readonly engines?: Readonly<Record<string, LogletEngine>>;
@@ -105,7 +105,7 @@ export interface OpeningChain {
   readonly engines: GroupEngines;
   readonly metadata: ClusterMetadata;
   readonly linkOf: (shard: number) => SnapshotLink;
-  readonly company: Company;
+  readonly singleNode: SingleNodeTracker;
   readonly placements: Placements;
   /** The log of an open shard, as this node has it. */
   readonly chainOf: (shard: number) => ShardChain;
@@ -141,7 +141,7 @@ export async function openClusterChain(
   const chain = new ClusterChain(options, hub, files, { floors, givenUp }, links);
   const { engines } = chain;
   try {
-    const first = encodeGroupParameters({ group: metadataGroup, members: foundersOf(identity.present) });
+    const first = encodeGroupParameters({ group: metadataGroup, members: initialMembersOf(identity.present) });
     const log = await engines.raft.open(first);
     invariant(log !== undefined, "every member has a part of the metadata group");
     const key = metadataKey(identity.present);
@@ -155,7 +155,7 @@ export async function openClusterChain(
       engines,
       metadata,
       linkOf: (shard) => chain.linkOf(shard),
-      company: chain.company,
+      singleNode: chain.singleNode,
       placements,
       chainOf: (shard) => chain.chainOf(shard),
       isKnown: map?.shards.every((shard) => metadata.known(chainKey(shard)) !== undefined) === true,
@@ -171,14 +171,14 @@ export async function openClusterChain(
   }
 }
 
-/** Of the founding: a founder's later disks join. Only the founder of a recovered cluster has another generation than 0. */
-function foundersOf({ founders, node, generation }: ClusterIdentity): readonly MemberId[] {
-  return founders
-    .map((founder) => memberOf(founder, founder === node ? generation : 0))
+/** Of the bootstrap: an initial member's later disks join. Only the initial member of a recovered cluster has another generation than 0. */
+function initialMembersOf({ initialMembers, node, generation }: ClusterIdentity): readonly MemberId[] {
+  return initialMembers
+    .map((initialMember) => memberOf(initialMember, initialMember === node ? generation : 0))
     .sort((left, right) => left - right);
 }
 
-/** Of the state that a founder brings; undefined: it brings none. */
+/** Of the state that an initial member brings; undefined: it brings none. */
 function givenMap({ shards, startsAfter }: ClusterIdentity): ShardMap | undefined {
   if (shards !== undefined) return fromStoredMap(shards.map);
   return startsAfter > 0 ? ShardMap.even(1) : undefined;
@@ -198,7 +198,7 @@ interface NewGroup {
 
 class ClusterChain {
   readonly engines: GroupEngines;
-  readonly company: Company;
+  readonly singleNode: SingleNodeTracker;
   readonly #options: ClusterChainOptions;
   readonly #files: ChainFiles;
   readonly #numbers: GroupNumbers;
@@ -222,7 +222,7 @@ class ClusterChain {
     this.#links = links;
     const { clock, random, settings, onFatal, mutations, observeGroup } = options;
     const { identity, onlyVoter, wal } = files;
-    this.company = new Company(hub.member);
+    this.singleNode = new SingleNodeTracker(hub.member);
     this.engines = groupEngines({
       wal: wal.wal,
       hub,
@@ -240,7 +240,7 @@ class ClusterChain {
       },
       onFatal,
       onConfiguration: (configuration, group) => {
-        this.company.onConfiguration(configuration);
+        this.singleNode.onConfiguration(configuration);
         onlyVoter.onConfiguration(identity.present, configuration, group);
       },
       settings: { ...settings, ...this.#membership(settings) },
@@ -311,16 +311,16 @@ class ClusterChain {
     const { metadata } = this;
     invariant(metadata !== undefined, "no metadata store");
     const { present } = this.#files.identity;
-    const founders = foundersOf(present);
+    const initialMembers = initialMembersOf(present);
     const { shards } = this.#options;
-    const mayFound = founders.length > 0;
+    const mayFound = initialMembers.length > 0;
     const given = givenMap(present);
     const map = await this.#untilAnswered(() => openShardMap({ metadata, shards, mayFound, given }));
     const { replicas } = this.#options;
     if (mayFound && replicas !== undefined) await this.#untilAnswered(async () => this.placements?.found(replicas));
     const opening = map.shards.map(async (shard) => {
       const chain = this.#chainOf(shard, metadata);
-      return [shard, await this.#untilAnswered(() => chain.open(founders))] as const;
+      return [shard, await this.#untilAnswered(() => chain.open(initialMembers))] as const;
     });
     return { map, logs: new Map(await Promise.all(opening)) };
   }
@@ -333,11 +333,12 @@ class ClusterChain {
     if (stored !== undefined) return decodeChain(key, stored.version, stored.value);
     const chain = this.#shards.get(shard) ?? this.#chainOf(shard, metadata);
     const loglet = await chain.prepare(engine);
-    const first = foundedChain(lsn(base), loglet);
+    const first = bootstrappedChain(lsn(base), loglet);
     if (await metadata.compareAndSet(key, 0, encodeChain(first))) return first;
     // Another node was faster, or this one does not know that it was not.
     const present = await metadata.get(key);
-    if (present === undefined) throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not founded; retry`);
+    if (present === undefined)
+      throw new QuipuError("OVERLOADED", `the log of shard ${shard} was not bootstrapped; retry`);
     const found = decodeChain(key, present.version, present.value);
     if (!isNamed(found, loglet)) await chain.discard(loglet);
     return found;
@@ -426,22 +427,22 @@ class ClusterChain {
   async #plan(engine: string, shard: string | undefined): Promise<NewGroup> {
     invariant(this.metadata !== undefined && shard !== undefined, "a group for no shard, or no metadata store");
     const group = await takeGroupNumber(this.metadata, Number(shard));
-    const members = this.#founders(engine, Number(shard));
+    const members = this.#initialMembers(engine, Number(shard));
     // Other nodes join a Raft group by themselves.
     const isFixed = engine === "multi-paxos" && this.placements?.of(Number(shard)) === undefined;
     return isFixed ? { group, members, learners: this.configuration.learners } : { group, members };
   }
 
   /** Of the next group that keeps the log of a shard. */
-  #founders(engine: string, shard: number): readonly MemberId[] {
+  #initialMembers(engine: string, shard: number): readonly MemberId[] {
     const placement = this.placements?.of(shard);
     if (placement === undefined) return this.configuration.voters;
     const chain = this.chainOf(shard);
-    const keepers = chain.view?.keepers;
-    return nextFounders({
+    const segmentMembers = chain.view?.segmentMembers;
+    return nextInitialMembers({
       cluster: this.configuration,
       placement,
-      keepers: typeof keepers === "object" ? keepers : undefined,
+      segmentMembers: typeof segmentMembers === "object" ? segmentMembers : undefined,
       serves: (member) => chain.serves(member),
       areFixed: engine === "multi-paxos",
     });

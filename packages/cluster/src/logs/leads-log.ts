@@ -15,9 +15,9 @@ export interface LeadsLogOptions {
 }
 
 export function leadsLog({ member, members, view, chain, nodes }: LeadsLogOptions): boolean {
-  const { segment, group, keepers } = view;
+  const { segment, group, segmentMembers } = view;
   if (segment === undefined || !chain.hasReplica) return false;
   if (group !== undefined) return group.leadership.role === "leader";
-  if (keepers !== "service") return keepers?.voters.length === 1 && keepers.voters[0] === member;
+  if (segmentMembers !== "service") return segmentMembers?.voters.length === 1 && segmentMembers.voters[0] === member;
   return nodes.find((node) => members.some((each) => nodeOf(each) === node && chain.serves(each))) === nodeOf(member);
 }

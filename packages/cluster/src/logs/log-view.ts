@@ -6,7 +6,7 @@ import { groupOf, onlyMemberOf, staticLearnersOf, staticMembersOf } from "../met
 type Segment = ReturnType<VirtualLog["chain"]>["segments"][number];
 
 /** The members of the cluster that keep a segment. */
-export interface LogKeepers {
+export interface SegmentMembers {
   readonly voters: readonly MemberId[];
   /** Voters and learners; during a change also those that are about to leave. */
   readonly members: readonly MemberId[];
@@ -56,7 +56,7 @@ export class LogView {
   }
 
   /** Who keeps the present segment. "service": etcd, say, and no member of the cluster; undefined: this node does not know yet. */
-  get keepers(): LogKeepers | "service" | undefined {
+  get segmentMembers(): SegmentMembers | "service" | undefined {
     const { segment, group } = this;
     if (segment === undefined) return undefined;
     if (groupOf(segment) === undefined) return "service";

@@ -45,11 +45,11 @@ export class OnlyVoterRegister {
     this.#stored = decode(stored.value);
   }
 
-  /** What is known durably. Without a word about this member, the founders say it: who joined was no voter at first. */
+  /** What is known durably. Without a word about this member, the initial members say it: who joined was no voter at first. */
   isOnlyVoter(identity: ClusterIdentity): boolean {
     const member = memberOf(identity.node, identity.generation);
     if (this.#stored?.member === member) return this.#stored.isOnly;
-    return identity.founders.length === 1 && identity.founders[0] === identity.node;
+    return identity.initialMembers.length === 1 && identity.initialMembers[0] === identity.node;
   }
 
   /**

@@ -20,8 +20,8 @@ import {
 import type { ClusterMutation, SnapshotLink } from "@quipu/shard";
 import {
   firstSegmentOf,
-  foundersIn,
-  foundersOf,
+  initialMembersIn,
+  initialMembersOf,
   type GroupFloors,
   groupOf,
   groupsOf,
@@ -74,7 +74,7 @@ export class ShardChain {
   #chain: Chain | undefined;
   /** This node has a replica of the shard, or is about to. */
   #hasReplica: boolean;
-  #founders: readonly MemberId[] = [];
+  #initialMembers: readonly MemberId[] = [];
   #isClosed = false;
   /** This node is giving up its replica, and does not ask to be let into the groups that keep the log. */
   isForgetting = false;
@@ -169,7 +169,7 @@ export class ShardChain {
     await this.#log?.close();
     this.#hasReplica = hasReplica;
     if (!hasReplica) this.follow(undefined);
-    return await this.open(this.#founders);
+    return await this.open(this.#initialMembers);
   }
 
   /** Numbers of the shard's groups on this node's disk. */
@@ -184,15 +184,15 @@ export class ShardChain {
   }
 
   /** Of a group that is named. */
-  foundersOf(group: number): readonly MemberId[] {
-    return this.#chain === undefined ? [] : foundersIn(this.#chain, group);
+  initialMembersOf(group: number): readonly MemberId[] {
+    return this.#chain === undefined ? [] : initialMembersIn(this.#chain, group);
   }
 
-  /** No founder has been let go since the group was prepared. */
+  /** No initial member has been let go since the group was prepared. */
   #mayKeep(next: LogletName): boolean {
     const placement = this.#options.placement();
     const placed = placement === undefined ? undefined : replicaNodes(placement);
-    return placed === undefined || foundersOf(next).every((member) => placed.includes(nodeOf(member)));
+    return placed === undefined || initialMembersOf(next).every((member) => placed.includes(nodeOf(member)));
   }
 
   /**
@@ -205,7 +205,9 @@ export class ShardChain {
     const stored = await metadata.get(key);
     if (stored === undefined) return false;
     const chain = decodeChain(key, stored.version, stored.value);
-    const isNeeded = groupsOf(chain).some((group) => group > settled && foundersIn(chain, group).includes(link.member));
+    const isNeeded = groupsOf(chain).some(
+      (group) => group > settled && initialMembersIn(chain, group).includes(link.member),
+    );
     return !isNeeded && (await metadata.compareAndSet(key, stored.version, stored.value));
   }
 
@@ -266,15 +268,15 @@ export class ShardChain {
   }
 
   /** Rejects as the metadata store does where that has no quorum: to be tried again. */
-  async open(founders: readonly MemberId[]): Promise<VirtualLog> {
-    this.#founders = founders;
+  async open(initialMembers: readonly MemberId[]): Promise<VirtualLog> {
+    this.#initialMembers = initialMembers;
     const { shard, metadata, identity, engines, services, mutation } = this.#options;
     const startsAfter = startOf(identity.present, shard);
     const initialEngine = engineAbove(startsAfter, this.#options.initialEngine);
     const first = isClusterEngine(initialEngine)
-      ? firstSegmentOf(shard, founders, startsAfter, initialEngine)
+      ? firstSegmentOf(shard, initialMembers, startsAfter, initialEngine)
       : undefined;
-    const founding = founders.length === 0 ? ("waits" as const) : first;
+    const bootstrap = initialMembers.length === 0 ? ("waits" as const) : first;
     const ofCluster = Object.entries(engines).map(([name, engine]) => [name, this.#ofShard(engine)] as const);
     const outside = Object.entries(services).map(([name, engine]) => [name, this.#outside(engine)] as const);
     const log = await openVirtualLog({
@@ -282,7 +284,7 @@ export class ShardChain {
       key: chainKey(shard),
       engines: Object.fromEntries([...ofCluster, ...outside]),
       initialEngine,
-      ...(founding === undefined ? {} : { founding }),
+      ...(bootstrap === undefined ? {} : { bootstrap }),
       members: {
         configuration: () => this.configuration,
         agreed: (upTo) => this.#stored.agreed(upTo),

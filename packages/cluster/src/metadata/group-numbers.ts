@@ -61,17 +61,20 @@ export function isClusterEngine(engine: string): engine is ClusterEngine {
 }
 
 /**
- * What the log of a shard is founded on that nobody has to prepare, the same for all founders. `startsAfter`: the records up
- * to there are in the state that the only founder has.
+ * What the log of a shard is bootstrapped on that nobody has to prepare, the same for all initial members. `startsAfter`: the records up
+ * to there are in the state that the only initial member has.
  */
 export function firstSegmentOf(
   shard: number,
-  founders: readonly MemberId[],
+  initialMembers: readonly MemberId[],
   startsAfter: number,
   engine: ClusterEngine,
 ): LogletName {
   const after: { readonly after?: LogIndex } = startsAfter === 0 ? {} : { after: logIndex(startsAfter) };
-  return { engine, parameters: encodeGroupParameters({ group: firstGroupOf(shard), members: founders, ...after }) };
+  return {
+    engine,
+    parameters: encodeGroupParameters({ group: firstGroupOf(shard), members: initialMembers, ...after }),
+  };
 }
 
 /** Of a loglet that a group of this cluster keeps; else undefined. */
@@ -79,7 +82,7 @@ export function groupOf({ engine, parameters }: LogletName): number | undefined 
   return isClusterEngine(engine) ? decodeGroupParameters(parameters).group : undefined;
 }
 
-/** The founding voters of a loglet whose members never change. */
+/** The bootstrap voters of a loglet whose members never change. */
 export function staticMembersOf({ engine, parameters }: LogletName): readonly MemberId[] | undefined {
   return engine === "multi-paxos" ? decodeGroupParameters(parameters).members : undefined;
 }
@@ -102,13 +105,13 @@ export function groupsOf(chain: Chain): readonly number[] {
 }
 
 /** The first voters of a group that the chain names. */
-export function foundersIn(chain: Chain, group: number): readonly MemberId[] {
+export function initialMembersIn(chain: Chain, group: number): readonly MemberId[] {
   const name = namesIn(chain).find((each) => groupOf(each) === group);
-  return name === undefined ? [] : foundersOf(name);
+  return name === undefined ? [] : initialMembersOf(name);
 }
 
 /** None of a loglet that a service keeps. */
-export function foundersOf({ engine, parameters }: LogletName): readonly MemberId[] {
+export function initialMembersOf({ engine, parameters }: LogletName): readonly MemberId[] {
   return isClusterEngine(engine) ? decodeGroupParameters(parameters).members : [];
 }
 

@@ -15,17 +15,17 @@ import type { StoredMap } from "./stored-map.ts";
 export interface ClusterIdentity {
   readonly cluster: number;
   readonly node: number;
-  /** 0 for a founder on its first disk; else random. */
+  /** 0 for an initial member on its first disk; else random. */
   readonly generation: number;
   /** Of the last replica that was started here; each is higher than all before it. */
   readonly incarnation: number;
   readonly state: "new" | "member";
   /** Logs begun under this generation: one that a crash left half-made is not gone on with. */
   readonly attempt: number;
-  /** Node numbers that the cluster was founded with, as this node was told; empty in one that joined. */
-  readonly founders: readonly number[];
+  /** Node numbers that the cluster was bootstrapped with, as this node was told; empty in one that joined. */
+  readonly initialMembers: readonly number[];
   /**
-   * The log of shard 0 begins above this position: that of the cluster whose state the founder recovered. 0: at 1.
+   * The log of shard 0 begins above this position: that of the cluster whose state the initial member recovered. 0: at 1.
    */
   readonly startsAfter: number;
   /** Of a recovered cluster of several shards. */
@@ -38,7 +38,7 @@ export interface RecoveredShards {
   readonly startAfter: readonly (readonly [shard: number, position: number])[];
 }
 
-/** Above which position the log of a shard begins that this founder's cluster is founded with. */
+/** Above which position the log of a shard begins that this initial member's cluster is bootstrapped with. */
 export function startOf({ startsAfter, shards }: ClusterIdentity, shard: number): number {
   return shard === 0 ? startsAfter : (shards?.startAfter.find(([of]) => of === shard)?.[1] ?? 0);
 }
@@ -107,7 +107,7 @@ export class IdentityRegister {
   }
 }
 
-/** Not 0, which only a founder's first disk has, and not the one before. */
+/** Not 0, which only an initial member's first disk has, and not the one before. */
 export function newGeneration(random: Random, last: number | undefined): number {
   for (;;) {
     const generation = 1 + random.below(generationMax);
@@ -128,9 +128,9 @@ function decode(value: Uint8Array): ClusterIdentity {
 
 function isIdentity(value: unknown): value is ClusterIdentity {
   if (typeof value !== "object" || value === null) return false;
-  const { cluster, node, generation, incarnation, state, attempt, founders, startsAfter } =
+  const { cluster, node, generation, incarnation, state, attempt, initialMembers, startsAfter } =
     value as Partial<ClusterIdentity>;
   const numbers = [cluster, node, generation, incarnation, attempt, startsAfter];
   const isNumbers = numbers.every((number) => Number.isSafeInteger(number));
-  return isNumbers && (state === "new" || state === "member") && Array.isArray(founders);
+  return isNumbers && (state === "new" || state === "member") && Array.isArray(initialMembers);
 }

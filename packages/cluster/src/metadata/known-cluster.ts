@@ -3,7 +3,7 @@
  * start needs neither a list of nodes nor the address of one.
  */
 import type { MetadataStore } from "@quipu/log";
-import { isKnownNode, type KnownNode } from "./founding-messages.ts";
+import { isKnownNode, type KnownNode } from "./bootstrap-messages.ts";
 
 export interface KnownCluster {
   /** Of this node. */

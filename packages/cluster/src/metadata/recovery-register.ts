@@ -10,7 +10,7 @@ import type { ClusterIdentity } from "./identity.ts";
 export interface Recovery {
   /** The cluster whose quorum is lost. */
   readonly from: number;
-  /** The new one, and the generation of its founder. */
+  /** The new one, and the generation of its initial member. */
   readonly cluster: number;
   readonly generation: number;
   /** When it was begun, ms since the Unix epoch by that machine's clock. */

@@ -1,5 +1,5 @@
 /**
- * The division of the slots into shards, as a register of the cluster's metadata: written once, by whichever founder comes first,
+ * The division of the slots into shards, as a register of the cluster's metadata: written once, by whichever initial member comes first,
  * before any shard has a chain. Clusters of earlier versions have none, and one shard.
  */
 import { QuipuError } from "@quipu/core";
@@ -10,11 +10,11 @@ import { fromStoredMap, type StoredMap, toStoredMap } from "./stored-map.ts";
 
 export interface ShardMapOptions {
   readonly metadata: MetadataStore;
-  /** What this node was told; undefined: nothing, and where it founds the cluster, one shard. */
+  /** What this node was told; undefined: nothing, and where it bootstraps the cluster, one shard. */
   readonly shards: number | undefined;
   /** Others wait until it is there. */
   readonly mayFound: boolean;
-  /** The founder brings the state of shards that are divided so: those of a recovered cluster. */
+  /** The initial member brings the state of shards that are divided so: those of a recovered cluster. */
   readonly given: ShardMap | undefined;
 }
 
@@ -27,7 +27,7 @@ export async function openShardMap(options: ShardMapOptions): Promise<ShardMap> 
   // A cluster whose division has changed since is not what its nodes were started with.
   if (shards === undefined || shards === map.shards.length || map.epoch > 1) return map;
   const text = `the cluster has ${count(map.shards.length)}, and this node was told ${shards}`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is founded`);
+  throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);
 }
 
 /** What this node knows without a quorum. */

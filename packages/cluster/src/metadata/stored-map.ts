@@ -1,4 +1,4 @@
-/** The division of the slots into shards as it is stored, in the cluster's metadata and in the identity of a recovered cluster's founder. */
+/** The division of the slots into shards as it is stored, in the cluster's metadata and in the identity of a recovered cluster's initial member. */
 import { ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 
 /** `[shard, first, last]` for each range. What a cluster without splits does not need is missing. */

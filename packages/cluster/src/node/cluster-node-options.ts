@@ -26,7 +26,7 @@ import type {
 } from "@quipu/shard";
 import type { ApplyFailure, CounterMutation, MachineOptions } from "@quipu/state";
 import type { ClusterBootstrap } from "../backends/node-log.ts";
-import type { ServiceHomeOptions } from "../backends/service-home.ts";
+import type { ServiceBackendOptions } from "../backends/service-backend.ts";
 import type { ServiceOf } from "../backends/snapshot-places.ts";
 
 /** Tests only: every layer's deliberate bugs. */
@@ -67,12 +67,12 @@ export interface ClusterMember {
   readonly node: number;
   /** Used only where the disk has no identity yet. */
   readonly bootstrap: ClusterBootstrap;
-  readonly home?: undefined;
+  readonly backend?: undefined;
 }
 
 /** A node in front of a service that has the log, its chain and the numbers of the nodes. */
 export interface ServiceMember {
-  readonly home: ServiceHomeOptions;
+  readonly backend: ServiceBackendOptions;
 }
 
 export type ClusterNodeOptions = NodeOptions & (ClusterMember | ServiceMember);
@@ -83,14 +83,14 @@ export interface NodeOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings?: ClusterNodeSettings;
-  /** Of a cluster that is founded by this start: what keeps its log at first; raft by default. */
+  /** Of a cluster that is bootstrapped by this start: what keeps its log at first; raft by default. */
   readonly initialEngine?: string;
   /**
-   * Of a cluster that is founded by this start: into how many shards its slots are divided; one by default. Of any other: how
+   * Of a cluster that is bootstrapped by this start: into how many shards its slots are divided; one by default. Of any other: how
    * many it has to have.
    */
   readonly shards?: number;
-  /** Of a cluster that is founded by this start: how many replicas a shard has in a cluster with more nodes; 1, 3, 5 or 7. */
+  /** Of a cluster that is bootstrapped by this start: how many replicas a shard has in a cluster with more nodes; 1, 3, 5 or 7. */
   readonly replicas?: number;
   /** Engines beside those that every cluster has: external services, by name. */
   readonly engines?: Readonly<Record<string, LogletEngine>>;

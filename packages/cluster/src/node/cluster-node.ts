@@ -5,24 +5,24 @@
  *   home: the cluster's groups, or a service → virtual logs ─┐
  *   state store → machines ───────────────────────────────┴→ shards: replica, checkpointer → door
  *
- * {@link NodeHome} says what kinds of homes there are.
+ * {@link LogBackend} says what kinds of homes there are.
  */
 import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import { type ReplicaHandler, type Shard, type ShardSet, type ShardStatus, VoidedCommands } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { NodeHome } from "../backends/node-home.ts";
+import type { LogBackend } from "../backends/log-backend.ts";
 import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
-import { openServiceHome } from "../backends/service-home.ts";
+import { openServiceBackend } from "../backends/service-backend.ts";
 import type { StopReports } from "../backends/stop-reports.ts";
-import { ChainKeeper } from "../controllers/chain-keeper.ts";
+import { ChainController } from "../controllers/chain-controller.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
 import { NodePlacement } from "../controllers/node-placement.ts";
 import { ServiceSnapshots } from "../controllers/service-snapshots.ts";
-import { SplitKeeper } from "../controllers/split-keeper.ts";
+import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
-import type { SetBack } from "../disk-rollback/age-check.ts";
+import type { SetBack } from "../disk-rollback/rollback-check.ts";
 import type { ShardLogs } from "../logs/cluster-chain.ts";
 import { leadsLog } from "../logs/leads-log.ts";
 import { LogView } from "../logs/log-view.ts";
@@ -66,16 +66,16 @@ export interface ClusterView {
 
 export class ClusterNode {
   readonly #options: ClusterNodeOptions;
-  #home: NodeHome | undefined;
+  #backend: LogBackend | undefined;
   /** The home of a node of a cluster. */
   #log: ClusterLog | undefined;
-  #opening: Promise<NodeHome> | undefined;
+  #opening: Promise<LogBackend> | undefined;
   #logs: Map<number, LogView> = new Map();
-  #keeper: ChainKeeper | undefined;
+  #controller: ChainController | undefined;
   #spread: LeaderSpread | undefined;
   #clocks: WallClocks | undefined;
   #placement: NodePlacement | undefined;
-  #splits: SplitKeeper | undefined;
+  #splits: SplitController | undefined;
   #shards: NodeShards | undefined;
   /** Doors to shards whose replicas are on other nodes. */
   #guests: Guests | undefined;
@@ -92,7 +92,7 @@ export class ClusterNode {
   /** Resolves when the node serves, which takes a quorum of its cluster. Rejects where it cannot, or is stopped before. */
   async start(): Promise<void> {
     const options = this.#options;
-    if (options.home === undefined) return this.#startInCluster(options);
+    if (options.backend === undefined) return this.#startInCluster(options);
     const { clock, random, engines = {}, onFatal, onWaiting } = options;
     const isStopped = (): boolean => this.#isStopped;
     const surroundings = {
@@ -103,11 +103,11 @@ export class ClusterNode {
       onFatal,
       ...(onWaiting === undefined ? {} : { onWaiting }),
     };
-    const opening = openServiceHome(options.home, surroundings);
+    const opening = openServiceBackend(options.backend, surroundings);
     this.#opening = opening;
-    const home = await opening;
-    this.#home = home;
-    await this.#serve(home, await home.opened);
+    const backend = await opening;
+    this.#backend = backend;
+    await this.#serve(backend, await backend.opened);
   }
 
   async #startInCluster(options: ClusterNodeOptions & ClusterMember): Promise<void> {
@@ -117,7 +117,7 @@ export class ClusterNode {
       const opening = openClusterLog({ ...clusterLogOptions(options, () => this.#isStopped), mayDrop });
       this.#opening = opening;
       const log = await opening;
-      this.#home = this.#log = log;
+      this.#backend = this.#log = log;
       this.#isLeaving = false;
       this.#damage = setBack?.text ?? log.damage;
       if (this.#damage !== undefined) this.#options.onDamage?.(this.#damage);
@@ -156,11 +156,11 @@ export class ClusterNode {
   }
 
   /** `clusterLog`: the same home, if the node belongs to a cluster. */
-  async #serve(home: NodeHome, { map, logs }: ShardLogs, clusterLog?: ClusterLog): Promise<void> {
+  async #serve(backend: LogBackend, { map, logs }: ShardLogs, clusterLog?: ClusterLog): Promise<void> {
     const { store, clock, random, onFatal, observeLog, initialEngine } = this.#options;
     const groups = clusterLog?.opening.engines ?? noGroups;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
-    this.#keeper = new ChainKeeper({
+    this.#controller = new ChainController({
       logs: this.#logs,
       isPlaced: (shard) => this.placements?.of(shard) !== undefined,
       isDraining: this.#isDraining,
@@ -172,7 +172,7 @@ export class ClusterNode {
     });
     if (clusterLog !== undefined) this.#followCluster(clusterLog);
     const clocks = this.#clocks;
-    const guests = new Guests({ home, node: this.#options, shards: () => this.#shards });
+    const guests = new Guests({ backend, node: this.#options, shards: () => this.#shards });
     this.#guests = guests;
     const extras = shardExtras(this.#options);
     const shards = new NodeShards({
@@ -182,26 +182,26 @@ export class ClusterNode {
       guests,
       takesPart: (shard) => {
         const placement = this.placements?.of(shard);
-        return placement === undefined || replicaNodes(placement).includes(nodeOf(home.member));
+        return placement === undefined || replicaNodes(placement).includes(nodeOf(backend.member));
       },
       isElsewhere: (shard) => {
         const placement = this.placements?.of(shard);
-        return placement !== undefined && !servesFromStart(placement, nodeOf(home.member));
+        return placement !== undefined && !servesFromStart(placement, nodeOf(backend.member));
       },
       isArchived: this.#options.isArchived,
-      linkOf: (shard) => home.linkOf(shard),
+      linkOf: (shard) => backend.linkOf(shard),
       common: {
         clock,
         random,
         ...(clocks === undefined ? {} : { votersClocks: clocks }),
-        nextIdentity: (above) => home.nextIdentity(above),
+        nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
-        isAlone: home.isAlone,
-        voided: new VoidedCommands(clusterLog?.opening.metadata ?? home.stopReports),
+        isAlone: backend.isAlone,
+        voided: new VoidedCommands(clusterLog?.opening.metadata ?? backend.stopReports),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
         ...extras,
         onApplyFailure: (shard, failure) => {
-          home.stopReports?.stopped(failure);
+          backend.stopReports?.stopped(failure);
           extras.onApplyFailure?.(shard, failure);
         },
       },
@@ -211,7 +211,7 @@ export class ClusterNode {
     });
     this.#shards = shards;
     // Before anything is trimmed.
-    for (const [shard, view] of this.#logs) this.#snapshotsOf(home, shards, shard, view);
+    for (const [shard, view] of this.#logs) this.#snapshotsOf(backend, shards, shard, view);
     if (this.#isStopped) await this.stop();
     const started = shards.start();
     if (clusterLog !== undefined) {
@@ -223,12 +223,12 @@ export class ClusterNode {
 
   /** Only for a node in front of a service: the id of the log that the nodes share. */
   get logId(): string | undefined {
-    return this.#home?.logId;
+    return this.#backend?.logId;
   }
 
   /** Only for a node in front of a service. */
   get stopReports(): StopReports | undefined {
-    return this.#home?.stopReports;
+    return this.#backend?.stopReports;
   }
 
   readonly #isDraining = (node: number): boolean => this.placements?.draining.includes(node) === true;
@@ -238,7 +238,7 @@ export class ClusterNode {
     const { clock, random } = this.#options;
     const cluster = (): Configuration | undefined => this.metadataGroup?.inspect().configuration;
     const onTold = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
-    opening.company.onFirst = (): void => this.#shards?.share();
+    opening.singleNode.onFirst = (): void => this.#shards?.share();
     const { network } = this.#options as ClusterMember;
     // Without a network, no other clock is heard.
     if (network !== undefined) this.#clocks = new WallClocks({ hub, clock, cluster, onTold });
@@ -262,10 +262,10 @@ export class ClusterNode {
     });
   }
 
-  #followSplits({ opening, member }: ClusterLog, shards: NodeShards, groups: GroupsOfLogs): SplitKeeper {
+  #followSplits({ opening, member }: ClusterLog, shards: NodeShards, groups: GroupsOfLogs): SplitController {
     const { clock, random, onFatal } = this.#options;
     const { metadata, placements, chainOf } = opening;
-    return new SplitKeeper({
+    return new SplitController({
       ...{ member, metadata, placements, chainOf, shards, clock, random, onFatal },
       logs: this.#logs,
       found: async (shard, engine, base) => {
@@ -277,13 +277,13 @@ export class ClusterNode {
       onLog: (shard, log) => {
         const view = new LogView(log, groups);
         this.#logs.set(shard, view);
-        if (this.#home !== undefined) this.#snapshotsOf(this.#home, shards, shard, view);
+        if (this.#backend !== undefined) this.#snapshotsOf(this.#backend, shards, shard, view);
       },
       cluster: () => this.metadataGroup?.inspect().configuration,
     });
   }
 
-  #snapshotsOf({ snapshots: places }: NodeHome, shards: NodeShards, number: number, view: LogView): void {
+  #snapshotsOf({ snapshots: places }: LogBackend, shards: NodeShards, number: number, view: LogView): void {
     const { clock, random, onFatal, onPublishFailure: onFailure = (): void => undefined, settings } = this.#options;
     if (places === undefined) return;
     const publisher = settings?.publisher === undefined ? {} : { settings: settings.publisher };
@@ -293,7 +293,7 @@ export class ClusterNode {
   }
 
   async #stopShards(): Promise<void> {
-    this.#keeper?.close();
+    this.#controller?.close();
     this.#spread?.close();
     this.#clocks?.close();
     this.#splits?.close();
@@ -320,17 +320,17 @@ export class ClusterNode {
 
   /** While there is a reason, everything that would be written is refused with it, and reads go on. */
   suspend(reason: QuipuError | undefined): void {
-    this.#home?.suspend(reason);
+    this.#backend?.suspend(reason);
   }
 
   /** No other node belongs to the cluster. */
   get isAlone(): boolean {
-    return this.#home?.isAlone() === true;
+    return this.#backend?.isAlone() === true;
   }
 
   get member(): MemberId {
-    invariant(this.#home !== undefined, "the node has not opened its log yet");
-    return this.#home.member;
+    invariant(this.#backend !== undefined, "the node has not opened its log yet");
+    return this.#backend.member;
   }
 
   /** Undefined until the logs are open. */
@@ -355,8 +355,8 @@ export class ClusterNode {
    * are on other nodes, only those know.
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
-    const { group: ofLog, keepers } = this.logOf(shard);
-    const isElsewhere = ofLog === undefined && keepers !== "service" && this.placements?.of(shard) !== undefined;
+    const { group: ofLog, segmentMembers } = this.logOf(shard);
+    const isElsewhere = ofLog === undefined && segmentMembers !== "service" && this.placements?.of(shard) !== undefined;
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");

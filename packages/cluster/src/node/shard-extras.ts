@@ -1,12 +1,12 @@
 /** What each shard of a node gets of the node's own options. */
 import type { ClusterMutation, ShardMutation, ShardOptions } from "@quipu/shard";
-import { serviceReplicaLimits } from "../backends/service-home.ts";
+import { serviceReplicaLimits } from "../backends/service-backend.ts";
 import type { ClusterNodeOptions } from "./cluster-node-options.ts";
 
 export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> {
   const { settings, mutations, featureLevelMax, onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate } =
     options;
-  const isInCluster = options.home === undefined;
+  const isInCluster = options.backend === undefined;
   const cluster = mutations?.cluster;
   const isShards = cluster !== undefined && !isNodes(cluster);
   const drifts = cluster === "state-drifts-on-one-node" && isInCluster && options.node === 1;

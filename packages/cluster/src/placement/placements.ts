@@ -84,7 +84,7 @@ export class Placements {
     await this.#set(replicasKey, String(replicas));
   }
 
-  /** The first founder of a cluster that says a number is right. */
+  /** The first initial member of a cluster that says a number is right. */
   async found(replicas: number): Promise<void> {
     const value = new TextEncoder().encode(String(replicas));
     if ((await this.#metadata.get(replicasKey)) === undefined)

@@ -99,7 +99,7 @@ export async function replayLeftLogs(
     if (!isMember) throw outsider(voters);
     let map = stored;
     const stores = new ShardStores(options.store);
-    const newborns = new Map<number, CounterMachine>();
+    const splitChildren = new Map<number, CounterMachine>();
     const shards: LeftShard[] = [];
     const elsewhere: ShardElsewhere[] = [];
     // A split gives the new shard a higher number, and may have been applied after this node has heard of the map.
@@ -116,12 +116,12 @@ export async function replayLeftLogs(
       let machine = new CounterMachine({ seed: options.random.uint32() });
       await loadMachine(store, machine, options.clock);
       const storedPosition = machine.appliedLsn;
-      if (storedPosition === 0) machine = newborns.get(shard) ?? machine;
+      if (storedPosition === 0) machine = splitChildren.get(shard) ?? machine;
       const divisions: Division[] = [];
       const replayed = await replayShard(wal, segments, machine, (position, record) =>
         apply(machine, position, voided.mark(shard, position, record), divisions),
       );
-      for (const { split, child } of divisions) newborns.set(split.child, child);
+      for (const { split, child } of divisions) splitChildren.set(split.child, child);
       map = map.learn({
         past: [],
         splits: divisions.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving })),

@@ -1,6 +1,6 @@
 /**
  * Recovery from a quorum, or a service with the log, that is lost for good: a node's directory becomes that of the only
- * founder of a *new* cluster, which goes on from everything that this node has. Offline; an operator's decision, for it may
+ * initial member of a *new* cluster, which goes on from everything that this node has. Offline; an operator's decision, for it may
  * lose what others had.
  *
  *   begun      the register `recovery` names the new cluster: from here on the directory starts as no cluster's
@@ -8,7 +8,7 @@
  *   recovered  the identity is that of the new cluster; the old log is put out of the way
  *
  * Each step may be begun again after a crash. The new cluster has another id, so nobody of the old one can speak to it; its
- * founder has another generation, so it is another member and another writer than any before; its incarnations go on.
+ * initial member has another generation, so it is another member and another writer than any before; its incarnations go on.
  *
  * Why the end of the log is kept, although it may not be committed: it may hold what was acknowledged (the leader needed
  * this node's copy and one that is lost), and nobody is left who could contradict it.
@@ -110,15 +110,15 @@ async function finish(
   { map, shards }: LeftLogs,
 ): Promise<void> {
   const { present } = identity;
-  const founder = memberOf(present.node, generation);
+  const initialMember = memberOf(present.node, generation);
   const storeOf = storesOf(options.store, map);
   for (const { shard, machine, storedPosition: storedUpTo, store: from, isOwn } of shards) {
     const store = storeOf(shard);
     if (!isOwn) await copyState(from, store);
-    await storeState({ ...options, shard, store, machine, storedUpTo, founder });
+    await storeState({ ...options, shard, store, machine, storedUpTo, initialMember });
   }
   const { node, incarnation } = present;
-  const fresh = { state: "new", attempt: present.attempt + 1, founders: [node] } as const;
+  const fresh = { state: "new", attempt: present.attempt + 1, initialMembers: [node] } as const;
   await identity.store({ cluster, node, generation, incarnation, ...fresh, ...startsOf(map, shards) });
   // The next start would do it as well: a log under a new identity is never gone on with.
   await setAside(options.disk, clusterWalDirectory);

@@ -1,7 +1,7 @@
 /** The doors of a node to the shards of which it has no replica. Each is opened when it is first needed, and stays for the life of the process. */
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import { drainInTime, Guest, type ReplicaLimits, type Shard, type ShardOptions, type TakenBack } from "@quipu/shard";
-import type { NodeHome } from "../backends/node-home.ts";
+import type { LogBackend } from "../backends/log-backend.ts";
 
 /** What guests need to know of the node's shards. */
 interface ShardsOfNode {
@@ -13,7 +13,7 @@ interface ShardsOfNode {
 }
 
 export interface GuestsOptions {
-  readonly home: Pick<NodeHome, "linkOf" | "nextIdentity">;
+  readonly backend: Pick<LogBackend, "linkOf" | "nextIdentity">;
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
     readonly settings?: { readonly guest?: Partial<ReplicaLimits> };
   };
@@ -32,9 +32,9 @@ export class Guests {
   of(shard: number): Guest {
     const known = this.#guests.get(shard);
     if (known !== undefined) return known;
-    const { home, node, shards } = this.#options;
+    const { backend, node, shards } = this.#options;
     const { clock, random, settings, writeTimes, gate } = node;
-    const link = home.linkOf(shard);
+    const link = backend.linkOf(shard);
     const guest = new Guest({
       shard,
       link,
@@ -43,7 +43,7 @@ export class Guests {
       writeTimes,
       gate,
       limits: settings?.guest,
-      identity: () => home.nextIdentity(),
+      identity: () => backend.nextIdentity(),
       hosts: () => {
         const others = link.peers();
         // The only replica may have moved to this node while a record was in doubt. The guest has to end that record first.

@@ -20,7 +20,7 @@ import {
 import { storedUpTo } from "../logs/stored-positions.ts";
 import type { Guests } from "./guests.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
-import { NewbornStates } from "./newborn-states.ts";
+import { SplitChildren } from "./split-children.ts";
 
 /** `slots`: those that the shard had before. */
 export type SendAgain = (takenBack: readonly TakenBack[], slots: SlotSet) => void;
@@ -45,7 +45,7 @@ const heldMsMax = 5_000;
 
 export class NodeSplits {
   readonly #options: NodeSplitsOptions;
-  readonly #states: NewbornStates;
+  readonly #states: SplitChildren;
   #map: ShardMap;
   /** As the cluster's metadata have it. */
   #register: ShardMap;
@@ -67,7 +67,7 @@ export class NodeSplits {
     this.#options = options;
     this.#map = map;
     this.#register = map;
-    this.#states = new NewbornStates({
+    this.#states = new SplitChildren({
       birthOf: (shard) => this.#map.birthOf(shard),
       hasReplica: (shard) => shardOf(shard) !== undefined,
       isSafe: (child) => {
@@ -87,7 +87,7 @@ export class NodeSplits {
   }
 
   /** A replica may ask after `stop` has released all who waited. Nobody would answer it then, and the node would never stop. */
-  #bornState(child: number): ReturnType<NewbornStates["of"]> {
+  #bornState(child: number): ReturnType<SplitChildren["of"]> {
     return this.#isStopped ? Promise.resolve(undefined) : this.#states.of(child);
   }
 

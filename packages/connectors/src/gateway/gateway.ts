@@ -12,9 +12,9 @@ import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-liste
 import type { PolicyName } from "@quipu/routing";
 import { isLoopback } from "quipudb/config/loopback";
 import { GatewayNodes } from "./gateway-nodes.ts";
-import { HttpFront } from "./http-front.ts";
+import { HttpProxy } from "./http-proxy.ts";
 import { connectionsMaxWithin } from "./limits.ts";
-import { RespFront } from "./resp-front.ts";
+import { RespProxy } from "./resp-proxy.ts";
 
 export interface GatewayOptions {
   /** HTTP addresses of some nodes. */
@@ -57,8 +57,8 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     mustRequireToken: !isLoopback(bind),
   });
   const connectionsMax = connectionsMaxWithin(descriptorLimit());
-  const resp = new RespFront({ nodes, clock, log, connectionsMax, tls });
-  const http = new HttpFront({ nodes, clock, log, connectionsMax, tls });
+  const resp = new RespProxy({ nodes, clock, log, connectionsMax, tls });
+  const http = new HttpProxy({ nodes, clock, log, connectionsMax, tls });
   nodes.onLook = () => {
     resp.leaveUnready();
     http.leaveUnready();

@@ -14,7 +14,7 @@ import {
 } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import { ClusterOf, type ClusterOptions, foundingState, type SeatOf } from "../cluster.ts";
+import { ClusterOf, type ClusterOptions, bootstrapState, type SeatOf } from "../cluster.ts";
 import { writtenSlots } from "../multi-paxos/cluster.ts";
 import { newRaft, settingsOf } from "../raft/cores.ts";
 
@@ -151,7 +151,7 @@ function outcomeOf<Message>(seed: number, create: Create<Message>, write?: Clust
     ...(write === undefined ? {} : { write }),
   });
   const members = Array.from({ length: seed % 3 === 0 ? 5 : 3 }, (_, place) => memberId(place + 1));
-  for (const member of members) cluster.add(member, foundingState(members));
+  for (const member of members) cluster.add(member, bootstrapState(members));
   return new Workload(cluster, random).run();
 }
 

@@ -17,7 +17,7 @@ import {
   ClusterOf,
   type Disk,
   type FlightOf,
-  foundingState,
+  bootstrapState,
   type PersistOf,
   type SeatOf,
 } from "../cluster.ts";
@@ -39,7 +39,7 @@ export class PaxosCluster extends ClusterOf<PaxosMessage> {
   }
 }
 
-/** Creates members 1 to `size`, all founders, with default settings except `settings`. */
+/** Creates members 1 to `size`, all initial members, with default settings except `settings`. */
 export function newCluster(given: {
   readonly size: number;
   readonly seed?: number;
@@ -59,7 +59,7 @@ export function newCluster(given: {
     write: writtenSlots,
   });
   const members = Array.from({ length: given.size }, (_, place) => memberId(place + 1));
-  for (const member of members) cluster.add(member, foundingState(members));
+  for (const member of members) cluster.add(member, bootstrapState(members));
   return cluster;
 }
 

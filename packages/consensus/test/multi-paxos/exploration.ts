@@ -13,7 +13,7 @@ import {
   type MultiPaxosSettings,
 } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
-import { foundingState } from "../cluster.ts";
+import { bootstrapState } from "../cluster.ts";
 import { type ClusterEvent, leaderOf, PaxosCluster, type Seat, writtenSlots } from "./cluster.ts";
 import { describeView } from "./describe.ts";
 import { PaxosInvariants } from "./invariants.ts";
@@ -107,8 +107,8 @@ class Exploration {
       watch: (event) => this.#watch(event),
       write: writtenSlots,
     });
-    const founders = Array.from({ length: size }, (_, place) => memberId(place + 1));
-    for (const founder of founders) this.#cluster.add(founder, foundingState(founders));
+    const initialMembers = Array.from({ length: size }, (_, place) => memberId(place + 1));
+    for (const initialMember of initialMembers) this.#cluster.add(initialMember, bootstrapState(initialMembers));
   }
 
   get committed(): number {

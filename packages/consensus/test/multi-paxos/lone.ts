@@ -8,7 +8,7 @@ import {
   type Entry,
   type EntryContent,
   type Envelope,
-  foundingConfiguration,
+  bootstrapConfiguration,
   type HardState,
   type LogIndex,
   logIndex,
@@ -217,7 +217,7 @@ export class Lone {
 }
 
 function diskOf(options: LoneOptions): Disk {
-  const configuration = foundingConfiguration((options.voters ?? [1, 2, 3]).map(memberId));
+  const configuration = bootstrapConfiguration((options.voters ?? [1, 2, 3]).map(memberId));
   const { start, accepted, chosen } = options;
   const entries = options.entries ?? [];
   const highest = entries.reduce((most, entry) => (entry.term > most ? entry.term : most), term(0));

@@ -6,7 +6,7 @@
  */
 import { memberId, type MemberId } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
-import { foundingState } from "../cluster.ts";
+import { bootstrapState } from "../cluster.ts";
 import { Cluster as RaftCluster } from "../raft/cluster.ts";
 import { newRaft, settingsOf } from "../raft/cores.ts";
 import { Invariants } from "../raft/invariants.ts";
@@ -111,7 +111,7 @@ describe("partial partitions", () => {
       create: (member, restored) => newRaft({ member, random: new SeededRandom(chance.uint32()), settings, restored }),
       watch: (event) => invariants.watch(event),
     });
-    for (const member of members) cluster.add(member, foundingState(members));
+    for (const member of members) cluster.add(member, bootstrapState(members));
     const leader = (): MemberId | undefined =>
       members.find((member) => cluster.core(member).inspect().role === "leader");
     const runRaft = (ticks: number): void => {

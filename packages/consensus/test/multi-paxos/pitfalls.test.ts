@@ -6,7 +6,7 @@ import { logIndex, memberId, type MultiPaxosMutation, term } from "@quipu/consen
 import { describe, expect, test } from "vitest";
 import { quorumsOf } from "../../src/multi-paxos/quorums.ts";
 import { defaultMultiPaxosSettings } from "../../src/multi-paxos/settings.ts";
-import { foundingState } from "../cluster.ts";
+import { bootstrapState } from "../cluster.ts";
 import { deliveredTexts, elect, leaderOf, newCluster, type PaxosCluster, propose, run } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
 import { accept, ballot, heartbeat, heartbeatReply, Lone, prepare, sentOf, slot } from "./lone.ts";
@@ -244,7 +244,7 @@ describe("phase 2", () => {
     cluster.crash(memberId(1));
     cluster.crash(memberId(2));
     const wiped = cluster.seat(memberId(1));
-    wiped.disk = foundingState(members);
+    wiped.disk = bootstrapState(members);
     cluster.restart(memberId(1));
     cluster.restart(memberId(3));
     run(cluster, 60);

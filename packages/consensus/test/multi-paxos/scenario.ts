@@ -6,7 +6,7 @@
 import { defaultMultiPaxosSettings, logIndex, type MemberId, memberId, MultiPaxos } from "@quipu/consensus";
 import { invariant } from "@quipu/core";
 import { Arguments } from "../arguments.ts";
-import { foundingState } from "../cluster.ts";
+import { bootstrapState } from "../cluster.ts";
 import { stubRandom } from "../raft/cores.ts";
 import { type ClusterEvent, type Flight, PaxosCluster, type PaxosInput, writtenSlots } from "./cluster.ts";
 import {
@@ -60,7 +60,7 @@ export class PaxosScenario {
     members: (given) => {
       const numbers = [...given.options].map(([name, value]) => [name, Number(value)]);
       this.#settings = { ...this.#settings, ...Object.fromEntries(numbers) };
-      for (const member of given.members()) this.#cluster.add(member, foundingState(given.members()));
+      for (const member of given.members()) this.#cluster.add(member, bootstrapState(given.members()));
     },
     /** `campaign 1 with 2`: both are isolated for a while, then 1 times out first and becomes leader. */
     campaign: (given) => {

@@ -2,7 +2,7 @@
 import type { Effect, Input, RaftMessage } from "@quipu/consensus";
 import { type ClusterEventOf, ClusterOf, type FlightOf, type PersistOf, type SeatOf } from "../cluster.ts";
 
-export { type Disk, foundingState, newcomerState, restoredState } from "../cluster.ts";
+export { type Disk, bootstrapState, newcomerState, restoredState } from "../cluster.ts";
 
 export type RaftEffect = Effect<RaftMessage>;
 export type RaftInput = Input<RaftMessage>;

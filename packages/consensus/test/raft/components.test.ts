@@ -1,6 +1,6 @@
 /** The components of the core one by one: log, durability, progress, read queue; compared with brute force where it pays. */
 import type { Entry, LogIndex, MemberId, Term } from "@quipu/consensus";
-import { foundingConfiguration, memberId } from "@quipu/consensus";
+import { bootstrapConfiguration, memberId } from "@quipu/consensus";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Durability } from "../../src/raft/durability.ts";
@@ -12,14 +12,14 @@ import { ReadQueue } from "../../src/read-queue.ts";
 const at = (index: number): LogIndex => index as LogIndex;
 const inTerm = (term: number): Term => term as Term;
 const members = (...ids: number[]): MemberId[] => ids.map(memberId);
-const founding = foundingConfiguration(members(1, 2, 3));
+const bootstrap = bootstrapConfiguration(members(1, 2, 3));
 
 function record(index: number, term: number, bytes = 4): Entry {
   return { index: at(index), term: inTerm(term), kind: "record", data: new Uint8Array(bytes) };
 }
 
 function configured(index: number, term: number, ...voters: number[]): Entry {
-  const configuration = foundingConfiguration(members(...voters));
+  const configuration = bootstrapConfiguration(members(...voters));
   return { index: at(index), term: inTerm(term), kind: "configuration", configuration };
 }
 
@@ -27,7 +27,7 @@ function configured(index: number, term: number, ...voters: number[]): Entry {
 function logOf(terms: readonly number[], start = 0, startTerm = 0): RaftLog {
   const hardState = { term: inTerm(99), vote: undefined };
   const entries = terms.map((term, place) => record(start + 1 + place, term));
-  const begins = { index: at(start), term: inTerm(startTerm), configuration: founding };
+  const begins = { index: at(start), term: inTerm(startTerm), configuration: bootstrap };
   return new RaftLog({ hardState, start: begins, entries }, undefined);
 }
 

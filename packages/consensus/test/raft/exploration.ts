@@ -8,7 +8,7 @@
 import { type Entry, logIndex, type LogStart, type MemberId, memberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { RaftMutation } from "../../src/raft/mutation.ts";
-import { Cluster, type ClusterEvent, type Flight, foundingState, newcomerState, type Seat } from "./cluster.ts";
+import { Cluster, type ClusterEvent, type Flight, bootstrapState, newcomerState, type Seat } from "./cluster.ts";
 import { newRaft, type Settings, settingsOf } from "./cores.ts";
 import { describeView } from "./describe.ts";
 import { Invariants } from "./invariants.ts";
@@ -138,9 +138,9 @@ class Exploration {
       },
       watch: (event) => this.#watch(event),
     });
-    const founders = Array.from({ length: 1 + random.below(poolSize) }, (_, place) => memberId(place + 1));
-    for (const founder of founders) this.#cluster.add(founder, foundingState(founders));
-    for (let member = founders.length + 1; member <= poolSize; member++) {
+    const initialMembers = Array.from({ length: 1 + random.below(poolSize) }, (_, place) => memberId(place + 1));
+    for (const initialMember of initialMembers) this.#cluster.add(initialMember, bootstrapState(initialMembers));
+    for (let member = initialMembers.length + 1; member <= poolSize; member++) {
       this.#cluster.add(memberId(member), newcomerState());
     }
   }

@@ -104,7 +104,7 @@ export class Invariants {
     this.#seats.set(seat.member, seat);
     const { start } = seat.disk;
     if (this.#configurations.length === 0) this.#configurations.push(start);
-    // A cluster may be founded in the middle of a log: what its members bring along is taken as it is.
+    // A cluster may be bootstrapped in the middle of a log: what its members bring along is taken as it is.
     this.#committedMax = Math.max(this.#committedMax, start.index);
     this.#stepped(seat);
   }

@@ -6,7 +6,7 @@ import {
   type CoreView,
   type Entry,
   type Envelope,
-  foundingConfiguration,
+  bootstrapConfiguration,
   logIndex,
   type LogStart,
   type MemberId,
@@ -197,7 +197,7 @@ export class Lone {
 
 function diskOf(options: LoneOptions): Disk {
   if (options.newcomer === true) return newcomerState();
-  const configuration: Configuration = foundingConfiguration(
+  const configuration: Configuration = bootstrapConfiguration(
     (options.voters ?? [1, 2, 3]).map(memberId),
     (options.learners ?? []).map(memberId),
   );

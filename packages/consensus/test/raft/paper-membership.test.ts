@@ -3,7 +3,7 @@
  * §4.2.3, §4.3. Named by section and the rule in our words.
  */
 import { describe, expect, test } from "vitest";
-import { type Configuration, enterChange, foundingConfiguration, leaveJoint, memberId, term } from "@quipu/consensus";
+import { type Configuration, enterChange, bootstrapConfiguration, leaveJoint, memberId, term } from "@quipu/consensus";
 import {
   append,
   configurationEntry,
@@ -20,7 +20,7 @@ import {
 const ids = (...members: readonly number[]) => members.map(memberId);
 
 function joint(from: readonly number[], to: readonly number[], learners: readonly number[] = []): Configuration {
-  return enterChange(foundingConfiguration(ids(...from)), ids(...to), ids(...learners)) as Configuration;
+  return enterChange(bootstrapConfiguration(ids(...from)), ids(...to), ids(...learners)) as Configuration;
 }
 
 function change(one: Lone, voters: readonly number[], learners: readonly number[] = []) {
@@ -62,13 +62,13 @@ describe("§6 configurations in the log", () => {
     one.receive(2, append({ term: 1, entries: [record(1, 1), configurationEntry(2, 1, joint([1, 2, 3], [1, 4, 5]))] }));
     one.effects();
     one.receive(3, append({ term: 2, previous: [1, 1], terms: [2] }));
-    expect(one.view).toMatchObject({ configurationIndex: 0, configuration: foundingConfiguration(ids(1, 2, 3)) });
+    expect(one.view).toMatchObject({ configurationIndex: 0, configuration: bootstrapConfiguration(ids(1, 2, 3)) });
     expect(one.effectsOf("configuration")).toMatchObject([{ index: 0 }]);
   });
 
   test("§6 a configuration whose entry is trimmed stays in force", () => {
     const one = new Lone();
-    const entries = [configurationEntry(1, 1, foundingConfiguration(ids(1, 2, 3), ids(4))), record(2, 1)];
+    const entries = [configurationEntry(1, 1, bootstrapConfiguration(ids(1, 2, 3), ids(4))), record(2, 1)];
     one.receive(2, append({ term: 1, entries, commit: 2 }));
     one.step({ type: "trim", upTo: one.view.committed });
     expect(one.view.configuration.learners).toEqual([4]);
@@ -121,7 +121,7 @@ describe("§6 joint consensus", () => {
     change(one, [1, 4, 5]);
     one.accept(4);
     const sent = one.accept(2);
-    expect(one.view).toMatchObject({ configuration: foundingConfiguration(ids(1, 4, 5)), configurationIndex: 3 });
+    expect(one.view).toMatchObject({ configuration: bootstrapConfiguration(ids(1, 4, 5)), configurationIndex: 3 });
     expect(sentOf(sent, "appendEntries", 5).flatMap(({ entries }) => entries.map(({ kind }) => kind))).toContain(
       "configuration",
     );
@@ -174,7 +174,7 @@ describe("§6 joint consensus", () => {
   });
 
   test("§4.2.2 a member that has no vote in a committed configuration does not campaign", () => {
-    for (const configuration of [foundingConfiguration(ids(2, 3)), foundingConfiguration(ids(2, 3), ids(1))]) {
+    for (const configuration of [bootstrapConfiguration(ids(2, 3)), bootstrapConfiguration(ids(2, 3), ids(1))]) {
       const one = new Lone();
       one.receive(2, append({ term: 1, entries: [configurationEntry(1, 1, configuration)], commit: 1 }));
       expect(one.tick(100)).toEqual([]);
@@ -183,7 +183,7 @@ describe("§6 joint consensus", () => {
   });
 
   test("§4.2.2 while it is not committed it does: its log may be the only one that can win; its vote does not count", () => {
-    const one = new Lone({ entries: [configurationEntry(1, 1, foundingConfiguration(ids(2, 3)))] });
+    const one = new Lone({ entries: [configurationEntry(1, 1, bootstrapConfiguration(ids(2, 3)))] });
     one.canvass();
     expect(one.view).toMatchObject({ role: "candidate", term: 2 });
     one.receive(2, voteReply(2, true));
@@ -193,14 +193,14 @@ describe("§6 joint consensus", () => {
   });
 
   test("§4.2.2 but it votes: members that do not know the change yet may need its vote", () => {
-    const one = new Lone({ entries: [configurationEntry(1, 1, foundingConfiguration(ids(2, 3)))] });
+    const one = new Lone({ entries: [configurationEntry(1, 1, bootstrapConfiguration(ids(2, 3)))] });
     expect(one.ask(2, requestVote({ term: 2, last: [1, 1] }))).toEqual(voteReply(2, true));
   });
 
   test("a member without a cluster waits to be contacted, and accepts the log of the leader that contacts it", () => {
     const one = new Lone({ member: 9, newcomer: true });
     expect(one.tick(100)).toEqual([]);
-    const entries = [record(1, 1), configurationEntry(2, 1, foundingConfiguration(ids(1, 2), ids(9)))];
+    const entries = [record(1, 1), configurationEntry(2, 1, bootstrapConfiguration(ids(1, 2), ids(9)))];
     expect(one.ask(1, append({ term: 1, entries, commit: 2 }))).toMatchObject({ type: "appendAccepted", match: 2 });
     expect(one.view).toMatchObject({ committed: 2, configuration: { voters: [1, 2], learners: [9] } });
   });
@@ -256,7 +256,7 @@ describe("§6, §4.2.1 learners", () => {
     const one = new Lone();
     one.lead();
     change(one, [1, 2, 3], [4]);
-    expect(one.view.configuration).toEqual(foundingConfiguration(ids(1, 2, 3), ids(4)));
+    expect(one.view.configuration).toEqual(bootstrapConfiguration(ids(1, 2, 3), ids(4)));
     one.accept(2);
     expect(one.view).toMatchObject({ committed: 2, last: 2 });
   });

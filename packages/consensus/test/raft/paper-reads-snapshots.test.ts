@@ -3,7 +3,7 @@
  * and what we add: state snapshots above the log, seals. Named by section and the rule in our words.
  */
 import { describe, expect, test } from "vitest";
-import { foundingConfiguration, type LogStart, logIndex, memberId, type RaftMessage, term } from "@quipu/consensus";
+import { bootstrapConfiguration, type LogStart, logIndex, memberId, type RaftMessage, term } from "@quipu/consensus";
 import {
   append,
   configurationEntry,
@@ -22,7 +22,7 @@ function read(one: Lone) {
   return one.step({ type: "readBarrier", request: one.request() });
 }
 
-function startOf(index: number, termNumber: number, configuration = foundingConfiguration(ids(1, 2, 3))): LogStart {
+function startOf(index: number, termNumber: number, configuration = bootstrapConfiguration(ids(1, 2, 3))): LogStart {
   return { index: logIndex(index), term: term(termNumber), configuration };
 }
 
@@ -193,11 +193,15 @@ describe("§8 the no-op and reads", () => {
 describe("§7 log compaction", () => {
   test("§7 a log keeps index, term and configuration of the last entry it gave up", () => {
     const one = new Lone();
-    const entries = [record(1, 1), configurationEntry(2, 1, foundingConfiguration(ids(1, 2, 3), ids(4))), record(3, 1)];
+    const entries = [
+      record(1, 1),
+      configurationEntry(2, 1, bootstrapConfiguration(ids(1, 2, 3), ids(4))),
+      record(3, 1),
+    ];
     one.receive(2, append({ term: 1, entries, commit: 3 }));
     one.step({ type: "trim", upTo: logIndex(2) });
     expect(one.view).toMatchObject({ start: { index: 2, term: 1 }, last: 3 });
-    expect(one.disk.start).toEqual(startOf(2, 1, foundingConfiguration(ids(1, 2, 3), ids(4))));
+    expect(one.disk.start).toEqual(startOf(2, 1, bootstrapConfiguration(ids(1, 2, 3), ids(4))));
     expect(one.log).toEqual([1]);
     one.restart();
     expect(one.view).toMatchObject({ start: { index: 2, term: 1 }, last: 3, committed: 2, delivered: 2 });
@@ -216,7 +220,7 @@ describe("§7 log compaction", () => {
 
   test("§7 a newcomer does not say how the log began before it knew the cluster", () => {
     const one = new Lone({ member: 4, newcomer: true });
-    const joins = configurationEntry(3, 1, foundingConfiguration(ids(1, 2, 3), ids(4)));
+    const joins = configurationEntry(3, 1, bootstrapConfiguration(ids(1, 2, 3), ids(4)));
     one.receive(1, append({ term: 1, entries: [record(1, 1), record(2, 1), joins], commit: 3 }));
     one.step({ type: "trim", upTo: logIndex(2) });
     expect(one.view.start.index).toBe(0);
@@ -307,8 +311,8 @@ describe("§7 log compaction", () => {
 
   test("§7 configuration comes from the snapshot, not from the log that it replaces", () => {
     const one = new Lone();
-    one.receive(2, append({ term: 1, entries: [configurationEntry(1, 1, foundingConfiguration(ids(1, 2), ids(3)))] }));
-    const configuration = foundingConfiguration(ids(1, 4, 5));
+    one.receive(2, append({ term: 1, entries: [configurationEntry(1, 1, bootstrapConfiguration(ids(1, 2), ids(3)))] }));
+    const configuration = bootstrapConfiguration(ids(1, 4, 5));
     one.effects();
     one.step({ type: "installed", start: startOf(8, 3, configuration) });
     expect(one.view).toMatchObject({ configuration, configurationIndex: 8 });

@@ -6,7 +6,7 @@
 import { describe, expect, test } from "vitest";
 import { type MemberId, memberId } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import { Cluster, foundingState } from "./cluster.ts";
+import { Cluster, bootstrapState } from "./cluster.ts";
 import { newRaft, settingsOf } from "./cores.ts";
 import { Invariants } from "./invariants.ts";
 
@@ -32,7 +32,7 @@ class Net {
       },
     });
     this.members = Array.from({ length: size }, (_, place) => memberId(place + 1));
-    for (const member of this.members) this.cluster.add(member, foundingState(this.members));
+    for (const member of this.members) this.cluster.add(member, bootstrapState(this.members));
   }
 
   /** Time for all, everything that is not cut delivered at once. */

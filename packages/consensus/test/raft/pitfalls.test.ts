@@ -3,7 +3,7 @@
  * concern a core without I/O; the others are of the disk, the state machine or its clients).
  */
 import { describe, expect, test } from "vitest";
-import { enterChange, foundingConfiguration, type LogStart, logIndex, memberId, term } from "@quipu/consensus";
+import { enterChange, bootstrapConfiguration, type LogStart, logIndex, memberId, term } from "@quipu/consensus";
 import type { RaftInput } from "./cluster.ts";
 import {
   append,
@@ -21,7 +21,7 @@ const ids = (...members: readonly number[]) => members.map(memberId);
 const proposal = (one: Lone): RaftInput => ({ type: "propose", request: one.request(), records: [new Uint8Array(1)] });
 const read = (one: Lone) => one.step({ type: "readBarrier", request: one.request() });
 const startOf = (index: number, termNumber: number, voters = [1, 2, 3]): LogStart => {
-  return { index: logIndex(index), term: term(termNumber), configuration: foundingConfiguration(ids(...voters)) };
+  return { index: logIndex(index), term: term(termNumber), configuration: bootstrapConfiguration(ids(...voters)) };
 };
 
 describe("P3 etcd 14370: a single member acknowledged before its own fsync", () => {
@@ -220,7 +220,7 @@ describe("P8 openraft a48a3282: logs compared part by part", () => {
 });
 
 describe("P9 membership", () => {
-  const joint = enterChange(foundingConfiguration(ids(1, 2, 3)), ids(1, 4, 5), []);
+  const joint = enterChange(bootstrapConfiguration(ids(1, 2, 3)), ids(1, 4, 5), []);
 
   test("Ongaro 2015: no change before an entry of the own term is committed", () => {
     const one = new Lone({ log: [1] });
@@ -354,7 +354,7 @@ describe("P11 snapshots", () => {
 
   test("openraft 447dc11c: members come from the snapshot, never from the log under it", () => {
     const one = new Lone();
-    const old = configurationEntry(2, 1, foundingConfiguration(ids(1, 2)));
+    const old = configurationEntry(2, 1, bootstrapConfiguration(ids(1, 2)));
     one.receive(2, append({ term: 1, entries: [record(1, 1), old] }));
     one.step({ type: "installed", start: startOf(5, 3, [1, 4, 5]) });
     expect(one.view.configuration.voters).toEqual([1, 4, 5]);
@@ -367,7 +367,7 @@ describe("P11 snapshots", () => {
     one.step({ type: "installed", start: startOf(5, 3, [1, 4, 5]) });
     one.receive(
       4,
-      append({ term: 4, previous: [5, 3], entries: [configurationEntry(6, 4, foundingConfiguration(ids(1, 4)))] }),
+      append({ term: 4, previous: [5, 3], entries: [configurationEntry(6, 4, bootstrapConfiguration(ids(1, 4)))] }),
     );
     one.receive(5, append({ term: 5, previous: [5, 3], terms: [5] }));
     expect(one.view).toMatchObject({ configuration: { voters: [1, 4, 5] }, configurationIndex: 5 });

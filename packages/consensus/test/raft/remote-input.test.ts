@@ -5,7 +5,7 @@
 import { effort } from "@quipu/processes/testing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { type Entry, foundingConfiguration, logIndex, memberId, type RaftMessage, term } from "@quipu/consensus";
+import { type Entry, bootstrapConfiguration, logIndex, memberId, type RaftMessage, term } from "@quipu/consensus";
 import { append, heartbeat, heartbeatReply, Lone, rejected, requestVote } from "./lone.ts";
 
 const small = fc.oneof(fc.nat({ max: 6 }), fc.constantFrom(0, 1, 50, 2 ** 32, Number.MAX_SAFE_INTEGER - 1));
@@ -16,7 +16,7 @@ const someContent = fc.constantFrom(
   { kind: "noop" } as const,
   { kind: "seal" } as const,
   { kind: "record", data: new Uint8Array(3) } as const,
-  { kind: "configuration", configuration: foundingConfiguration([memberId(1), memberId(4)], [memberId(2)]) } as const,
+  { kind: "configuration", configuration: bootstrapConfiguration([memberId(1), memberId(4)], [memberId(2)]) } as const,
 );
 const someEntry: fc.Arbitrary<Entry> = fc
   .tuple(someIndex, someTerm, someContent)

@@ -20,7 +20,7 @@ import {
   Cluster,
   type ClusterEvent,
   type Flight,
-  foundingState,
+  bootstrapState,
   newcomerState,
   type RaftInput,
   restoredState,
@@ -82,11 +82,11 @@ export class Scenario {
   }
 
   readonly commands: Readonly<Record<string, (given: Arguments) => void>> = {
-    /** `members 1 2 3 learners 4 newcomers 5 electionTicks=20`: founds the cluster; newcomers do not know the cluster yet. */
+    /** `members 1 2 3 learners 4 newcomers 5 electionTicks=20`: bootstraps the cluster; newcomers do not know the cluster yet. */
     members: (given) => {
       this.commands["settings"]?.(given);
       const [voters, learners] = [given.members(), given.members("learners")];
-      for (const member of [...voters, ...learners]) this.#cluster.add(member, foundingState(voters, learners));
+      for (const member of [...voters, ...learners]) this.#cluster.add(member, bootstrapState(voters, learners));
       for (const member of given.members("newcomers")) this.#cluster.add(member, newcomerState());
     },
     /** `settings messageEntriesMax=1`: of members that start from now on. */
@@ -96,7 +96,7 @@ export class Scenario {
     /** `member 4 log=1,1,4 term=7 voters 1 2 3 4`: one that comes with a log, given by the terms of its records. */
     member: (given) => {
       const terms = given.option("log")?.split(",").map(Number) ?? [];
-      const { start } = foundingState(given.members("voters"), given.members("learners"));
+      const { start } = bootstrapState(given.members("voters"), given.members("learners"));
       const hardState = { term: term(given.number("term", terms.at(-1) ?? 0)), vote: undefined };
       this.#cluster.add(given.member, restoredState({ hardState, start, entries: logOf(terms) }));
     },

@@ -1,5 +1,5 @@
 /**
- * With which other members a node exchanges something all the time: pulses, links, clocks, hashes. In a small cluster with all of them. In a large
+ * With which other members a node exchanges something all the time: node heartbeats, links, clocks, hashes. In a small cluster with all of them. In a large
  * one, only with those that it shares a group with in which one of the two votes. So the traffic of an idle cluster grows with its nodes, and
  * not with the pairs of them: five nodes vote on the metadata, and each shard has a few replicas.
  */

@@ -123,11 +123,11 @@ class FramingPeerHub implements PeerHub {
       void Promise.resolve().then(() => this.#dispatch(to, message));
       return;
     }
-    if (message.type === "pulse") this.#routes.pulses(to);
-    const detour = this.#routes.detourTo(to);
+    if (message.type === "nodeHeartbeat") this.#routes.nodeHeartbeats(to);
+    const relay = this.#routes.relayTo(to);
     const frame = encodePeerFrame({ cluster: this.#cluster, from: this.member, to, message });
     // Send on both routes: a link that was silent recently may only be slow. Receivers handle duplicates.
-    if (detour !== undefined) this.#network.send(detour, frame.slice());
+    if (relay !== undefined) this.#network.send(relay, frame.slice());
     this.#network.send(to, frame);
   }
 
@@ -156,7 +156,7 @@ class FramingPeerHub implements PeerHub {
     else if (frame.from !== from && !this.#routes.mayPassOn(from as MemberId, frame.from)) this.#counts.otherSender++;
     else if (frame.message.type === "links") this.#heardLinks(from, frame.from, frame.message);
     else {
-      if (frame.message.type === "pulse" && frame.from === from) this.#routes.onPulse(frame.from);
+      if (frame.message.type === "nodeHeartbeat" && frame.from === from) this.#routes.onNodeHeartbeat(frame.from);
       this.#dispatch(frame.from, frame.message);
     }
     return true;

@@ -1,11 +1,11 @@
 /**
  * The route to each other member. If two nodes cannot reach each other but a third reaches both, the third relays their
- * messages: to everything above, the network is complete (docs/decisions/0026-detours.md).
+ * messages: to everything above, the network is complete (docs/decisions/0026-relays.md).
  *
  * Several times per second, each node tells every other one directly which nodes it hears. A node can reach exactly
  * those that report hearing it. A frame takes at most one relay, so frames cannot circle.
  *
- * While nothing changes, the periodic pulse confirms the last report, and full reports are rare.
+ * While nothing changes, the periodic node heartbeat confirms the last report, and full reports are rare.
  *
  * In a large cluster, a node exchanges reports only with the members that are near to it. It sends to the others directly.
  */
@@ -35,7 +35,7 @@ export class PeerRoutes {
   /** The recent reports of other members; bounded by the peers of the network. */
   readonly #heard: Map<MemberId, Heard> = new Map();
   /** The relay for each member that cannot be reached directly. Empty in normal operation. */
-  #detours: ReadonlyMap<MemberId, MemberId> = new Map();
+  #relays: ReadonlyMap<MemberId, MemberId> = new Map();
   #nowTicks = 0;
   /** The last report that this member sent. */
   #said: Links = { type: "links", hears: [], reaches: [] };
@@ -43,7 +43,7 @@ export class PeerRoutes {
   #newsLeft = wordsPerSilence;
   /** Counts down to the next report that is sent without a change. */
   #quiet = 0;
-  /** Members that were sent a pulse since the last report was due. */
+  /** Members that were sent a node heartbeat since the last report was due. */
   readonly #pulsed: Set<MemberId> = new Set();
 
   constructor(options: PeerRoutesOptions) {
@@ -53,13 +53,13 @@ export class PeerRoutes {
   /** Other members that can be reached, directly or through a relay, ascending. */
   peers(): readonly MemberId[] {
     const direct = this.#options.network.peers() as readonly MemberId[];
-    if (this.#detours.size === 0) return direct;
-    return [...new Set([...direct, ...this.#detours.keys()])].sort((left, right) => left - right);
+    if (this.#relays.size === 0) return direct;
+    return [...new Set([...direct, ...this.#relays.keys()])].sort((left, right) => left - right);
   }
 
   /** The relay for messages to `to`; undefined: none is needed, or none exists. */
-  detourTo(to: MemberId): MemberId | undefined {
-    return this.#detours.size === 0 ? undefined : this.#detours.get(to);
+  relayTo(to: MemberId): MemberId | undefined {
+    return this.#relays.size === 0 ? undefined : this.#relays.get(to);
   }
 
   /** Whether `to` can be reached directly: it sent a report recently that lists this member. */
@@ -78,7 +78,7 @@ export class PeerRoutes {
    */
   isLinkedWithAll(member: MemberId): boolean {
     const { member: self } = this.#options;
-    if (this.#detours.has(member)) return false;
+    if (this.#relays.has(member)) return false;
     const links = member === self ? this.#own() : this.#heard.get(member)?.links;
     if (links === undefined) return true;
     // Nobody knows all pairs of a large cluster.
@@ -106,16 +106,16 @@ export class PeerRoutes {
       if (this.#nowTicks - atTicks > silenceTicks) this.#heard.delete(member);
     }
     this.#sayLinks();
-    this.#findDetours();
+    this.#findRelays();
   }
 
-  /** This member sends a pulse to `to`. */
-  pulses(to: MemberId): void {
+  /** This member sends a node heartbeat to `to`. */
+  nodeHeartbeats(to: MemberId): void {
     this.#pulsed.add(to);
   }
 
-  /** A pulse arrived directly: the last report of its sender is still valid. */
-  onPulse(from: MemberId): void {
+  /** A node heartbeat arrived directly: the last report of its sender is still valid. */
+  onNodeHeartbeat(from: MemberId): void {
     const heard = this.#heard.get(from);
     if (heard !== undefined) heard.atTicks = this.#nowTicks;
   }
@@ -152,10 +152,10 @@ export class PeerRoutes {
     return this.near === undefined || this.near.has(member);
   }
 
-  #findDetours(): void {
+  #findRelays(): void {
     const { member: self, network } = this.#options;
     const linked = this.near === undefined ? undefined : new Set(network.peers());
-    const detours = new Map<MemberId, MemberId>();
+    const relays = new Map<MemberId, MemberId>();
     for (const [by, { links }] of this.#heard) {
       if (!links.hears.includes(self)) continue;
       for (const to of links.reaches) {
@@ -163,10 +163,10 @@ export class PeerRoutes {
         // Distant members send no reports: a link is enough.
         if (!this.#isNear(to) && linked?.has(to) === true) continue;
         // Keep an existing relay, because frames on different routes can overtake each other.
-        if (!detours.has(to) || this.#detours.get(to) === by) detours.set(to, by);
+        if (!relays.has(to) || this.#relays.get(to) === by) relays.set(to, by);
       }
     }
-    this.#detours = detours;
+    this.#relays = relays;
   }
 }
 

@@ -57,7 +57,7 @@ function chainFault(segments: readonly StoredSegment[]): string | undefined {
 }
 
 /** The first chain of a log that begins at `base`. */
-export function foundedChain(base: Lsn, first: LogletName): Chain {
+export function bootstrappedChain(base: Lsn, first: LogletName): Chain {
   return { version: 1, segments: [{ base, ...first }] };
 }
 

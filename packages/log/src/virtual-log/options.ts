@@ -14,7 +14,7 @@ export interface VirtualLogOptions {
    * For a log that several nodes found: the first segment, the same on all of them, which needs no `prepare`. "waits":
    * other nodes found the log, and this one waits until they have.
    */
-  readonly founding?: LogletName | "waits";
+  readonly bootstrap?: LogletName | "waits";
   /** Set if the members of a cluster keep the log, whatever its engines. */
   readonly members?: ChainMembers;
   /** Called when this node has adopted a new chain. */

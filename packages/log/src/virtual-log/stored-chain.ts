@@ -1,10 +1,10 @@
 /** Loads the chain of a virtual log from its metadata store, or creates it. */
 import { invariant, lsn, QuipuError } from "@quipu/core";
 import type { Chain, MetadataStore, Register } from "../loglet.ts";
-import { decodeChain, encodeChain, foundedChain, isNamed } from "./chain.ts";
+import { decodeChain, encodeChain, bootstrappedChain, isNamed } from "./chain.ts";
 import type { VirtualLogOptions } from "./options.ts";
 
-/** Undefined: the log has not been founded yet. */
+/** Undefined: the log has not been bootstrapped yet. */
 export async function load({ metadata, key }: VirtualLogOptions): Promise<Chain | undefined> {
   const stored = await metadata.get(key);
   return stored === undefined ? undefined : decodeChain(key, stored.version, stored.value);
@@ -12,21 +12,21 @@ export async function load({ metadata, key }: VirtualLogOptions): Promise<Chain 
 
 /** Creates the first chain of a log. If several nodes do, the first one wins. */
 export async function found(options: VirtualLogOptions): Promise<Chain> {
-  const { metadata, key, engines, initialEngine, founding } = options;
-  if (founding === "waits") return decodeStored(key, await appears(metadata, key));
+  const { metadata, key, engines, initialEngine, bootstrap } = options;
+  if (bootstrap === "waits") return decodeStored(key, await appears(metadata, key));
   const engine = engines[initialEngine];
   if (engine === undefined) throw new QuipuError("INVALID_CONFIGURATION", `there is no log engine "${initialEngine}"`);
-  const first = founding ?? { engine: initialEngine, parameters: await engine.prepare() };
-  const chain = foundedChain(lsn(1), first);
+  const first = bootstrap ?? { engine: initialEngine, parameters: await engine.prepare() };
+  const chain = bootstrappedChain(lsn(1), first);
   if (await metadata.compareAndSet(key, 0, encodeChain(chain))) return chain;
   const stored = await load(options);
   invariant(stored !== undefined, `the chain ${key} is missing`);
   // A metadata store may report its own change as another writer's. So check the chain itself.
-  if (founding === undefined && !isNamed(stored, first)) await engine.discard(first.parameters);
+  if (bootstrap === undefined && !isNamed(stored, first)) await engine.discard(first.parameters);
   return stored;
 }
 
-/** Resolves when other nodes have founded the log and this node knows its chain. */
+/** Resolves when other nodes have bootstrapped the log and this node knows its chain. */
 function appears(metadata: MetadataStore, key: string): Promise<Register> {
   return new Promise((resolve) => {
     const look = (): void => {

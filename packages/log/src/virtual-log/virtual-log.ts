@@ -33,7 +33,7 @@ import { found, load, unlessBroken } from "./stored-chain.ts";
  */
 const attemptsMax = 10;
 
-/** Opens the log, or founds it. If the chain was left sealed, it is completed first. */
+/** Opens the log, or bootstraps it. If the chain was left sealed, it is completed first. */
 export async function openVirtualLog(options: VirtualLogOptions): Promise<VirtualLog> {
   const { metadata, key } = options;
   const known = metadata.known?.(key);

@@ -1,7 +1,7 @@
 /** Encoding of the messages that do not belong to a consensus core: forwards, barriers, membership, state snapshots. */
 import { type LogIndex, type MemberId, membersMax, type ReplyReason, votersMax } from "@quipu/consensus";
 import { type ByteReader, type ByteWriter, unreachable } from "@quipu/core";
-import { readDiskAge, writeDiskAge } from "./disk-age-body.ts";
+import { readDiskWatermark, writeDiskWatermark } from "./disk-watermark-body.ts";
 import {
   outOfBounds,
   readBytes,
@@ -42,8 +42,8 @@ import type {
   PaxosPeerMessage,
   PeerMessage,
   RaftPeerMessage,
-  Sleep,
-  SleepReply,
+  Quiescence,
+  QuiesceReply,
   SnapshotChunk,
   SnapshotRefused,
   SnapshotRequest,
@@ -83,11 +83,11 @@ export function writePeerBody(writer: ByteWriter, message: OtherMessage): void {
     case "groupDropped":
       writeU32(writer, message.group);
       return;
-    case "sleep":
-    case "sleepReply":
-      writeSleep(writer, message);
+    case "quiesce":
+    case "quiesceReply":
+      writeQuiesce(writer, message);
       return;
-    case "pulse":
+    case "nodeHeartbeat":
       writeRandomId(writer, message.life);
       return;
     case "wallTime":
@@ -115,9 +115,9 @@ export function writePeerBody(writer: ByteWriter, message: OtherMessage): void {
     case "stateHash":
       writeStateHashes(writer, message);
       return;
-    case "diskAge":
-    case "diskAgeSeen":
-      writeDiskAge(writer, message);
+    case "diskWatermark":
+    case "diskWatermarkSeen":
+      writeDiskWatermark(writer, message);
       return;
     case "serviceAppend":
       return writeServiceAppend(writer, message);
@@ -148,7 +148,7 @@ export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): Ot
     case "wake":
     case "groupDropped":
       return { type, group: reader.u32() };
-    case "sleep":
+    case "quiesce":
       return {
         type,
         group: reader.u32(),
@@ -156,9 +156,9 @@ export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): Ot
         attempt: readPositive(reader),
         last: readIndex(reader),
       };
-    case "sleepReply":
+    case "quiesceReply":
       return { type, group: reader.u32(), term: readTerm(reader), attempt: readPositive(reader) };
-    case "pulse":
+    case "nodeHeartbeat":
       return { type, life: readRandomId(reader) };
     case "wallTime":
       return { type, wallMs: reader.varint() };
@@ -183,9 +183,9 @@ export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): Ot
       return readStateHashes(reader);
     case "stored":
       return { type, shard: reader.u32(), upTo: reader.varint(), isServing: readFlag(reader) };
-    case "diskAge":
-    case "diskAgeSeen":
-      return readDiskAge(reader, type);
+    case "diskWatermark":
+    case "diskWatermarkSeen":
+      return readDiskWatermark(reader, type);
     case "serviceAppend":
       return readServiceAppend(reader);
     case "serviceAppendReply":
@@ -198,11 +198,11 @@ export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): Ot
   }
 }
 
-function writeSleep(writer: ByteWriter, message: Sleep | SleepReply): void {
+function writeQuiesce(writer: ByteWriter, message: Quiescence | QuiesceReply): void {
   writeU32(writer, message.group);
   writer.varint(message.term);
   writePositive(writer, message.attempt);
-  if (message.type === "sleep") writer.varint(message.last);
+  if (message.type === "quiesce") writer.varint(message.last);
 }
 
 function writeSnapshotRefused(writer: ByteWriter, message: SnapshotRefused): void {

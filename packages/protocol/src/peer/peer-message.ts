@@ -14,10 +14,10 @@ export type PeerMessage =
   | BarrierReply
   | Checkpointed
   | Join
-  | Sleep
-  | SleepReply
+  | Quiescence
+  | QuiesceReply
   | Wake
-  | Pulse
+  | NodeHeartbeat
   | WallTime
   | Links
   | GroupMade
@@ -28,8 +28,8 @@ export type PeerMessage =
   | SnapshotRefused
   | StateHashes
   | Stored
-  | DiskAge
-  | DiskAgeSeen
+  | DiskWatermark
+  | DiskWatermarkSeen
   | ServiceAppend
   | ServiceAppendReply
   | HostRequest
@@ -120,8 +120,8 @@ export interface Join {
  * The leader reports that its group is idle and everything up to `last` is committed: a member that agrees stops its
  * time.
  */
-export interface Sleep {
-  readonly type: "sleep";
+export interface Quiescence {
+  readonly type: "quiesce";
   readonly group: number;
   readonly term: Term;
   /** Number of the leader's attempt, from 1. */
@@ -130,8 +130,8 @@ export interface Sleep {
 }
 
 /** The sender has fallen asleep. A member that does not agree sends no reply. */
-export interface SleepReply {
-  readonly type: "sleepReply";
+export interface QuiesceReply {
+  readonly type: "quiesceReply";
   readonly group: number;
   readonly term: Term;
   readonly attempt: number;
@@ -144,8 +144,8 @@ export interface Wake {
 }
 
 /** The sender's process is alive. Replaces the heartbeats of all sleeping groups. */
-export interface Pulse {
-  readonly type: "pulse";
+export interface NodeHeartbeat {
+  readonly type: "nodeHeartbeat";
   /** Identifies the process of a node; below 2^48. */
   readonly life: number;
 }
@@ -169,7 +169,7 @@ export interface Links {
   readonly reaches: readonly MemberId[];
 }
 
-/** A new group exists, and the receiver is one of its founding voters. Repeated until the group is ready. */
+/** A new group exists, and the receiver is one of its bootstrap voters. Repeated until the group is ready. */
 export interface GroupMade {
   readonly type: "groupMade";
   readonly group: number;
@@ -266,8 +266,8 @@ export interface Stored {
  * How far the sender's disk has progressed. All values only increase on one disk, so a disk that was restored to an
  * earlier state is behind what the receiver remembers.
  */
-export interface DiskAge {
-  readonly type: "diskAge";
+export interface DiskWatermark {
+  readonly type: "diskWatermark";
   /** Number of processes that this member has started on the disk; from 1. */
   readonly starts: number;
   /** Random for each start, below 2^48: distinguishes two starts with the same number. */
@@ -279,8 +279,8 @@ export interface DiskAge {
 }
 
 /** The last age of the receiver's disk that the sender has stored on its own disk. */
-export interface DiskAgeSeen {
-  readonly type: "diskAgeSeen";
+export interface DiskWatermarkSeen {
+  readonly type: "diskWatermarkSeen";
   readonly starts: number;
   readonly tag: number;
   readonly frames: number;

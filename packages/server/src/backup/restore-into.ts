@@ -3,7 +3,7 @@ import { type LaterBackup, restoreBackup, type RestoreReport, type StoredBackup 
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
 import type { CounterMachine } from "@quipu/state";
-import { rosterName } from "../api/roster.ts";
+import { registryName } from "../api/node-registry.ts";
 import { holdDataDirectory, restoreBegun, restoreEnded } from "../data-directory/data-directory.ts";
 
 export interface RestoreIntoOptions {
@@ -31,7 +31,7 @@ export async function restoreInto(
     restoreBegun(directory);
     const report = await restoreBackup({
       ...{ backup, disk, store, clock: ports.clock, random, skip, later, onSystemState },
-      forgotten: [rosterName],
+      forgotten: [registryName],
       ...(shardCount === undefined ? {} : { shardCount }),
     });
     restoreEnded(directory);

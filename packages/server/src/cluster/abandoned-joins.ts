@@ -5,7 +5,7 @@
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { ClusterAnswer, LeaderRequest } from "../api/cluster-requests.ts";
-import type { Roster } from "../api/roster.ts";
+import type { NodeRegistry } from "../api/node-registry.ts";
 
 export interface AbandonedJoinsOptions {
   readonly clock: Pick<Clock, "monotonicMs">;
@@ -27,10 +27,10 @@ export class AbandonedJoins {
     this.#options = options;
   }
 
-  /** To be called some times a second. `roster` is undefined on nodes that do not lead the cluster. */
-  look(roster: Roster | undefined, isReachable: (name: string) => boolean): void {
+  /** To be called some times a second. `registry` is undefined on nodes that do not lead the cluster. */
+  look(registry: NodeRegistry | undefined, isReachable: (name: string) => boolean): void {
     const nowMs = this.#options.clock.monotonicMs();
-    const away = (roster?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
+    const away = (registry?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
     for (const name of this.#awayMs.keys()) if (!away.some((node) => node.name === name)) this.#awayMs.delete(name);
     for (const { name } of away) {
       const sinceMs = this.#awayMs.get(name);
@@ -50,7 +50,7 @@ export class AbandonedJoins {
     } catch (error) {
       log.info({ node: name, error: String(error) }, `${name} joined and never served; it is removed later`);
     } finally {
-      // The roster here may still have it.
+      // The node registry here may still have it.
       this.#awayMs.set(name, clock.monotonicMs());
       this.#isBusy = false;
     }

@@ -1,12 +1,12 @@
 /**
- * Which place in the roster a new node gets. A node is recognized by its address: if its request is repeated, or if it comes back with an
+ * Which place in the node registry a new node gets. A node is recognized by its address: if its request is repeated, or if it comes back with an
  * empty disk, it gets its former name and number.
  */
 import { nodeNumberMax } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import type { AdmitRequest } from "../api/cluster-requests.ts";
-import { nodeNamed, type Roster, type RosterNode } from "../api/roster.ts";
+import { nodeNamed, type NodeRegistry, type RegisteredNode } from "../api/node-registry.ts";
 import { clusterNodesMax, formatAddress } from "../config/cluster-settings.ts";
 import { isLoopback } from "../config/loopback.ts";
 import { isSameAddress } from "./peer-addresses.ts";
@@ -16,20 +16,24 @@ function refuse(message: string): QuipuError {
 }
 
 export interface Admission {
-  readonly roster: Roster;
-  readonly node: RosterNode;
+  readonly registry: NodeRegistry;
+  readonly node: RegisteredNode;
 }
 
 /**
- * `isRunning`: of a node in the roster; its name is free only if it is not.
- * @throws {QuipuError} INVALID_ARGUMENT: the cluster does not accept the node; the roster stays as it is.
+ * `isRunning`: of a node in the node registry; its name is free only if it is not.
+ * @throws {QuipuError} INVALID_ARGUMENT: the cluster does not accept the node; the node registry stays as it is.
  */
-export function admit(roster: Roster, request: AdmitRequest, isRunning: (node: RosterNode) => boolean): Admission {
+export function admit(
+  registry: NodeRegistry,
+  request: AdmitRequest,
+  isRunning: (node: RegisteredNode) => boolean,
+): Admission {
   const { name, address } = request;
   const shown = formatAddress(address);
   const labels = request.labels.length === 0 ? {} : { labels: request.labels };
-  const there = roster.nodes.find((node) => isSameAddress(node.address, address));
-  const former = name === null ? there : nodeNamed(roster, name);
+  const there = registry.nodes.find((node) => isSameAddress(node.address, address));
+  const former = name === null ? there : nodeNamed(registry, name);
   if (there !== undefined && former !== there) {
     const removal = `If ${there.name} is gone for good, run: quipu cluster remove ${there.name}`;
     throw refuse(`${shown} is the address of ${there.name}, not of a node named ${name}. ${removal}`);
@@ -38,17 +42,17 @@ export function admit(roster: Roster, request: AdmitRequest, isRunning: (node: R
     const advice = "Start the new node with another --name, or without --name";
     throw refuse(`a node named ${former.name} is running at ${formatAddress(former.address)}. ${advice}`);
   }
-  requireSameReach(roster, address);
+  requireSameReach(registry, address);
   if (former !== undefined) {
     const node = { name: former.name, node: former.node, address, ...labels, ...(former.isNew && { isNew: true }) };
-    return { roster: { ...roster, nodes: roster.nodes.map((each) => (each === former ? node : each)) }, node };
+    return { registry: { ...registry, nodes: registry.nodes.map((each) => (each === former ? node : each)) }, node };
   }
-  if (roster.nodes.length >= clusterNodesMax)
+  if (registry.nodes.length >= clusterNodesMax)
     throw refuse(`the cluster has ${clusterNodesMax} nodes, which is the maximum`);
-  const number = roster.nextNode;
+  const number = registry.nextNode;
   if (number > nodeNumberMax) throw refuse(`the cluster has given out all ${nodeNumberMax} node numbers`);
-  const node = { name: name ?? freeName(roster, number), node: number, address, ...labels, isNew: true };
-  return { roster: { nodes: [...roster.nodes, node], nextNode: number + 1 }, node };
+  const node = { name: name ?? freeName(registry, number), node: number, address, ...labels, isNew: true };
+  return { registry: { nodes: [...registry.nodes, node], nextNode: number + 1 }, node };
 }
 
 /**
@@ -62,16 +66,16 @@ export function requireSameShards({ shards }: AdmitRequest, { shards: present, e
 }
 
 /** n4 for node 4, unless somebody has chosen that name for another one. */
-function freeName(roster: Roster, number: number): string {
+function freeName(registry: NodeRegistry, number: number): string {
   const base = `n${number}`;
   let name = base;
-  for (let suffix = 2; nodeNamed(roster, name) !== undefined; suffix++) name = `${base}-${suffix}`;
+  for (let suffix = 2; nodeNamed(registry, name) !== undefined; suffix++) name = `${base}-${suffix}`;
   return name;
 }
 
 /** An address such as 127.0.0.1 works only if all nodes are on one machine. */
-function requireSameReach(roster: Roster, address: RosterNode["address"]): void {
-  const different = roster.nodes.find((node) => isLoopback(node.address.host) !== isLoopback(address.host));
+function requireSameReach(registry: NodeRegistry, address: RegisteredNode["address"]): void {
+  const different = registry.nodes.find((node) => isLoopback(node.address.host) !== isLoopback(address.host));
   if (different === undefined) return;
   const isOwn = isLoopback(address.host);
   const [wrong, who] = isOwn ? [address, "this node"] : [different.address, different.name];

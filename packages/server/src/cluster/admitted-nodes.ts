@@ -1,7 +1,7 @@
-/** Which nodes the leader of a cluster lets in: those in the roster, as it is now. */
+/** Which nodes the leader of a cluster lets in: those in the node registry, as it is now. */
 import { AdmittedNodes, type ClusterNode } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
-import { rosterName, rosterOf } from "../api/roster.ts";
+import { registryName, registryOf } from "../api/node-registry.ts";
 import { readNow } from "../common/promise-caller.ts";
 
 /** `node`: undefined until there is one. */
@@ -10,13 +10,13 @@ export function admittedNodes(node: () => ClusterNode | undefined): AdmittedNode
     group: () => node()?.metadataGroup,
     isListed: (number) => {
       const machine = node()?.openShard?.machine;
-      const roster = machine === undefined ? undefined : rosterOf(machine);
-      return roster?.nodes.some((each) => each.node === number) ?? false;
+      const registry = machine === undefined ? undefined : registryOf(machine);
+      return registry?.nodes.some((each) => each.node === number) ?? false;
     },
     readList: async () => {
       const handler = node()?.openShard?.handler;
       if (handler === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-      await readNow(handler, { type: "get", ...rosterName });
+      await readNow(handler, { type: "get", ...registryName });
     },
   });
 }

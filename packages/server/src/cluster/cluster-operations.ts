@@ -14,7 +14,7 @@ import type {
   RemoveRequest,
 } from "../api/cluster-requests.ts";
 import type { NodeReport } from "../api/node-report.ts";
-import { changeRoster, nodeNamed, type Roster, type RosterNode, rosterOf } from "../api/roster.ts";
+import { changeRegistry, nodeNamed, type NodeRegistry, type RegisteredNode, registryOf } from "../api/node-registry.ts";
 import { clusterNodesMax, formatAddress } from "../config/cluster-settings.ts";
 import { switchEngine, switchShards } from "../engines/switch-engine.ts";
 import { unknownNodeText } from "../status/node-status.ts";
@@ -88,7 +88,7 @@ export class ClusterOperations {
     this.#askLeader = askLeader;
     this.#reached = members;
     const nameOf = (number: number): string =>
-      rosterOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
+      registryOf(node.machine)?.nodes.find((each) => each.node === number)?.name ?? `node ${number}`;
     this.#members = new MemberChanges({
       node,
       clock,
@@ -96,8 +96,8 @@ export class ClusterOperations {
       nameOf,
     });
     const moves = new ShardMoves({ node, clock, nameOf, behind: (number) => this.#members.behind(number) });
-    const strikeOff = (number: number): Promise<void> => this.#strikeOff(number);
-    this.#departures = new Departures({ node, clock, nameOf, members: this.#members, moves, strikeOff });
+    const decommission = (number: number): Promise<void> => this.#decommission(number);
+    this.#departures = new Departures({ node, clock, nameOf, members: this.#members, moves, decommission });
     this.#placement = new PlacementOperations({ node, clock, moves, numberOf: (name) => this.#known(name).node });
   }
 
@@ -170,7 +170,7 @@ export class ClusterOperations {
 
   async #add(name: string, address: PeerAddress): Promise<ClusterAnswer> {
     this.#members.leading();
-    const roster = await changeRoster(this.#node.handler, (present) => {
+    const registry = await changeRegistry(this.#node.handler, (present) => {
       const known = nodeNamed(present, name);
       if (known !== undefined && !isSameAddress(known.address, address)) {
         throw refuse(
@@ -188,7 +188,7 @@ export class ClusterOperations {
       }
       return { nodes: [...present.nodes, { name, node, address }], nextNode: node + 1 };
     });
-    const { node } = nodeNamed(roster, name) as { readonly node: number };
+    const { node } = nodeNamed(registry, name) as { readonly node: number };
     return {
       text: `${name} may join as node ${node}: start it with an empty data directory; it becomes a voter by itself`,
     };
@@ -207,16 +207,16 @@ export class ClusterOperations {
     const nowMs = this.#clock.monotonicMs();
     const isActive = (node: number): boolean =>
       node === nodeOf(view.member) || view.progress.some(({ member, active }) => active && nodeOf(member) === node);
-    const isRunning = ({ node }: RosterNode): boolean =>
+    const isRunning = ({ node }: RegisteredNode): boolean =>
       isActive(node) || nowMs - (this.#admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
     let admission: Admission | undefined;
-    const roster = await changeRoster(this.#node.handler, (present) => {
+    const registry = await changeRegistry(this.#node.handler, (present) => {
       admission = admit(present, request, isRunning);
-      return admission.roster;
+      return admission.registry;
     });
     const { name, node } = (admission as Admission).node;
     this.#admittedMs.set(node, nowMs);
-    const nodes = roster.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
+    const nodes = registry.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
     // The new node itself, this one, which leads, and some others.
     const isFirst = (each: { readonly node: number }): boolean =>
       each.node === node || each.node === nodeOf(view.member);
@@ -262,12 +262,13 @@ export class ClusterOperations {
 
   /** Of a node that is not listed any more. */
   #leavingNode(name: string): number | undefined {
-    return nodeNamed(rosterOf(this.#node.machine), name) === undefined ? this.#leaving.get(name) : undefined;
+    return nodeNamed(registryOf(this.#node.machine), name) === undefined ? this.#leaving.get(name) : undefined;
   }
 
-  async #strikeOff(node: number): Promise<void> {
-    const nodes = (present: Roster): readonly RosterNode[] => present.nodes.filter((each) => each.node !== node);
-    await changeRoster(this.#node.handler, (present) => ({ ...present, nodes: nodes(present) }));
+  async #decommission(node: number): Promise<void> {
+    const nodes = (present: NodeRegistry): readonly RegisteredNode[] =>
+      present.nodes.filter((each) => each.node !== node);
+    await changeRegistry(this.#node.handler, (present) => ({ ...present, nodes: nodes(present) }));
   }
 
   #pause(): Promise<void> {
@@ -276,7 +277,7 @@ export class ClusterOperations {
 
   async #move(name: string, address: PeerAddress): Promise<ClusterAnswer> {
     this.#members.leading();
-    await changeRoster(this.#node.handler, (present) => {
+    await changeRegistry(this.#node.handler, (present) => {
       if (nodeNamed(present, name) === undefined) throw refuse(unknownNodeText(name));
       return moved(present, name, address);
     });
@@ -312,11 +313,11 @@ export class ClusterOperations {
     const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or say --force`);
     this.#departures.requireOthers(node);
-    const roster = rosterOf(this.#node.machine);
-    if (address !== undefined && roster !== undefined) requireFree(roster, name, address);
+    const registry = registryOf(this.#node.machine);
+    if (address !== undefined && registry !== undefined) requireFree(registry, name, address);
     await this.#members.takeOut(node, untilMs);
     // Only now, as in `remove`.
-    if (address !== undefined) await changeRoster(this.#node.handler, (present) => moved(present, name, address));
+    if (address !== undefined) await changeRegistry(this.#node.handler, (present) => moved(present, name, address));
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
     return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
   }
@@ -363,12 +364,12 @@ export class ClusterOperations {
   }
 
   #known(name: string): { readonly node: number } {
-    const roster = rosterOf(this.#node.machine);
-    const found = nodeNamed(roster, name);
+    const registry = registryOf(this.#node.machine);
+    const found = nodeNamed(registry, name);
     if (found !== undefined) return found;
-    if (roster === undefined)
+    if (registry === undefined)
       throw new QuipuError("OVERLOADED", "the cluster is new, and has not listed its nodes; retry");
-    throw refuse(`${unknownNodeText(name)}; there are: ${roster.nodes.map((each) => each.name).join(", ")}`);
+    throw refuse(`${unknownNodeText(name)}; there are: ${registry.nodes.map((each) => each.name).join(", ")}`);
   }
 }
 
@@ -379,13 +380,13 @@ function reachedBy(report: NodeReport | undefined): number | undefined {
   return report.chainVersionsReached ?? (servesAll ? Number.POSITIVE_INFINITY : 0);
 }
 
-function moved(roster: Roster, name: string, address: PeerAddress): Roster {
-  requireFree(roster, name, address);
-  return { ...roster, nodes: roster.nodes.map((each) => (each.name === name ? { ...each, address } : each)) };
+function moved(registry: NodeRegistry, name: string, address: PeerAddress): NodeRegistry {
+  requireFree(registry, name, address);
+  return { ...registry, nodes: registry.nodes.map((each) => (each.name === name ? { ...each, address } : each)) };
 }
 
-function requireFree(roster: Roster, name: string, address: PeerAddress): void {
-  const owner = roster.nodes.find((node) => node.name !== name && isSameAddress(node.address, address));
+function requireFree(registry: NodeRegistry, name: string, address: PeerAddress): void {
+  const owner = registry.nodes.find((node) => node.name !== name && isSameAddress(node.address, address));
   if (owner !== undefined) throw refuse(`${formatAddress(address)} is the address of ${owner.name}`);
 }
 

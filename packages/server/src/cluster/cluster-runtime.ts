@@ -2,7 +2,7 @@
  * The core of a node: what `ClusterNode` needs of the world, and what operators want to know of it.
  *   data directory ─┬→ in a cluster: neighbours → prepareCluster (found, join, or what the disk says) ─┬→ ClusterNode → door
  *                   ├→ alone: prepareAlone ──────────────────────────────────────────────────────┤
- *                   └→ in front of a service: FrontHome ─────────────────────────────────────────┘
+ *                   └→ in front of a service: ExternalLogBackend ─────────────────────────────────────────┘
  */
 import {
   ClusterHandler,
@@ -30,7 +30,7 @@ import {
   withAdvice,
 } from "../data-directory/data-directory.ts";
 import { isOfMissingFile } from "../data-directory/directory-watch.ts";
-import { type FrontHome, frontHomeOf } from "../engines/front-home.ts";
+import { type ExternalLogBackend, externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { ServiceEngines } from "../engines/service-engines.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-face.ts";
@@ -44,13 +44,13 @@ import { leadershipOf } from "./cluster-shards.ts";
 import { clusterStatus } from "./cluster-status.ts";
 import { redisClusterHandler } from "./redis-cluster-handler.ts";
 import { leaderlessText } from "./log-texts.ts";
-import type { Neighbours } from "./neighbours.ts";
+import type { ClusterPeers } from "./cluster-peers.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { ownReport } from "./own-report.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 import { ShardLoads } from "./shard-loads.ts";
 import { stoppedReplicas, voidCommandInService } from "./stopped-replicas.ts";
-import { WayIn } from "./way-in.ts";
+import { StartMode } from "./start-mode.ts";
 
 /** Reports go out so often; a status page is as fresh as that. */
 const reportMs = 500;
@@ -67,9 +67,9 @@ class ClusterRuntime implements NodeRuntime {
   dataDirectory = "";
   readonly #options: CoreOptions;
   readonly #start: RuntimeStart;
-  readonly #way: WayIn;
+  readonly #way: StartMode;
   /** Undefined: this node has a log of its own. */
-  readonly #front: FrontHome | undefined;
+  readonly #front: ExternalLogBackend | undefined;
   #membership: ClusterMembership | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
@@ -93,9 +93,9 @@ class ClusterRuntime implements NodeRuntime {
     const { configuration, ports, log } = options;
     const { cluster } = configuration;
     this.#removal = new RemovalWatch(options.gate, ports.clock);
-    this.#front = frontHomeOf(configuration);
+    this.#front = externalLogBackendOf(configuration);
     this.#start = new RuntimeStart(this.#front?.place ?? (cluster === undefined ? "its log" : "the start"));
-    this.#way = new WayIn({
+    this.#way = new StartMode({
       ...{ cluster, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, settings: options.settings },
       shards: configuration.shards,
       onWaiting: (text) => this.#wait(text),
@@ -106,8 +106,8 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   /** Undefined: this node is alone, or has not joined its cluster yet. */
-  get #neighbours(): Neighbours | undefined {
-    return this.#way.neighbours;
+  get #clusterPeers(): ClusterPeers | undefined {
+    return this.#way.clusterPeers;
   }
 
   get #name(): string {
@@ -125,7 +125,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   get peers(): readonly PeerStatus[] {
-    return this.#neighbours?.peers ?? [];
+    return this.#clusterPeers?.peers ?? [];
   }
 
   get serving(): Promise<void> {
@@ -143,7 +143,7 @@ class ClusterRuntime implements NodeRuntime {
     closers.add("the data directory", () => taken.release());
     closers.add("the watch over the data directory", () => watch.stop());
     if (this.#front === undefined) await this.#way.begin(ports.openDisk(taken.path));
-    closers.add("the links to other nodes", () => this.#neighbours?.closeLinks());
+    closers.add("the links to other nodes", () => this.#clusterPeers?.closeLinks());
     closers.add("the node", () => this.#close());
     // After it served, a failure is the node's own affair, which it reports as fatal.
     this.#run(taken.open(damaged)).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
@@ -188,7 +188,7 @@ class ClusterRuntime implements NodeRuntime {
   announce(endpoints: NodeEndpoints, isReady: boolean): void {
     this.#endpoints = endpoints;
     this.#isReady = isReady;
-    this.#neighbours?.tell(true);
+    this.#clusterPeers?.tell(true);
   }
 
   status(isHashed: boolean = false): RuntimeStatus {
@@ -214,8 +214,8 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   #stoppedReplicas(): Pick<RuntimeStatus, "stoppedReplicas"> {
-    const others = (this.#neighbours?.peers ?? []).flatMap(({ name, reachable }) => {
-      const stopped = reachable ? this.#neighbours?.reports.get(name)?.stopped : undefined;
+    const others = (this.#clusterPeers?.peers ?? []).flatMap(({ name, reachable }) => {
+      const stopped = reachable ? this.#clusterPeers?.reports.get(name)?.stopped : undefined;
       return (stopped ?? []).map((each) => ({ ...each, node: name }));
     });
     const all = [...stoppedReplicas(this.#node).map((each) => ({ ...each, node: this.#name })), ...others];
@@ -228,32 +228,32 @@ class ClusterRuntime implements NodeRuntime {
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
       listed: this.#way.listed,
-      peers: this.#neighbours?.peers ?? [],
+      peers: this.#clusterPeers?.peers ?? [],
       node: node?.openShard === undefined ? undefined : node,
       view: node?.view,
       own: this.#ownReport(),
-      reports: this.#neighbours?.reports ?? new Map(),
+      reports: this.#clusterPeers?.reports ?? new Map(),
       waitingFor: this.#obstacle,
       removal: this.#removal.text,
     });
   }
 
   nodeAddresses(): readonly NodeAddress[] | undefined {
-    if (this.#neighbours === undefined) return undefined;
+    if (this.#clusterPeers === undefined) return undefined;
     const own = this.isServing ? this.#ownReport() : undefined;
-    return [...(own === undefined ? [] : [{ name: this.#name, ...own.resp }]), ...this.#neighbours.nodeAddresses];
+    return [...(own === undefined ? [] : [{ name: this.#name, ...own.resp }]), ...this.#clusterPeers.nodeAddresses];
   }
 
   redisCluster(): RedisClusterView | undefined {
-    if (this.#neighbours === undefined) return undefined;
+    if (this.#clusterPeers === undefined) return undefined;
     const node = this.#node;
     const map = node?.openShards?.map;
     return redisClusterOf({
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
       own: this.#ownReport(),
-      peers: this.#neighbours.peers,
-      reports: this.#neighbours.reports,
+      peers: this.#clusterPeers.peers,
+      reports: this.#clusterPeers.reports,
       shards:
         node === undefined || map === undefined
           ? [{ shard: 0, ranges: [{ first: 0, last: slotCount - 1 }], leader: undefined, term: 0 }]
@@ -267,12 +267,12 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   #leadershipOf(node: ClusterNode, shard: number): ReturnType<typeof leadershipOf> {
-    return leadershipOf(node, shard, this.#neighbours?.reports.values() ?? []);
+    return leadershipOf(node, shard, this.#clusterPeers?.reports.values() ?? []);
   }
 
   redisClusterHandler(): RequestHandler {
     const node = this.#node;
-    if (node === undefined || this.#neighbours === undefined) return this.handler;
+    if (node === undefined || this.#clusterPeers === undefined) return this.handler;
     return redisClusterHandler(this.#start, node, () => this.redisCluster() as RedisClusterView);
   }
 
@@ -301,8 +301,8 @@ class ClusterRuntime implements NodeRuntime {
     if (removal !== undefined) throw new QuipuError("INVALID_ARGUMENT", `${removal}. Ask another node of the cluster`);
     if (view.clusterLeader === undefined)
       throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
-    if (this.#neighbours === undefined || view.clusterLeader === view.member) return this.#operateHere(request);
-    return await this.#neighbours.ask(view.clusterLeader, request);
+    if (this.#clusterPeers === undefined || view.clusterLeader === view.member) return this.#operateHere(request);
+    return await this.#clusterPeers.ask(view.clusterLeader, request);
   }
 
   #operateHere(request: LeaderRequest): Promise<ClusterAnswer> {
@@ -311,14 +311,14 @@ class ClusterRuntime implements NodeRuntime {
     this.#operations ??= new ClusterOperations({
       node: this.#node,
       clock: this.#options.ports.clock,
-      reports: () => this.#neighbours?.reports.values() ?? [],
+      reports: () => this.#clusterPeers?.reports.values() ?? [],
       askLeader: (each) => this.#askLeader(each),
       members: {
-        nameOf: (member) => (member === this.#node?.member ? this.#name : this.#neighbours?.nameOf(member)),
-        ask: (member, each) => this.#neighbours?.ask(member, each),
+        nameOf: (member) => (member === this.#node?.member ? this.#name : this.#clusterPeers?.nameOf(member)),
+        ask: (member, each) => this.#clusterPeers?.ask(member, each),
       },
     });
-    return this.#neighbours === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
+    return this.#clusterPeers === undefined ? operateAlone(this.#operations, request) : this.#operations.run(request);
   }
 
   // From a data directory to a node that serves
@@ -330,12 +330,12 @@ class ClusterRuntime implements NodeRuntime {
     if (this.#isClosed) return;
     const disk = ports.openDisk(data.path);
     watch.start({ data, disk, onChange: (lost) => this.#onDirectory(lost) });
-    const home = await (this.#front === undefined
+    const backend = await (this.#front === undefined
       ? this.#joinCluster(data, disk)
-      : this.#openFront(this.#front, data, disk));
-    if (home === undefined || this.#isClosed) return;
+      : this.#openExternalLog(this.#front, data, disk));
+    if (backend === undefined || this.#isClosed) return;
     const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
-    const node = new ClusterNode({ ...this.#nodeOptions(data), ...home, isArchived });
+    const node = new ClusterNode({ ...this.#nodeOptions(data), ...backend, isArchived });
     this.#node = node;
     await node.start();
     const protocol = configuration.commitProtocol;
@@ -349,7 +349,7 @@ class ClusterRuntime implements NodeRuntime {
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 
-  async #openFront(front: FrontHome, { store }: DataDirectory, disk: Disk): Promise<ServiceMember> {
+  async #openExternalLog(front: ExternalLogBackend, { store }: DataDirectory, disk: Disk): Promise<ServiceMember> {
     const opening = front.open(disk, store, this.#openServices("nodes without a cluster"), this.#options.onFatal);
     this.#preparing = opening;
     return await opening;
@@ -368,24 +368,24 @@ class ClusterRuntime implements NodeRuntime {
     const membership = await preparing;
     if (this.#isClosed) return undefined;
     this.#membership = membership;
-    this.#neighbours?.belongTo(membership);
+    this.#clusterPeers?.belongTo(membership);
     const { cluster, node, origin, bootstrap } = membership;
     this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
-    if (this.#neighbours !== undefined) this.#wait("a majority of the cluster");
+    if (this.#clusterPeers !== undefined) this.#wait("a majority of the cluster");
     this.#openServices(`cluster ${cluster.toString(16).padStart(12, "0")}`);
     return {
       disk,
       cluster,
       node,
       bootstrap,
-      ...(this.#neighbours === undefined ? {} : { network: this.#neighbours.network }),
+      ...(this.#clusterPeers === undefined ? {} : { network: this.#clusterPeers.network }),
     };
   }
 
   #nodeOptions({ store }: DataDirectory): NodeOptions {
     const { configuration, ports, log, watch, writeTimes, gate } = this.#options;
     const { engine, shards, replicas, checkpointSeconds } = configuration;
-    const isAlone = this.#front === undefined && !this.#way.foundsWithOthers;
+    const isAlone = this.#front === undefined && !this.#way.bootstrapsWithOthers;
     const services = this.#services;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
     return {
@@ -467,7 +467,7 @@ class ClusterRuntime implements NodeRuntime {
 
   async #close(): Promise<void> {
     this.#isClosed = true;
-    this.#neighbours?.close();
+    this.#clusterPeers?.close();
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
     this.#opened?.transactions?.close();
@@ -480,17 +480,17 @@ class ClusterRuntime implements NodeRuntime {
 
   // What the nodes tell each other
 
-  /** Some times a second: tells the others how this node is, and takes over what the roster says. */
+  /** Some times a second: tells the others how this node is, and takes over what the node registry says. */
   #report(): void {
     if (this.#isClosed) return;
     const { clock } = this.#options.ports;
     clock.setTimer(reportMs, () => this.#report());
     this.#loads.measure(clock.monotonicMs(), this.#node?.openShards?.commandsAnswered ?? new Map());
     this.#admitted.follow();
-    const reports = this.#neighbours?.reports.values() ?? [];
+    const reports = this.#clusterPeers?.reports.values() ?? [];
     this.#removal.look(this.#name, this.#node, this.isServing, reports);
-    this.#neighbours?.tell();
-    this.#neighbours?.follow(this.#node?.openShard === undefined ? undefined : this.#node);
+    this.#clusterPeers?.tell();
+    this.#clusterPeers?.follow(this.#node?.openShard === undefined ? undefined : this.#node);
   }
 
   #ownReport(): NodeReport | undefined {
@@ -500,12 +500,12 @@ class ClusterRuntime implements NodeRuntime {
       isReady: this.#isReady,
       isServing: this.isServing,
       endpoints: this.#endpoints,
-      peer: this.#neighbours?.address,
+      peer: this.#clusterPeers?.address,
       loads: this.#loads.perSecond,
-      links: this.#neighbours?.linked ?? [],
+      links: this.#clusterPeers?.linked ?? [],
       differing: this.#options.settings?.differing ?? [],
       labels: this.#options.configuration.cluster?.labels ?? [],
-      work: this.#neighbours?.work,
+      work: this.#clusterPeers?.work,
     });
   }
 

@@ -4,7 +4,7 @@ import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterText } from "@quipu/platform/peers/handshake";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
 import type { NodeReport } from "../api/node-report.ts";
-import { type RosterNode, rosterOf } from "../api/roster.ts";
+import { type RegisteredNode, registryOf } from "../api/node-registry.ts";
 import { formatAddress } from "../config/cluster-settings.ts";
 import type { ClusterNodeStatus, ClusterStatus } from "../status/node-status.ts";
 import { standingOf } from "./cluster-operations.ts";
@@ -56,13 +56,13 @@ function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeR
   return own === undefined ? others : [own, ...others];
 }
 
-/** By the roster, where there is one; before, by what this node was started with. */
+/** By the node registry, where there is one; before, by what this node was started with. */
 function nodesOf(parts: ClusterStatusParts): readonly ClusterNodeStatus[] {
   const { node, listed, peers } = parts;
-  const roster = node === undefined ? undefined : rosterOf(node.machine);
+  const registry = node === undefined ? undefined : registryOf(node.machine);
   const links = new Map(peers.map((peer) => [peer.name, peer]));
   const known =
-    roster?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
+    registry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
   return known
     .map((each) => nodeStatus(parts, each, links.get(each.name)))
     .toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
@@ -70,7 +70,7 @@ function nodesOf(parts: ClusterStatusParts): readonly ClusterNodeStatus[] {
 
 function nodeStatus(
   parts: ClusterStatusParts,
-  known: Pick<RosterNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
+  known: Pick<RegisteredNode, "name" | "node" | "labels"> & { readonly address: PeerAddress | undefined },
   link: ReachedPeer | undefined,
 ): ClusterNodeStatus {
   const { view, own, reports } = parts;

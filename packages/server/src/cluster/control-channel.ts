@@ -14,7 +14,7 @@ import { AnsweredRequests } from "./answered-requests.ts";
 const requestId = z.number().int().min(0);
 
 const controlMessageSchema = z.discriminatedUnion("kind", [
-  z.object({ kind: z.literal("founding"), message: z.unknown() }),
+  z.object({ kind: z.literal("bootstrap"), message: z.unknown() }),
   z.object({ kind: z.literal("report"), report: nodeReportSchema }),
   z.object({ kind: z.literal("request"), id: requestId, request: z.unknown() }),
   z.object({ kind: z.literal("answer"), id: requestId, result: z.unknown() }),
@@ -61,7 +61,7 @@ export class ControlChannel {
   #transport: Pick<PeerTransport, "peers" | "sendControl"> | undefined;
   #nextRequest: number;
   readonly #answered: AnsweredRequests<ControlMessage>;
-  onFounding: (from: string, message: unknown) => void = () => undefined;
+  onBootstrap: (from: string, message: unknown) => void = () => undefined;
   onReport: (from: string, report: NodeReport) => void = () => undefined;
   /** Answers a request of another node; what it rejects with is told there. */
   onRequest: (from: string, request: unknown) => Promise<unknown> = () =>
@@ -93,8 +93,8 @@ export class ControlChannel {
     this.#transport = transport;
   }
 
-  sendFounding(to: string, message: unknown): void {
-    this.#send(to, { kind: "founding", message });
+  sendBootstrap(to: string, message: unknown): void {
+    this.#send(to, { kind: "bootstrap", message });
   }
 
   sendReport(to: string, report: NodeReport): void {
@@ -159,8 +159,8 @@ export class ControlChannel {
 
   #take(from: string, message: ControlMessage): void {
     switch (message.kind) {
-      case "founding":
-        this.onFounding(from, message.message);
+      case "bootstrap":
+        this.onBootstrap(from, message.message);
         return;
       case "report":
         this.#links.set(from, message.report.links ?? []);

@@ -40,9 +40,9 @@ export async function openJoiningLink(
   control.attach(transport);
   const link: JoiningLink = {
     seeds: [...new Set(seeds.map(formatAddress))],
-    send: (seed, message) => control.sendFounding(seed, message),
+    send: (seed, message) => control.sendBootstrap(seed, message),
     onMessage: (handler) => {
-      control.onFounding = handler;
+      control.onBootstrap = handler;
     },
     problemOf: (seed) => {
       const problem = transport.peers().find((peer) => peer.name === seed)?.problem;

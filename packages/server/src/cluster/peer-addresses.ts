@@ -1,11 +1,11 @@
 /**
- * Where this node connects to the others. Three sources may differ: the roster, on which the cluster has agreed; what this process knew at its
+ * Where this node connects to the others. Three sources may differ: the node registry, on which the cluster has agreed; what this process knew at its
  * start (--cluster-peers, or its data directory); and what the other node says itself. Machines get other addresses while they are down, and
- * only a cluster that runs can change its roster. So a node that does not answer at one address is tried at the next.
+ * only a cluster that runs can change its node registry. So a node that does not answer at one address is tried at the next.
  */
 import type { Clock } from "@quipu/core";
 import type { PeerAddress } from "@quipu/platform/peers/peer-transport";
-import type { RosterNode } from "../api/roster.ts";
+import type { RegisteredNode } from "../api/node-registry.ts";
 import { formatAddress } from "../config/cluster-settings.ts";
 
 /** Some attempts to connect. */
@@ -18,7 +18,7 @@ interface Choice {
 }
 
 /** A node and where it should be. */
-export type Whereabouts = Pick<RosterNode, "name" | "address">;
+export type Whereabouts = Pick<RegisteredNode, "name" | "address">;
 
 export class PeerAddresses {
   readonly #own: string;

@@ -6,7 +6,7 @@ import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
-import { rosterOf } from "../api/roster.ts";
+import { registryOf } from "../api/node-registry.ts";
 import { holdDataDirectory, metadataDirectory } from "../data-directory/data-directory.ts";
 
 export interface ShardAnswer {
@@ -30,13 +30,13 @@ export interface LackingAnswer {
 export interface RecoveryAnswer {
   readonly outcome: RecoveryReport["outcome"];
   readonly node: number;
-  /** Of this node, as the cluster's roster has it; null where it has none yet. */
+  /** Of this node, as the cluster's registry has it; null where it has none yet. */
   readonly name: string | null;
   readonly fromCluster: string;
   readonly toCluster: string | null;
   readonly shards: readonly ShardAnswer[];
   readonly lacking: readonly LackingAnswer[];
-  /** Names of the other nodes in the roster: they join again, empty. */
+  /** Names of the other nodes in the node registry: they join again, empty. */
   readonly others: readonly string[];
   readonly text: string;
 }
@@ -80,12 +80,12 @@ function requireDataDirectory(directory: string): void {
 function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
   const { outcome, node, shards } = report;
   const [first] = shards;
-  const roster = (first === undefined ? undefined : rosterOf(first.machine))?.nodes ?? [];
-  const nameOf = (number: number): string => roster.find((each) => each.node === number)?.name ?? `node ${number}`;
+  const registry = (first === undefined ? undefined : registryOf(first.machine))?.nodes ?? [];
+  const nameOf = (number: number): string => registry.find((each) => each.node === number)?.name ?? `node ${number}`;
   const answer = {
     outcome,
     node,
-    name: roster.find((each) => each.node === node)?.name ?? null,
+    name: registry.find((each) => each.node === node)?.name ?? null,
     fromCluster: report.fromCluster.toString(16),
     toCluster: report.toCluster?.toString(16) ?? null,
     shards: shards.map(({ shard, storedPosition, keptRecords, position, missing, isOwn }) => {
@@ -93,7 +93,7 @@ function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
       return { shard, storedPosition, keptRecords, position, missingOn, isFromOther: !isOwn };
     }),
     lacking: report.elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
-    others: roster.filter((each) => each.node !== node).map(({ name }) => name),
+    others: registry.filter((each) => each.node !== node).map(({ name }) => name),
   };
   const lines = [
     ...headline(
@@ -168,10 +168,10 @@ const halfThere: readonly string[] = [
 
 function missingFrom({ shard, position, missingOn }: ShardAnswer, isOnly: boolean): readonly string[] {
   if (missingOn === null) return [];
-  const keeper = missingOn === "local" ? "another node alone" : missingOn;
+  const controller = missingOn === "local" ? "another node alone" : missingOn;
   return [
-    `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${keeper}, and this command does not`,
-    `read it. If ${keeper} can come back, bring it back instead: nothing is lost then. Else recover the node whose position is the`,
+    `MISSING${isOnly ? "" : ` of shard ${shard}`}: everything that was acknowledged after position ${position}. The log went on on ${controller}, and this command does not`,
+    `read it. If ${controller} can come back, bring it back instead: nothing is lost then. Else recover the node whose position is the`,
     "highest; one that still runs writes down all that it has when it is stopped (SIGTERM).",
   ];
 }

@@ -29,7 +29,7 @@ export interface LinkSettings {
 export interface ClusterSettings extends LinkSettings {
   /** Undefined: the data directory has it, or the cluster chooses one. */
   readonly name: string | undefined;
-  /** Peer addresses of the founders by name; empty: there is no list. */
+  /** Peer addresses of the initial members by name; empty: there is no list. */
   readonly peers: ReadonlyMap<string, PeerAddress>;
   /** Nodes through which a node with an empty data directory joins. */
   readonly join: readonly PeerAddress[];
@@ -45,7 +45,7 @@ export interface OwnClusterSettings extends LinkSettings {
   /** Peer addresses of all nodes that it knows at its start by name, its own included. */
   readonly peers: ReadonlyMap<string, PeerAddress>;
   /** Names of the nodes that found the cluster together, ascending. Only this one, unless there is a list. */
-  readonly founders: readonly string[];
+  readonly initialMembers: readonly string[];
   readonly labels: readonly string[];
 }
 

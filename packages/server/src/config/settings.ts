@@ -362,7 +362,7 @@ export interface ArchiveSettings {
   readonly keyFile: string | undefined;
 }
 
-/** A complete and validated configuration. Where a setting belongs to the cluster, `SettingsKeeper` has the value that is in effect. */
+/** A complete and validated configuration. Where a setting belongs to the cluster, `SettingsController` has the value that is in effect. */
 export interface Configuration {
   readonly dataDirectory: string;
   readonly bind: string;

@@ -26,7 +26,7 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import { loadFront, mayRefetch } from "@quipu/cluster";
+import { loadExternalLog, mayRefetch } from "@quipu/cluster";
 import { type Disk, QuipuError } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
@@ -192,7 +192,7 @@ export async function isStoreReplaceable(disk: Disk): Promise<boolean> {
   if (!(await disk.exists(metadataDirectory))) return false;
   const metadata = await fileMetadataStore(disk, metadataDirectory);
   try {
-    return (await loadFront(metadata)) !== undefined || (await mayRefetch(metadata));
+    return (await loadExternalLog(metadata)) !== undefined || (await mayRefetch(metadata));
   } finally {
     await metadata.close?.();
   }

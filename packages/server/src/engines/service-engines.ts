@@ -52,7 +52,7 @@ function trimmed(prefix: string): string {
 }
 
 /** The prefix of all keys that a node uses in its service. */
-export function homePrefix({ prefix = prefixDefault }: ServiceSettings): string {
+export function servicePrefix({ prefix = prefixDefault }: ServiceSettings): string {
   return trimmed(prefix);
 }
 

@@ -20,7 +20,7 @@ export interface LocalClusterOptions {
   };
   readonly extraArguments?: readonly string[];
   /** The first so many found the cluster; the others join when they are added. Default: all found it. */
-  readonly founders?: number;
+  readonly initialMembers?: number;
   /** For some node only. */
   readonly argumentsOf?: (name: string) => readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
@@ -66,7 +66,7 @@ export class LocalCluster {
       peerPorts.set(`n${index + 1}`, fixed ?? (await freePort()));
     }
     for (let index = 0; index < options.nodes; index++) {
-      cluster.#nodes.push(await prepareNode(options, cluster.secretFile, listedCompany(options, index, peerPorts)));
+      cluster.#nodes.push(await prepareNode(options, cluster.secretFile, listedOthers(options, index, peerPorts)));
     }
     // Those that have joined in an earlier run: shards may be on them alone.
     const numbers = readdirSync(options.directory).map((name) => Number(/^n(\d+)$/.exec(name)?.[1] ?? 0));
@@ -94,8 +94,13 @@ export class LocalCluster {
     const index = this.#options.nodes + this.#joined++;
     const { firstPorts } = this.#options;
     const peerPort = firstPorts === undefined ? await freePort() : firstPorts.peer + index * portStep;
-    const company = this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`]);
-    const node = await prepareNode(this.#options, this.secretFile, { name: `n${index + 1}`, index, peerPort, company });
+    const singleNode = this.#nodes.flatMap((node) => ["--join", `127.0.0.1:${node.peerPort}`]);
+    const node = await prepareNode(this.#options, this.secretFile, {
+      name: `n${index + 1}`,
+      index,
+      peerPort,
+      singleNode,
+    });
     this.#nodes.push(node);
     return node;
   }
@@ -126,9 +131,9 @@ export class LocalCluster {
     await Promise.all(this.#nodes.map(({ server }) => server.restart()));
   }
 
-  /** Starts the founders. */
-  async startFounders(founders: number): Promise<void> {
-    await Promise.all(this.#nodes.slice(0, founders).map(({ server }) => server.restart()));
+  /** Starts the initial members. */
+  async startInitialMembers(initialMembers: number): Promise<void> {
+    await Promise.all(this.#nodes.slice(0, initialMembers).map(({ server }) => server.restart()));
   }
 
   async stop(signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
@@ -175,24 +180,24 @@ interface Place {
   readonly index: number;
   readonly peerPort: number;
   /** Arguments that say where the others are. */
-  readonly company: readonly string[];
+  readonly singleNode: readonly string[];
 }
 
 /** Of a node that knows from the start who belongs to the cluster. */
-function listedCompany(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Place {
+function listedOthers(options: LocalClusterOptions, index: number, peerPorts: ReadonlyMap<string, number>): Place {
   const [name, peerPort] = [...peerPorts][index] as [string, number];
   // Who joins later is named by nobody who was there before.
-  const known = [...peerPorts].slice(0, Math.max(options.founders ?? options.nodes, index + 1));
+  const known = [...peerPorts].slice(0, Math.max(options.initialMembers ?? options.nodes, index + 1));
   const seen = known.map(
     ([target, port]) => `${target}=${options.addressSeenBy?.(name, target, port) ?? `127.0.0.1:${port}`}`,
   );
-  return { name, index, peerPort, company: ["--cluster-peers", seen.join(",")] };
+  return { name, index, peerPort, singleNode: ["--cluster-peers", seen.join(",")] };
 }
 
 async function prepareNode(
   options: LocalClusterOptions,
   secretFile: string,
-  { name, index, peerPort, company }: Place,
+  { name, index, peerPort, singleNode }: Place,
 ): Promise<LocalNode> {
   const { directory, firstPorts, environment, program, startTimeoutMs } = options;
   const dataDirectory = path.join(directory, name);
@@ -207,7 +212,7 @@ async function prepareNode(
         }),
     extraArguments: [
       ...["--name", name, "--cluster-secret-file", secretFile, "--peer-port", String(peerPort)],
-      ...company,
+      ...singleNode,
       ...(options.extraArguments ?? []),
       ...(options.argumentsOf?.(name) ?? []),
     ],

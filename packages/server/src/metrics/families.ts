@@ -89,6 +89,6 @@ export function registerHistograms(registry: Registry, { name, help, histograms 
     get: () =>
       Promise.resolve({ name, help, type: "histogram", values: histograms.flatMap(valuesOf), aggregator: "sum" }),
   };
-  // A registry asks a metric for its name and calls `get`; the type demands a whole class of the library.
+  // A node registry asks a metric for its name and calls `get`; the type demands a whole class of the library.
   registry.registerMetric(metric as unknown as Histogram);
 }

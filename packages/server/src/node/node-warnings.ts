@@ -3,7 +3,7 @@ import { type Clock, QuipuError } from "@quipu/core";
 import { submit } from "../common/promise-caller.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { NodeRuntime } from "../core/node-runtime.ts";
-import { frontHomeOf } from "../engines/front-home.ts";
+import { externalLogBackendOf } from "../engines/external-log-backend.ts";
 import { SendingTurn } from "../webhook/sending-turn.ts";
 import type { WarnedMachine } from "../webhook/shard-delivery.ts";
 import type { WebhookOptions } from "../webhook/webhook.ts";
@@ -13,7 +13,7 @@ export function warningsOf(
   configuration: Configuration,
   clock: Clock,
 ): Pick<WebhookOptions, "led" | "submit" | "isOurTurn"> {
-  const turn = frontHomeOf(configuration) && new SendingTurn(runtime.handler, clock);
+  const turn = externalLogBackendOf(configuration) && new SendingTurn(runtime.handler, clock);
   return {
     isOurTurn: turn && (() => turn.isOurs()),
     led() {

@@ -23,7 +23,7 @@ import { Metrics } from "../metrics/metrics.ts";
 import { openReplicaCore, requireNoReplica } from "../replica-cluster/replica-core.ts";
 import { SuccessorWatch } from "../replica-cluster/successor.ts";
 import { keepRules } from "../rules/keep-rules.ts";
-import { SettingsKeeper } from "../shared-settings/settings-keeper.ts";
+import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
 import type { ListenAddress, NodeEndpoints, NodeStatus } from "../status/node-status.ts";
 import { LimitController } from "../users/limit-controller.ts";
@@ -98,7 +98,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const { bind, respPort, httpPort, clusterPort, tls } = configuration;
   watchCertificates(configuration, ports, log, closers);
   const opened = configuration.archive && (await Archive.open(configuration.archive));
-  const settings = new SettingsKeeper(configuration, clock, log);
+  const settings = new SettingsController(configuration, clock, log);
   const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
   const runtime = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
   const successor = new SuccessorWatch(runtime, gate, clock);
@@ -169,7 +169,7 @@ function openCore(options: CoreOptions): Promise<NodeRuntime> {
 function withProblems(
   status: NodeStatus,
   { sinceMs }: SuccessorWatch,
-  settings: SettingsKeeper,
+  settings: SettingsController,
   outlets: Outlets,
 ): NodeStatus {
   const [shared, { archive }] = [settings.status, outlets];
@@ -191,7 +191,7 @@ interface Followers {
 /** Resolves when the settings of the cluster are in effect on this node. Rejects with INVALID_CONFIGURATION if it lacks a secret for them. */
 async function followSettings(
   runtime: NodeRuntime,
-  settings: SettingsKeeper,
+  settings: SettingsController,
   { configuration, log }: NodeOptions,
   { users, clients, resp, outlets }: Followers,
 ): Promise<void> {
@@ -219,7 +219,7 @@ async function followSettings(
 function operationsOf(
   runtime: NodeRuntime,
   successor: SuccessorWatch,
-  settings: SettingsKeeper,
+  settings: SettingsController,
   phase: () => Phase,
 ): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {
   return {

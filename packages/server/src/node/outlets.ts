@@ -10,7 +10,7 @@ import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { SuccessorWatch } from "../replica-cluster/successor.ts";
-import type { SettingsKeeper } from "../shared-settings/settings-keeper.ts";
+import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
 import type { ArchiveStatus } from "../status/node-status.ts";
@@ -22,7 +22,7 @@ import { warningsOf } from "./node-warnings.ts";
 export interface OutletsOptions {
   readonly runtime: NodeRuntime;
   readonly configuration: Configuration;
-  readonly settings: SettingsKeeper;
+  readonly settings: SettingsController;
   /** That of the node's own `--archive`, which it has opened before its state. */
   readonly opened: Archive | undefined;
   readonly metrics: Metrics;

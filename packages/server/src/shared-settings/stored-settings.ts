@@ -40,16 +40,19 @@ export interface StartingNode {
   /** As in {@link StoredSettings}. */
   readonly owner: string | null;
   /** It is at its first start, as one of several that create the cluster. Which of them comes first must not matter. */
-  readonly isFounder: boolean;
+  readonly isInitialMember: boolean;
 }
 
 /** Returns `stored` itself if nothing changes. */
-export function settingsAfterStart(stored: StoredSettings, { own, owner, isFounder }: StartingNode): StoredSettings {
+export function settingsAfterStart(
+  stored: StoredSettings,
+  { own, owner, isInitialMember }: StartingNode,
+): StoredSettings {
   const isOurs = owner !== null && stored.owner === owner;
   const sourceOf = (name: SharedName): SharedValues => {
     if (own.changes.includes(name)) return own.values;
     if (isOurs)
-      return isFounder && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
+      return isInitialMember && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
     // To leave out a flag never ends the need to log in.
     const isInherited = name === "login" || (owner !== null && !notInherited.includes(name));
     return isInherited && own.values[name] === undefined ? stored.values : own.values;

@@ -205,7 +205,7 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
   if (away.length === 0) {
     const healthy = readyText(cluster.nodes.length, isWell);
     const advice = isKeptHere ? thirdNodeAdvice(cluster, voters) : "";
-    const sentence = detourOf(cluster) ?? `${healthy}${advice}`;
+    const sentence = relayOf(cluster) ?? `${healthy}${advice}`;
     return { acceptsChanges: true, sentence };
   }
   const serving = voters.filter((voter) => !away.includes(voter)).length;
@@ -238,7 +238,7 @@ function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly Cl
 }
 
 /** Returns undefined if this node has a direct link to every other node. */
-function detourOf({ name, nodes }: ClusterStatus): string | undefined {
+function relayOf({ name, nodes }: ClusterStatus): string | undefined {
   const far = nodes.filter(({ through }) => through !== null);
   const [first] = far;
   if (first === undefined) return undefined;

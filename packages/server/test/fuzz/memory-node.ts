@@ -181,7 +181,7 @@ export class MemoryNode {
       ...{ disk: this.#disk, store: this.#store, clock, random, cluster: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
       mutations: mutation === undefined ? {} : { counters: mutation },
-      bootstrap: { type: "found", founders: [1] },
+      bootstrap: { type: "found", initialMembers: [1] },
       settings: {
         ...logSettings(requestBytesMax),
         checkpoints: { intervalMs: 2 ** 40 },

@@ -86,13 +86,13 @@ export type ArchiveMutation =
   /** A sealed segment of a log is deleted as soon as all replicas have the state above it. */
   | "segment-dropped-before-archived";
 
-export type FoundingMutation =
+export type BootstrapMutation =
   /** The coordinator commits when it has itself accepted: the others may never have heard of the cluster. */
   | "commit-before-all-accepted"
   /** A node says that it has accepted without having written it. */
   | "accept-not-durable"
-  /** A node that is told of a cluster takes the place of a founder in it, though its disk knows nothing of it. */
-  | "empty-disk-founds";
+  /** A node that is told of a cluster takes the place of an initial member in it, though its disk knows nothing of it. */
+  | "empty-disk-bootstraps";
 
 /** Of events. */
 export type EventMutation =

@@ -13,7 +13,7 @@ import {
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { slotMany } from "./crossings.ts";
 
-/** The shard for data of the cluster itself, such as its roster, whatever their slots are. */
+/** The shard for data of the cluster itself, such as its registry, whatever their slots are. */
 export const systemShard = 0;
 
 /** What clients can send. Steps of transactions, and splits, go directly to a shard. */

@@ -70,7 +70,7 @@ export async function restored(backup: StoredBackup, mutation?: BackupMutation):
   const machines: RestoredMachine[] = [];
   const clock = { endOfTurn: (callback: () => void): void => queueMicrotask(callback) };
   for (const shard of backup.description.shards) {
-    const options = { backup, shard, clock, founder: 0xffff, ageMs: 0, skip: 0, forgotten: [], mutation };
+    const options = { backup, shard, clock, initialMember: 0xffff, ageMs: 0, skip: 0, forgotten: [], mutation };
     for await (const machine of restoreMachines(options)) machines.push(machine);
   }
   settle(machines);

@@ -160,14 +160,14 @@ export class ChainBook {
     const before = this.#chain;
     this.#versions.push(textOf(chain));
     this.#chain = chain;
-    if (before === undefined) this.#founded(chain);
+    if (before === undefined) this.#bootstrapped(chain);
     else if (chain.segments.length > before.segments.length) this.#extended(before, chain);
     else if (chain.segments.length < before.segments.length) this.#dropped(before, chain);
     // A node that forgets its part makes sure that nobody changes an older version.
     else if (textOf(before) !== textOf(chain)) this.#announced(before, chain);
   }
 
-  #founded({ segments, next }: StoredChain): void {
+  #bootstrapped({ segments, next }: StoredChain): void {
     const [first] = segments;
     check(
       segments.length === 1 &&
@@ -176,7 +176,7 @@ export class ChainBook {
         first.end === undefined &&
         next === undefined,
       "chain",
-      () => `the log is founded with ${JSON.stringify(segments)}`,
+      () => `the log is bootstrapped with ${JSON.stringify(segments)}`,
     );
     this.#segments.push({ ...first, group: groupOf(first), end: undefined });
   }

@@ -77,7 +77,7 @@ export class ChainBooks {
   }
 
   /** Every shard has a log. */
-  get areFounded(): boolean {
+  get areBootstrapped(): boolean {
     return this.#chains.every(({ version }) => version > 0);
   }
 

@@ -15,7 +15,7 @@ export interface DiskImage {
 }
 
 /** As @quipu/cluster keeps them, read past the code under test. */
-interface StoredAges {
+interface StoredWatermarks {
   readonly starts: number;
   readonly seen: readonly (readonly [member: number, age: { readonly starts: number }])[];
 }
@@ -39,9 +39,9 @@ export class DiskPast {
    */
   isKnownToBePast(member: number | undefined, others: readonly DiskImage[]): boolean {
     if (this.#image === undefined || this.#imageOf !== member) return false;
-    const starts = agesOn(this.#image.disk)?.starts ?? 0;
+    const starts = watermarksOn(this.#image.disk)?.starts ?? 0;
     return others.every(({ disk }) => {
-      const seen = agesOn(disk)?.seen.find(([other]) => other === member);
+      const seen = watermarksOn(disk)?.seen.find(([other]) => other === member);
       return seen !== undefined && seen[1].starts > starts;
     });
   }
@@ -72,7 +72,7 @@ export class DiskPast {
   }
 }
 
-function agesOn(disk: SimulatedDisk): StoredAges | undefined {
+function watermarksOn(disk: SimulatedDisk): StoredWatermarks | undefined {
   const value = storedRegister(disk, "disk-ages");
-  return value === undefined ? undefined : (JSON.parse(new TextDecoder().decode(value)) as StoredAges);
+  return value === undefined ? undefined : (JSON.parse(new TextDecoder().decode(value)) as StoredWatermarks);
 }

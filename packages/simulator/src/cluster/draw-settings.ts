@@ -40,8 +40,8 @@ export function drawSettings(seed: number, split: () => Random, fixed: Partial<C
     ...features,
     ...fixed,
   };
-  // Where only the number of nodes is given, more may have been drawn as founders.
-  return { ...swarm, founders: Math.min(swarm.founders, swarm.nodes) };
+  // Where only the number of nodes is given, more may have been drawn as initial members.
+  return { ...swarm, initialMembers: Math.min(swarm.initialMembers, swarm.nodes) };
 }
 
 /** The settings that a run with this seed has, without running it. */

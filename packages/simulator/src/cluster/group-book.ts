@@ -18,7 +18,7 @@ export class GroupBook implements ConsensusBook {
   /** ElectionSafety: at most one leader in a term (Raft §5.2). */
   readonly #leaders = new Map<number, MemberId>();
   /** The configuration before the first entry. */
-  #founding: Configuration | undefined;
+  #bootstrap: Configuration | undefined;
 
   constructor({ group, storedUpTo, onCommitted }: BookOptions) {
     this.#group = group;
@@ -26,13 +26,13 @@ export class GroupBook implements ConsensusBook {
     this.registry = new EntryRegistry(onCommitted);
   }
 
-  get founding(): Configuration | undefined {
-    return this.#founding;
+  get bootstrap(): Configuration | undefined {
+    return this.#bootstrap;
   }
 
   /** The last one that is committed. */
   get configuration(): Configuration | undefined {
-    return this.registry.committedConfiguration?.configuration ?? this.#founding;
+    return this.registry.committedConfiguration?.configuration ?? this.#bootstrap;
   }
 
   member(member: MemberId): MemberBook | undefined {
@@ -62,7 +62,7 @@ export class GroupBook implements ConsensusBook {
     }
     const before = book.isAlive ? book.view : undefined;
     if (view.start.index === 0 && view.start.configuration.voters.length > 0)
-      this.#founding ??= view.start.configuration;
+      this.#bootstrap ??= view.start.configuration;
     checkOrder(book.name, view);
     const from = book.observe(group, view, this.registry);
     if (view.committed > (before?.committed ?? 0)) this.#takeCommits(group, book, view, before);
@@ -128,7 +128,7 @@ export class GroupBook implements ConsensusBook {
 
   /** A log that begins anew knows its members as of there. */
   #checkStart(book: MemberBook, { start }: CoreView): void {
-    const expected = this.registry.configurationAt(start.index) ?? this.#founding;
+    const expected = this.registry.configurationAt(start.index) ?? this.#bootstrap;
     check(
       expected === undefined || JSON.stringify(start.configuration) === JSON.stringify(expected),
       "configuration",

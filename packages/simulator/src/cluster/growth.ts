@@ -46,7 +46,7 @@ export class Growth {
   /** As many nodes as at first remain. */
   get isOver(): boolean {
     const { swarm, hosts } = this.#options;
-    return !swarm.grows || hosts.filter(({ hasLeft }) => hasLeft).length === swarm.nodes - swarm.founders;
+    return !swarm.grows || hosts.filter(({ hasLeft }) => hasLeft).length === swarm.nodes - swarm.initialMembers;
   }
 
   get text(): string {
@@ -58,7 +58,7 @@ export class Growth {
   start(): void {
     const { swarm, hosts, scheduler, random, note, guard } = this.#options;
     if (!swarm.grows) return;
-    for (const host of hosts.slice(swarm.founders)) {
+    for (const host of hosts.slice(swarm.initialMembers)) {
       scheduler.schedule(random.below(joinUsMax), undefined, () => {
         note(`node ${host.node} is new`);
         host.isRetired = false;
@@ -80,7 +80,7 @@ export class Growth {
 
   #choose(): void {
     const { random, hosts, swarm, note } = this.#options;
-    this.#leaving = shuffled(hosts, random).slice(0, swarm.nodes - swarm.founders);
+    this.#leaving = shuffled(hosts, random).slice(0, swarm.nodes - swarm.initialMembers);
     note(`have to go: ${this.#leaving.map(({ node }) => node).join()}`);
   }
 

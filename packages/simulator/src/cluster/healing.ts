@@ -199,7 +199,7 @@ export class Healing {
   /** No switch is under way, all go by the same chains, and what those do not name any more is gone from their disks. */
   #areChainsWhole(): boolean {
     const { chains, histories, bookOf } = this.#options;
-    if (!chains.areFounded) return true;
+    if (!chains.areBootstrapped) return true;
     const isSealed = chains.lastGroups.some((group) => bookOf(group)?.registry.sealedAt !== undefined);
     if (chains.isSwitching || isSealed) return false;
     const named = [...chains.openGroups, ...chains.sealedGroups];

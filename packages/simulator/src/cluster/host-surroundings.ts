@@ -4,7 +4,7 @@ import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import type { ArchivePlace } from "./archive-place.ts";
 import type { ConsensusBook, ObservedGroup } from "./book.ts";
-import type { ClusterRoster } from "./cluster-roster.ts";
+import type { ClusterRegistry } from "./cluster-registry.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import type { ChainBooks } from "./chain-books.ts";
 import type { ClusterMutationSet } from "./mutation-set.ts";
@@ -29,7 +29,7 @@ export interface HostSurroundings {
   readonly service: ClusterService | undefined;
   readonly archive: ArchivePlace | undefined;
   readonly planner: PlannerSurroundings;
-  readonly roster: ClusterRoster;
+  readonly registry: ClusterRegistry;
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
   readonly count: (fault: string, states: readonly ClusterState[]) => void;

@@ -45,7 +45,7 @@ export class ClusterHost {
   #process: NodeUnderTest | undefined;
   #life: ProcessLife = { alive: false };
   #phase: HostPhase = "down";
-  #isFounder: boolean;
+  #isInitialMember: boolean;
   #lives = 0;
   #crashAfterEvent = false;
   #endedInOrder = false;
@@ -70,11 +70,11 @@ export class ClusterHost {
   /** At some time, its disk has lost or changed something. */
   hasLostDisk = false;
 
-  constructor(node: number, isFounder: boolean, around: HostSurroundings) {
+  constructor(node: number, isInitialMember: boolean, around: HostSurroundings) {
     this.node = node;
     this.#around = around;
-    this.#isFounder = isFounder;
-    this.isRetired = around.swarm.grows && !isFounder;
+    this.#isInitialMember = isInitialMember;
+    this.isRetired = around.swarm.grows && !isInitialMember;
     const { scheduler, swarm, split } = around;
     this.#random = split();
     const drift = swarm.driftPerThousand;
@@ -226,7 +226,7 @@ export class ClusterHost {
 
   #makeNode(life: ProcessLife): NodeUnderTest {
     const { scheduler, network, swarm, mutations, split, guard } = this.#around;
-    const founders = Array.from({ length: swarm.founders }, (_, i) => i + 1);
+    const initialMembers = Array.from({ length: swarm.initialMembers }, (_, i) => i + 1);
     const clock = new SimulatedClock(scheduler, this.wall, life, split(), this.#rate);
     this.#service = this.#around.service?.connect(this.node, clock, split());
     return new WholeNode({
@@ -238,8 +238,8 @@ export class ClusterHost {
       engines: this.#service === undefined ? {} : { external: this.#service.engine },
       archive: this.#around.archive?.connect(this.node, clock),
       node: this.node,
-      bootstrap: this.#isFounder ? { type: "found", founders } : { type: "join" },
-      ...{ swarm, mutations, planner: this.#around.planner, roster: this.#around.roster },
+      bootstrap: this.#isInitialMember ? { type: "found", initialMembers } : { type: "join" },
+      ...{ swarm, mutations, planner: this.#around.planner, registry: this.#around.registry },
       onFatal: (error) => life.alive && guard(() => this.#ended(error, "fatal")),
       observeLog: (inner, shard) => this.#observeLog(life, inner, shard),
       observeGroup: (group, raft) => {
@@ -458,7 +458,7 @@ export class ClusterHost {
   wipe(): void {
     this.crash("for a new disk");
     this.#damaged();
-    this.#isFounder = false;
+    this.#isInitialMember = false;
     this.disks.wipe();
   }
 

@@ -72,7 +72,7 @@ function drawEngine(random: Random, sometimes: Sometimes) {
 
 const onlyOthersHave = {
   nodes: 1,
-  founders: 1,
+  initialMembers: 1,
   shards: 1,
   initialEngine: "local",
   engines: ["local"],

@@ -25,7 +25,7 @@ export const elections: Favours = {
   thinkUs: 20_000,
   goes: 300,
 };
-export const changes: Favours = { ...elections, memberChanges: 2_000, nodes: 5, founders: 5 };
+export const changes: Favours = { ...elections, memberChanges: 2_000, nodes: 5, initialMembers: 5 };
 export const trims: Favours = {
   ...kills,
   checkpoints: 5_000,
@@ -49,7 +49,7 @@ export const moves: Favours = {
   ...trims,
   kills: 200,
   nodes: 5,
-  founders: 5,
+  initialMembers: 5,
   workloads: ["tallies"],
   shards: 2,
   placements: 3_000,
@@ -63,7 +63,7 @@ export const moves: Favours = {
 export const splits: Favours = {
   kills: 150,
   nodes: 3,
-  founders: 3,
+  initialMembers: 3,
   workloads: ["bank", "sale", "registers"],
   shards: 1,
   splits: 3_000,
@@ -80,13 +80,13 @@ export const splits: Favours = {
 /** Three nodes become seven, and three again. */
 export const shrinks: Favours = {
   workloads: ["tallies"],
-  ...{ grows: true, nodes: 7, founders: 3, shards: 3, placements: 1_000, plans: false, minorityStaysDead: false },
+  ...{ grows: true, nodes: 7, initialMembers: 3, shards: 3, placements: 1_000, plans: false, minorityStaysDead: false },
   ...{ initialEngine: "raft", engines: ["raft"], tickMs: 50, thinkUs: 50_000, chaosMsMax: 12_000 },
 };
 /** Three nodes on a fast network and fast disks. */
 export const noOtherFaults: Favours = {
   nodes: 3,
-  founders: 3,
+  initialMembers: 3,
   minorityStaysDead: false,
   tickMs: 10,
   electionTicks: 5,
@@ -119,7 +119,7 @@ export const noOtherFaults: Favours = {
 export const onlyChanges: Favours = {
   ...noOtherFaults,
   nodes: 5,
-  founders: 5,
+  initialMembers: 5,
   tickMs: 50,
   messageBytesMax: 4_096,
   ioLatencyUsMax: 20_000,
@@ -155,7 +155,7 @@ export const newLeaders: Favours = {
   ...noOtherFaults,
   ...readers,
   nodes: 3,
-  founders: 3,
+  initialMembers: 3,
   goes: 1_000,
   kills: 2_000,
   restartUsMax: 50_000,
@@ -191,7 +191,7 @@ export const lateEchoes: Favours = {
 /** Live switches, one after the other, with little that keeps them from coming about. */
 export const switching: Favours = {
   nodes: 3,
-  founders: 3,
+  initialMembers: 3,
   tickMs: 10,
   electionTicks: 5,
   heartbeatTicks: 1,

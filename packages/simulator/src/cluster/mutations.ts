@@ -94,7 +94,7 @@ const engine: Readonly<Record<Exclude<GroupMutation, "reader-passes-seal">, Trap
   "forward-order-ignored": ["log-order", { ...disorder, recordsInFlightMax: 4, pipelineMax: 8 }],
   "sleeps-deaf": ["not-live", { ...elections, thinkUs: 500_000 }],
   // Caught where neither of the two that cannot hear each other comes to lead.
-  "no-detours": ["not-live", { ...noOtherFaults, linkStaysCut: "both ways", goes: 60 }],
+  "no-relays": ["not-live", { ...noOtherFaults, linkStaysCut: "both ways", goes: 60 }],
 };
 
 /** Almost every bit that changes is in a length, and nothing else ends the connection. */
@@ -149,7 +149,7 @@ const inChunks: Favours = {
 const holes: Favours = {
   ...paxosDisorder,
   nodes: 3,
-  founders: 3,
+  initialMembers: 3,
   minorityStaysDead: false,
   messageBytesMax: 512,
   messagesInFlightMax: 64,
@@ -237,7 +237,7 @@ const cluster: Readonly<Record<ClusterMutation, Trap>> = {
   "set-back-disk-believed": ["set-back", { ...kills, setBacks: 3_000 }],
   "state-drifts-on-one-node": [
     "state-diverged",
-    { nodes: 3, founders: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
+    { nodes: 3, initialMembers: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
   ],
   "incarnation-not-raised": ["fatal-without-fault", kills],
   "forgets-while-it-votes": ["placement", moves],
@@ -254,7 +254,7 @@ const cluster: Readonly<Record<ClusterMutation, Trap>> = {
       ...splits,
       ...{
         nodes: 1,
-        founders: 1,
+        initialMembers: 1,
         checkpointIntervalMs: 20,
         splits: 8_000,
         kills: 0,
@@ -321,7 +321,7 @@ const checkpointer: Readonly<Record<Exclude<CheckpointerMutation, "no-state-hash
       kills: 300,
       setBacks: 0,
       nodes: 3,
-      founders: 3,
+      initialMembers: 3,
       goes: 600,
       checkpoints: 10_000,
       checkpointIntervalMs: 20,

@@ -8,7 +8,7 @@ import type { RequestHandler, KeyEvents, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ArchiveAccess } from "./archive-place.ts";
 import type { ObservedGroup } from "./book.ts";
-import type { ClusterRoster } from "./cluster-roster.ts";
+import type { ClusterRegistry } from "./cluster-registry.ts";
 import type { ClusterMutationSet } from "./mutation-set.ts";
 import type { PlannerSurroundings } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
@@ -68,11 +68,13 @@ export interface LifeOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly node: number;
-  readonly bootstrap: { readonly type: "found"; readonly founders: readonly number[] } | { readonly type: "join" };
+  readonly bootstrap:
+    | { readonly type: "found"; readonly initialMembers: readonly number[] }
+    | { readonly type: "join" };
   readonly swarm: ClusterSwarm;
   readonly mutations: ClusterMutationSet;
   readonly planner: PlannerSurroundings;
-  readonly roster: ClusterRoster;
+  readonly registry: ClusterRegistry;
   /** Undefined: the cluster has no archive. */
   readonly archive: ArchiveAccess | undefined;
   /** Beside those that every cluster has. */

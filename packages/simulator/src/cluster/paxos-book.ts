@@ -17,14 +17,14 @@ export class PaxosBook implements ConsensusBook {
   readonly #options: BookOptions;
   readonly #members = new Map<MemberId, PaxosMemberBook>();
   readonly #leaders = new Map<number, MemberId>();
-  #founding: Configuration | undefined;
+  #bootstrap: Configuration | undefined;
 
   constructor(options: BookOptions) {
     this.#options = options;
   }
 
   get configuration(): Configuration | undefined {
-    return this.#founding;
+    return this.#bootstrap;
   }
 
   member(member: MemberId): PaxosMemberBook | undefined {
@@ -62,10 +62,10 @@ export class PaxosBook implements ConsensusBook {
       this.#members.set(view.member, (book = new PaxosMemberBook(name, time)));
     }
     const before = book.isAlive ? book.view : undefined;
-    this.#founding ??= view.start.configuration;
+    this.#bootstrap ??= view.start.configuration;
     checkOrder(book.name, view);
     check(
-      view.configuration === this.#founding || JSON.stringify(view.configuration) === JSON.stringify(this.#founding),
+      view.configuration === this.#bootstrap || JSON.stringify(view.configuration) === JSON.stringify(this.#bootstrap),
       "configuration",
       () => `${book.name}: the members are ${view.configuration.voters.join()}`,
     );

@@ -10,7 +10,7 @@ export function drawPlacedSwarm(random: Random): Partial<ClusterSwarm> {
   return {
     ...(isOnlyRaft ? { initialEngine: "raft" } : {}),
     nodes,
-    founders: nodes,
+    initialMembers: nodes,
     shards: pick(2, 3, 4),
     chaosEveryUs: pick(50_000, 200_000),
     goes: pick(60, 150, 250),
@@ -30,7 +30,7 @@ export function drawGrowingSwarm(random: Random): Partial<ClusterSwarm> {
   const pick = <T>(...values: readonly T[]): T => values[random.below(values.length)] as T;
   return {
     nodes: 7,
-    founders: 3,
+    initialMembers: 3,
     shards: pick(2, 3),
     // Clients go on until the cluster has shrunk.
     goes: Number.MAX_SAFE_INTEGER,

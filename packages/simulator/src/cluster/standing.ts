@@ -10,7 +10,7 @@ import type { ChainBooks } from "./chain-books.ts";
 import type { ClusterHost } from "./host.ts";
 import { shuffled } from "./partitions.ts";
 
-/** More voters than that there are only among founders. */
+/** More voters than that there are only among initial members. */
 const votersMax = 5;
 
 export class Standing {
@@ -104,9 +104,9 @@ export class Standing {
       .join("; ");
   }
 
-  /** While a cluster is founded its log may have members that somebody has named and nobody knows yet. */
+  /** While a cluster is bootstrapped its log may have members that somebody has named and nobody knows yet. */
   get #areGroupsKnown(): boolean {
-    return this.#chains.areFounded && this.#open.length === this.#chains.openGroups.length;
+    return this.#chains.areBootstrapped && this.#open.length === this.#chains.openGroups.length;
   }
 
   get #open(): readonly ConsensusBook[] {

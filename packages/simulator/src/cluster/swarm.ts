@@ -68,7 +68,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   /** 1: a node that is alone, with a log on its own disk ({@link drawLoneSwarm}). */
   readonly nodes: number;
   /** The others join. */
-  readonly founders: number;
+  readonly initialMembers: number;
   readonly clients: number;
   /** Of the clients, those that only read. */
   readonly readers: number;
@@ -154,7 +154,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
 
 /**
  * "external": the model of a service that all nodes reach. "local": the disk of a node
- * that has the cluster for itself (only where `founders` is 1, which no seed draws).
+ * that has the cluster for itself (only where `initialMembers` is 1, which no seed draws).
  */
 export type SwitchEngine = "raft" | "multi-paxos" | "external" | "local";
 
@@ -210,10 +210,10 @@ export function drawClusterSwarm(random: Random): ClusterSwarm {
   const sometimes = (percent: number, ...values: readonly number[]): number =>
     random.chance(percent, 100) ? pick(...values) : 0;
   const nodes = pick(3, 3, 5);
-  const founders = nodes === 5 ? pick(3, 5) : 3;
+  const initialMembers = nodes === 5 ? pick(3, 5) : 3;
   return {
     nodes,
-    founders,
+    initialMembers,
     ...drawLoad(pick, random),
     ...drawNetwork(pick, sometimes),
     ...drawDisk(pick, sometimes),

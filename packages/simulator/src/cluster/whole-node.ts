@@ -52,15 +52,15 @@ export class WholeNode implements NodeUnderTest {
 
   async start(): Promise<void> {
     const { disk, store, network, clock, random, node, bootstrap, swarm, mutations, engines } = this.#options;
-    const { onFatal, observeLog, observeGroup, recovered, diverged, roster, archive } = this.#options;
+    const { onFatal, observeLog, observeGroup, recovered, diverged, registry, archive } = this.#options;
     const isAlone = swarm.nodes === 1;
     const membership = isAlone
       ? await prepareAlone({ disk, store, random, onFatal })
       : { cluster: clusterId, node, bootstrap };
     const admitted = new AdmittedNodes({
       group: () => this.#node?.metadataGroup,
-      isListed: (other) => roster.admits(other, node),
-      readList: () => roster.read(node, this.#untilCurrent()),
+      isListed: (other) => registry.admits(other, node),
+      readList: () => registry.read(node, this.#untilCurrent()),
     });
     this.#node = new ClusterNode({
       disk,
@@ -102,16 +102,16 @@ export class WholeNode implements NodeUnderTest {
 
   /** What operators ask of the node while it leads the cluster. */
   #operateOn(node: ClusterNode): void {
-    const { clock, roster, node: own, mutations } = this.#options;
+    const { clock, registry, node: own, mutations } = this.#options;
     const mutation = mutations.cluster;
     const nameOf = (number: number): string => `n${number}`;
     const members = new MemberChanges({
       ...{ node, clock, nameOf, mutation },
-      reachedBy: (member) => roster.reachedBy(member),
+      reachedBy: (member) => registry.reachedBy(member),
     });
     this.#moves = new ShardMoves({ node, clock, nameOf, mutation, behind: (number) => members.behind(number) });
-    const strikeOff = (number: number): Promise<void> => Promise.resolve(roster.strikeOff(number, own));
-    this.#departures = new Departures({ node, clock, nameOf, members, moves: this.#moves, strikeOff });
+    const decommission = (number: number): Promise<void> => Promise.resolve(registry.decommission(number, own));
+    this.#departures = new Departures({ node, clock, nameOf, members, moves: this.#moves, decommission });
   }
 
   async letGo(node: number): Promise<boolean> {
@@ -199,11 +199,11 @@ export class WholeNode implements NodeUnderTest {
   }
 
   async place(shard: number, nodes: readonly number[]): Promise<unknown> {
-    const { clock, roster, swarm } = this.#options;
+    const { clock, registry, swarm } = this.#options;
     this.#requireShard(shard);
     // Operators ask the leader, which looks at which nodes there are.
     if (swarm.grows) return await this.#moves?.move(shard, nodes, clock.monotonicMs() + operationMsMax);
-    const clusterNodes = roster.nodes;
+    const clusterNodes = registry.nodes;
     const request = { nodes, clusterNodes, reason: "chaos", nowMs: 0 };
     return await this.#node?.placements?.change(shard, (present) => place(present, request));
   }
@@ -266,7 +266,7 @@ function settingsOf(swarm: ClusterSwarm, admits: (node: number) => boolean): Clu
       rewriteBytesMax: swarm.rewriteBytesMax,
       promoteLagMax: 20,
       // As soon as may be: so they fall asleep between two requests, and in the midst of every fault.
-      sleepAfterTicks: 1,
+      quiesceAfterTicks: 1,
       wakesPerTick: 1,
       appendDeadlineTicks: swarm.appendDeadlineTicks,
       tailDeadlineTicks: swarm.appendDeadlineTicks,

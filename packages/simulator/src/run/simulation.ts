@@ -7,7 +7,7 @@ import { type Random, SeededRandom } from "@quipu/core";
 import type { ExternalMutation } from "@quipu/log";
 import { ArchivePlace } from "../cluster/archive-place.ts";
 import type { BookOptions, ConsensusBook, ObservedGroup } from "../cluster/book.ts";
-import { ClusterRoster } from "../cluster/cluster-roster.ts";
+import { ClusterRegistry } from "../cluster/cluster-registry.ts";
 import { ClusterCoverage } from "../cluster/cluster-state.ts";
 import { ChainBooks } from "../cluster/chain-books.ts";
 import { Chaos } from "../cluster/chaos.ts";
@@ -68,7 +68,7 @@ export interface ClusterResult {
 const eventsMax = 3_000_000;
 /** Any number. */
 const serviceSeed = 0x5e41;
-const rosterSeed = 0x7057;
+const registrySeed = 0x7057;
 const growthSeed = 0x6207;
 const lossSeed = 0x1055;
 const placeSeed = 0x91ace;
@@ -358,18 +358,18 @@ export class ClusterSimulation {
       look: (nowMs, shards, draining) => ear.look(nowMs, shards, draining),
       onChange: () => this.#effects.count("planner changed a placement"),
     };
-    const roster = new ClusterRoster({
+    const registry = new ClusterRegistry({
       scheduler: this.#scheduler,
-      random: new SeededRandom((this.#seed ^ rosterSeed) >>> 0),
+      random: new SeededRandom((this.#seed ^ registrySeed) >>> 0),
       hosts: () => this.#hosts,
     });
     return Array.from({ length: this.#swarm.nodes }, (_, i) => {
-      const host: ClusterHost = new ClusterHost(i + 1, i < this.#swarm.founders, {
+      const host: ClusterHost = new ClusterHost(i + 1, i < this.#swarm.initialMembers, {
         scheduler: this.#scheduler,
         network: this.#network,
         histories: this.#histories,
         swarm: this.#swarm,
-        ...{ planner, roster },
+        ...{ planner, registry },
         mutations: options.mutations ?? {},
         bookOf: (group) => this.#groupBooks.get(group),
         makeBook: (group, engine) => this.#makeBook(group, engine),

@@ -15,8 +15,12 @@ const settings = {
 export class PlacedCluster extends TestCluster {
   readonly #nodes: number;
 
-  constructor(nodes: number, options: ConstructorParameters<typeof TestCluster>[1] = {}, founders: number = nodes) {
-    super(nodes, { shards: 3, settings, ...options }, founders);
+  constructor(
+    nodes: number,
+    options: ConstructorParameters<typeof TestCluster>[1] = {},
+    initialMembers: number = nodes,
+  ) {
+    super(nodes, { shards: 3, settings, ...options }, initialMembers);
     this.#nodes = nodes;
   }
 

@@ -51,7 +51,7 @@ export class TestHost {
 export class TestCluster {
   readonly clock: ManualClock = new ManualClock();
   readonly hosts: readonly TestHost[];
-  readonly #founders: readonly number[];
+  readonly #initialMembers: readonly number[];
   readonly #options: Partial<ClusterNodeOptions>;
   /** Called for each frame; returns false to lose it. */
   passes: (from: number, to: number, frame: Uint8Array) => boolean = () => true;
@@ -59,9 +59,9 @@ export class TestCluster {
   isAlone = false;
   #seed = 1;
 
-  constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}, founders: number = hosts) {
+  constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}, initialMembers: number = hosts) {
     this.hosts = Array.from({ length: hosts }, (_, i) => new TestHost(i + 1));
-    this.#founders = Array.from({ length: founders }, (_, i) => i + 1);
+    this.#initialMembers = Array.from({ length: initialMembers }, (_, i) => i + 1);
     this.#options = options;
   }
 
@@ -80,7 +80,7 @@ export class TestCluster {
       random: new SeededRandom(this.#seed++),
       cluster: 7,
       node: number,
-      bootstrap: joins ? { type: "join" } : { type: "found", founders: this.#founders },
+      bootstrap: joins ? { type: "join" } : { type: "found", initialMembers: this.#initialMembers },
       onFatal: (error) => host.fatal.push(error),
       ...this.#options,
       ...options,

@@ -127,7 +127,7 @@ export const defaultLimits: MachineLimits = {
   writersMax: 65_536, // Nodes are numbered by the cluster, not by clients.
   transactionsMax: 200_000, // 10,000 a second, each remembered until a deadline of some seconds has passed.
   transactionBytesMax: 256 * 1024 * 1024, // Four of the longest possible replies.
-  // More than any coordinator needs. The time of a shard that a node with a wrong clock has founded is behind at first.
+  // More than any coordinator needs. The time of a shard that a node with a wrong clock has bootstrapped is behind at first.
   transactionLifetimeMaxMs: 24 * hourMs,
   waitingMsMax: 5_000, // If a coordinator dies, its transactions end earlier: 2 s after their deadline.
   waitingCommandsMax: 100_000, // The writes of some seconds to one key.

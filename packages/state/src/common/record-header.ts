@@ -46,7 +46,7 @@ export interface RecordId {
 
 /** What the writer of a record says of it. */
 export interface RecordOrigin extends RecordId {
-  /** Since when the shard had its slots when the commands were sent to it. Default: since the cluster was founded. */
+  /** Since when the shard had its slots when the commands were sent to it. Default: since the cluster was bootstrapped. */
   readonly epoch?: number;
 }
 

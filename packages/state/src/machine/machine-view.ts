@@ -59,7 +59,7 @@ export abstract class MachineView {
     return this.state.split !== undefined;
   }
 
-  /** The slots of the shard. Undefined: those that it got when the cluster was founded. */
+  /** The slots of the shard. Undefined: those that it got when the cluster was bootstrapped. */
   get slots(): SlotSet | undefined {
     return this.state.slots;
   }

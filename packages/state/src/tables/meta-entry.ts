@@ -18,7 +18,7 @@ export interface Meta {
   featureLevel: number;
   /** Since when the shard has its slots. Records that were sent to it before are void (decision 0041). */
   epoch: number;
-  /** Undefined: those that it got when the cluster was founded. */
+  /** Undefined: those that it got when the cluster was bootstrapped. */
   slots: SlotSet | undefined;
 }
 

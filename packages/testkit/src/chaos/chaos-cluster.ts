@@ -25,7 +25,7 @@ export class ChaosCluster {
   readonly #cluster: LocalCluster;
   readonly #directory: string;
   readonly #proxies: ReadonlyMap<string, PeerProxy>;
-  /** Additional nodes that are not founders. */
+  /** Additional nodes that are not initial members. */
   readonly #guests = new Map<string, LocalNode>();
   /** Nodes that the test stops or kills itself. */
   readonly #doomed = new Set<string>();
@@ -44,7 +44,7 @@ export class ChaosCluster {
   /** `settings`: additional flags for every node. */
   static async start(directory: string, nodes: number, settings: readonly string[] = []): Promise<ChaosCluster> {
     const ports = new Map<string, number>();
-    // One more than the founders, for the guest.
+    // One more than the initial members, for the guest.
     for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
     const peerPorts = new Map<string, number>();
     const cluster = await LocalCluster.prepare({
@@ -74,7 +74,7 @@ export class ChaosCluster {
     return chaos;
   }
 
-  /** The founders. Clients connect only to them. */
+  /** The initial members. Clients connect only to them. */
   get nodes(): readonly LocalNode[] {
     return this.#cluster.nodes;
   }
@@ -153,7 +153,7 @@ export class ChaosCluster {
     await Promise.all(this.nodes.filter(({ server }) => !server.isRunning).map((node) => this.restart(node)));
   }
 
-  /** Resolves when every founder reports that all founders are voters and ready. */
+  /** Resolves when every initial member reports that all initial members are voters and ready. */
   async whenWhole(): Promise<void> {
     await this.until("a whole cluster", async () => {
       const statuses = await Promise.all(this.nodes.map((node) => this.status(node)));

@@ -273,7 +273,7 @@ async function guest({ cluster, note }: FaultContext): Promise<void> {
     return own?.isReady === true && own.standing !== "none" ? true : undefined;
   });
   note(`${node.name} follows`);
-  // If a founder has lost its vote, the node may vote and lead by now, and a leader cannot be removed.
+  // If an initial member has lost its vote, the node may vote and lead by now, and a leader cannot be removed.
   await cluster.ask({ type: "transferLeadership", to: (cluster.nodes[0] as LocalNode).name });
   note(await cluster.ask({ type: "remove", name: node.name }));
   await cluster.kill(node);

@@ -28,7 +28,7 @@ export interface CoreMutations {
 
 export interface CoreAdapter<Message extends CoreMessage> {
   readonly engine: GroupEngine;
-  /** Supports learners, joining, promotion and changes of the voters; otherwise the founding members stay. */
+  /** Supports learners, joining, promotion and changes of the voters; otherwise the bootstrap members stay. */
   readonly membersChange: boolean;
   /** Its log may have empty slots above the commit position. */
   readonly hasHoles: boolean;

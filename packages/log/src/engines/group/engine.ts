@@ -47,8 +47,8 @@ const groupMessageTypes = [
   "barrierReply",
   "checkpointed",
   "join",
-  "sleep",
-  "sleepReply",
+  "quiesce",
+  "quiesceReply",
   "wake",
 ] as const satisfies readonly GroupMessage["type"][];
 
@@ -66,8 +66,8 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
   }
   const { electionTicks } = raftSettings(settings);
   const ticks = startTicks(clock, settings, () => {
-    // A detour is found as fast as a silent leader is replaced.
-    if (options.mutation !== "no-detours") hub.tick(electionTicks);
+    // A relay is found as fast as a silent leader is replaced.
+    if (options.mutation !== "no-relays") hub.tick(electionTicks);
     groups.tick();
     preparations.tick();
   });

@@ -30,15 +30,15 @@ import { CommitNotices } from "./commit-notices.ts";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 import { Delivery } from "./delivery.ts";
 import { ForwardReceiver } from "./forward-receiver.ts";
-import { MembershipKeeper } from "./keeper.ts";
+import { MembershipController } from "./membership-controller.ts";
 import type { LogLayout } from "./log-layout.ts";
 import { LogSizes } from "./log-sizes.ts";
 import type { GroupMutation } from "./mutation.ts";
 import { type GroupWriter, Persister } from "./persister.ts";
-import type { Pulses } from "./pulses.ts";
+import type { NodeHeartbeats } from "./node-heartbeats.ts";
 import { RepeatedAnswers } from "./repeated-answers.ts";
 import type { GroupSettings } from "./settings.ts";
-import { Sleep } from "./sleep.ts";
+import { Quiescence } from "./quiescence.ts";
 import { Trimming } from "./trimming.ts";
 
 /** A group as seen by status pages, membership policy and the simulator. */
@@ -68,7 +68,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly restored: RestoredState;
   readonly writer: GroupWriter;
   readonly hub: PeerHub;
-  readonly pulses: Pick<Pulses, "lifeOf" | "silentTicks">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "lifeOf" | "silentTicks">;
   readonly clock: Pick<Clock, "endOfTurn" | "setTimer">;
   readonly random: Random;
   readonly settings: GroupSettings;
@@ -93,7 +93,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly delivery: Delivery;
   readonly appends: Appends;
   readonly barriers: Barriers;
-  readonly sleep: Sleep;
+  readonly quiesce: Quiescence;
   readonly #adapter: CoreAdapter<Message>;
   readonly #core: ConsensusCore<Message>;
   readonly #sizes: LogSizes;
@@ -103,7 +103,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly #repeated: RepeatedAnswers<Message>;
   readonly #trimming: Trimming;
   readonly #changes: Changes;
-  readonly #keeper: MembershipKeeper;
+  readonly #controller: MembershipController;
   readonly #onFatal: (error: unknown) => void;
   readonly #observe: GroupOptions<Message>["observe"];
   readonly #onConfiguration: GroupOptions<Message>["onConfiguration"];
@@ -168,8 +168,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#trimming = new Trimming(this, this.delivery, this.#sizes);
     this.#changes = new Changes(this);
     const change = this.changeMembers.bind(this);
-    this.#keeper = new MembershipKeeper(this, options.pulses, change, adapter.membersChange);
-    this.sleep = new Sleep({ host: this, pulses: options.pulses, isIdle: () => this.#isIdle });
+    this.#controller = new MembershipController(this, options.nodeHeartbeats, change, adapter.membersChange);
+    this.quiesce = new Quiescence({ host: this, nodeHeartbeats: options.nodeHeartbeats, isIdle: () => this.#isIdle });
     // Report the state found on disk.
     this.#observe?.(this.group, this);
     this.#onConfiguration?.(configuration, this.group);
@@ -201,7 +201,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   inspect(): CoreView {
-    return this.sleep.corrected(this.#core.inspect());
+    return this.quiesce.corrected(this.#core.inspect());
   }
 
   entry(index: LogIndex): Entry | undefined {
@@ -214,14 +214,14 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   run(job: () => void): void {
-    if (this.sleep.isAsleep) this.wake();
-    this.sleep.stir();
+    if (this.quiesce.isQuiesced) this.wake();
+    this.quiesce.stir();
     this.runAsleep(job);
   }
 
   /** Time runs again for this group. `by`: the member whose message wakes it. */
   wake(by?: MemberId): void {
-    const ticks = this.sleep.wake(by);
+    const ticks = this.quiesce.wake(by);
     this.#onWoken();
     if (ticks === 0) return;
     this.runAsleep(() => {
@@ -287,12 +287,12 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   tick(): void {
-    if (this.sleep.isAsleep) {
-      if (!this.sleep.doze(() => this.#keeper.mustExpel)) return;
+    if (this.quiesce.isQuiesced) {
+      if (!this.quiesce.doze(() => this.#controller.mustExpel)) return;
       this.wake();
     }
     this.runAsleep(() => {
-      if (this.sleep.tick(this.delivery.delivered)) return;
+      if (this.quiesce.tick(this.delivery.delivered)) return;
       this.#nowTicks++;
       const repeated = this.#repeated.take();
       if (repeated !== undefined) this.#notices.send(repeated);
@@ -302,14 +302,14 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       this.barriers.tick();
       this.#changes.tick();
       this.#trimming.tick();
-      this.#keeper.tick();
+      this.#controller.tick();
     });
   }
 
   receive(from: MemberId, message: GroupMessage): void {
-    if (this.sleep.isAsleep) {
+    if (this.quiesce.isQuiesced) {
       if (this.mutation === "sleeps-deaf") return;
-      if (this.sleep.isEndedBy(message)) this.wake(from);
+      if (this.quiesce.isEndedBy(message)) this.wake(from);
     }
     if (this.#jobs.length >= this.settings.waitingInputsMax) this.#droppedInputs++;
     else this.runAsleep(() => this.#receive(from, message));
@@ -403,7 +403,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
         this.appends.onReply(from, message);
         return;
       case "barrier":
-        this.sleep.stir();
+        this.quiesce.stir();
         this.barriers.onBarrier(from, message);
         return;
       case "barrierReply":
@@ -413,16 +413,16 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
         this.#trimming.onCheckpointed(from, message);
         return;
       case "join":
-        this.#keeper.onJoin(from);
+        this.#controller.onJoin(from);
         return;
-      case "sleep":
-        this.sleep.onSleep(from, message);
+      case "quiesce":
+        this.quiesce.onQuiesce(from, message);
         return;
-      case "sleepReply":
-        this.sleep.onReply(from, message);
+      case "quiesceReply":
+        this.quiesce.onReply(from, message);
         return;
       case "wake":
-        this.sleep.stir();
+        this.quiesce.stir();
         return;
       default:
         unreachable(message);

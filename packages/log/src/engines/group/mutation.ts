@@ -20,4 +20,4 @@ export type GroupMutation =
   /** A sleeping group ignores all messages. */
   | "sleeps-deaf"
   /** Two members that cannot reach each other find no route through a third. */
-  | "no-detours";
+  | "no-relays";

@@ -14,9 +14,9 @@ import { multiPaxosAdapter } from "./multi-paxos-adapter.ts";
 import { nearMembers } from "../../peer/near-members.ts";
 import type { GroupParameters } from "./parameters.ts";
 import { raftAdapter } from "./raft-adapter.ts";
-import { corrupt, foundingStart, initialWrite, joiningStart, type RestoredGroup, restoreGroup } from "./restore.ts";
+import { corrupt, bootstrapStart, initialWrite, joiningStart, type RestoredGroup, restoreGroup } from "./restore.ts";
 import type { GroupSettings } from "./settings.ts";
-import { Sleepers } from "./sleepers.ts";
+import { QuiescedGroups } from "./quiesced-groups.ts";
 
 /**
  * Discarded groups that are remembered until the process ends. Group numbers only grow, so the oldest are not asked for
@@ -34,7 +34,7 @@ export class NodeGroups {
   readonly #groups: Map<number, AnyGroup> = new Map();
   /** The same groups, ascending; undefined: must be sorted again. */
   #ascending: readonly AnyGroup[] | undefined;
-  readonly #sleepers: Sleepers;
+  readonly #quiescedGroups: QuiescedGroups;
   /** Groups that get every tick. The others, perhaps hundreds, get one occasionally. */
   readonly #wakeful: Set<AnyGroup> = new Set();
   #ticks = 0;
@@ -49,11 +49,11 @@ export class NodeGroups {
   constructor(options: GroupEnginesOptions, settings: GroupSettings) {
     this.#options = options;
     this.#settings = settings;
-    this.#sleepers = new Sleepers(options.hub, options.clock, settings, () => this.all());
+    this.#quiescedGroups = new QuiescedGroups(options.hub, options.clock, settings, () => this.all());
   }
 
   tick(): void {
-    this.#sleepers.tick();
+    this.#quiescedGroups.tick();
     this.#ticks += 1;
     if (this.#ticks % this.#settings.joinTicks === 0) {
       const { hub } = this.#options;
@@ -76,7 +76,7 @@ export class NodeGroups {
     this.#wakeful.clear();
     for (const group of this.all()) {
       group.tick();
-      if (!group.sleep.isAgreed) this.#wakeful.add(group);
+      if (!group.quiesce.isAgreed) this.#wakeful.add(group);
     }
   }
 
@@ -117,7 +117,7 @@ export class NodeGroups {
     });
   }
 
-  /** Opens the group that this member founds; creates it if it is not on disk yet. */
+  /** Opens the group that this member bootstraps; creates it if it is not on disk yet. */
   make(engine: GroupEngine, parameters: GroupParameters): Promise<AnyGroup> {
     const { group } = parameters;
     return this.#inTurn(group, async () => {
@@ -130,7 +130,7 @@ export class NodeGroups {
         );
       }
       const driven = this.get(group) ?? (await this.#drive(engine, parameters, false));
-      invariant(driven !== undefined, `member ${this.#options.hub.member} is not a founder of group ${group}`);
+      invariant(driven !== undefined, `member ${this.#options.hub.member} is not an initial member of group ${group}`);
       return driven;
     });
   }
@@ -167,7 +167,7 @@ export class NodeGroups {
     return loglet;
   }
 
-  /** Undefined: the group is not on disk, this member is no founder, and it may not join. */
+  /** Undefined: the group is not on disk, this member is no initial member, and it may not join. */
   async #drive(engine: GroupEngine, parameters: GroupParameters, mayJoin: boolean): Promise<AnyGroup | undefined> {
     const { wal, hub, beforeDriven } = this.#options;
     const { group, members, learners } = parameters;
@@ -175,9 +175,9 @@ export class NodeGroups {
     // Wait for the writes of the group from before it was closed.
     if (this.#groups.has(group)) await written((done) => wal.write(group, {}, done));
     if (wal.hardState(group) === undefined) {
-      const isFounder = members.includes(hub.member) || learners?.includes(hub.member) === true;
-      if (!isFounder && !mayJoin) return undefined;
-      const start: LogStart = isFounder ? foundingStart(parameters) : joiningStart;
+      const isInitialMember = members.includes(hub.member) || learners?.includes(hub.member) === true;
+      if (!isInitialMember && !mayJoin) return undefined;
+      const start: LogStart = isInitialMember ? bootstrapStart(parameters) : joiningStart;
       await written((done) => wal.write(group, initialWrite(engine, start), done));
     }
     const restored = await restoreGroup(wal, group);
@@ -210,7 +210,7 @@ export class NodeGroups {
       restored,
       writer: wal,
       hub,
-      pulses: this.#sleepers.pulses,
+      nodeHeartbeats: this.#quiescedGroups.nodeHeartbeats,
       clock,
       random: new SeededRandom(random.uint32()),
       settings: this.#settings,

@@ -14,7 +14,7 @@ export interface GroupEnginesOptions {
   readonly clock: Clock;
   readonly random: Random;
   /**
-   * Chooses the number and the founding voters of a new group. The number must never have been used before in the whole
+   * Chooses the number and the bootstrap voters of a new group. The number must never have been used before in the whole
    * cluster. `request` is that of {@link LogletEngine.prepare}.
    */
   readonly plan: (engine: GroupEngine, request: string | undefined) => Promise<NewGroup>;

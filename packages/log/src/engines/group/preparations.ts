@@ -1,6 +1,6 @@
 /**
  * Creates a group while the cluster runs. The node that needs the group creates its own replica and announces the group to
- * the other founding voters, repeatedly, until they have elected a leader and a read barrier has passed. The group is
+ * the other bootstrap voters, repeatedly, until they have elected a leader and a read barrier has passed. The group is
  * not used before that; if it does not get there in time, all nodes drop it.
  */
 import type { MemberId } from "@quipu/consensus";
@@ -29,7 +29,7 @@ export class Preparations {
   readonly #settings: GroupSettings;
   readonly #groups: NodeGroups;
   readonly #underWay: Map<number, Preparation> = new Map();
-  /** Groups prepared here, with their founding voters; they may not be in a chain yet. */
+  /** Groups prepared here, with their bootstrap voters; they may not be in a chain yet. */
   readonly #prepared: Map<number, readonly MemberId[]> = new Map();
   /** Dropped groups, each with the tick in which this node last told another one. */
   readonly #dropped: Map<number, number> = new Map();
@@ -191,8 +191,8 @@ export class Preparations {
   }
 
   /**
-   * A founding voter uses the read barrier of its own replica; a node without a replica relies on the answer of a
-   * founder.
+   * A bootstrap voter uses the read barrier of its own replica; a node without a replica relies on the answer of a
+   * initial member.
    */
   #onMadeReply({ group, ready }: GroupMadeReply): void {
     const members = this.#underWay.get(group)?.parameters.members;

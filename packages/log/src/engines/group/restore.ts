@@ -2,7 +2,7 @@
 import {
   emptyConfiguration,
   type Entry,
-  foundingConfiguration,
+  bootstrapConfiguration,
   logIndex,
   type LogStart,
   type RestoredState,
@@ -27,15 +27,15 @@ export interface RestoredGroup extends RestoredState {
   readonly journal?: Journal;
 }
 
-/** The start of a group's log if its founders already have the state up to `after`. */
-export function foundingStart({
+/** The start of a group's log if its initial members already have the state up to `after`. */
+export function bootstrapStart({
   members,
   learners,
   after = logIndex(0),
 }: Pick<GroupParameters, "members" | "learners" | "after">): LogStart {
   // The state below was not written in a term of this group. Treat it as term 1, so that the first election is for term
   // 2.
-  return { index: after, term: term(after === 0 ? 0 : 1), configuration: foundingConfiguration(members, learners) };
+  return { index: after, term: term(after === 0 ? 0 : 1), configuration: bootstrapConfiguration(members, learners) };
 }
 
 /**

@@ -63,7 +63,7 @@ export interface GroupSettings {
   /** Size of one chunk for a reader that is catching up. */
   readonly readBytesMax: number;
   /** A group that is idle for this long falls asleep. At least the time of an election. */
-  readonly sleepAfterTicks: number;
+  readonly quiesceAfterTicks: number;
   /** How many groups wake per tick after the node of their leader has failed. */
   readonly wakesPerTick: number;
   /** A member that was heard from within this time counts as alive. */
@@ -155,7 +155,7 @@ export const groupSettings: GroupSettings = {
   waitingInputsMax: 4096,
   readBytesMax: mebibyte,
   // 5 s: ten elections, as in dragonboat. A group with more frequent requests stays awake.
-  sleepAfterTicks: 100,
+  quiesceAfterTicks: 100,
   // 300 elections per second: those of a thousand groups take about three seconds, and a small part of a node's time.
   wakesPerTick: 16,
   // 2 s: several elections and a pause.

@@ -3,7 +3,7 @@
  * metadata group.
  *
  *   reports of all nodes ─→ ClusterWatch ─┬→ PlannerDriver ─→ placements in the metadata
- *                                      └→ AutoscaleKeeper ─→ how many nodes are wanted, in the system database
+ *                                      └→ AutoscaleController ─→ how many nodes are wanted, in the system database
  */
 import { type ClusterNode, PlannerDriver, requestSplit, usefulNodes } from "@quipu/cluster";
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
@@ -13,10 +13,10 @@ import type { Log } from "@quipu/platform/process/log";
 import { SlotSet } from "@quipu/routing";
 import type { NodeReport } from "../../api/node-report.ts";
 import { planningOf } from "../../api/planning-entry.ts";
-import { rosterOf } from "../../api/roster.ts";
+import { registryOf } from "../../api/node-registry.ts";
 import type { WorkReport } from "../../api/work-report.ts";
 import { clusterNodesMax } from "../../config/cluster-settings.ts";
-import { AutoscaleKeeper } from "./autoscale-keeper.ts";
+import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterSight, ClusterWatch } from "./cluster-watch.ts";
 import { WorkMeter } from "./work-meter.ts";
 
@@ -35,14 +35,14 @@ export class ClusterPlanning {
   readonly #meter = new WorkMeter();
   readonly #watch = new ClusterWatch();
   readonly #driver: PlannerDriver | undefined;
-  readonly #autoscaler: AutoscaleKeeper;
+  readonly #autoscaler: AutoscaleController;
 
   constructor(options: ClusterPlanningOptions) {
     this.#options = options;
     const { node, clock, log, onFatal } = options;
     const random = new CryptoRandom();
     const { placements } = node;
-    this.#autoscaler = new AutoscaleKeeper({
+    this.#autoscaler = new AutoscaleController({
       handler: () => node.handler,
       machine: () => node.machine,
       isInCharge: () => this.#leads,
@@ -99,7 +99,7 @@ export class ClusterPlanning {
   get #sight(): ClusterSight {
     const { node, reports } = this.#options;
     return {
-      roster: rosterOf(node.machine)?.nodes ?? [],
+      registry: registryOf(node.machine)?.nodes ?? [],
       reports: reports(),
       draining: node.placements?.draining ?? [],
       shards: node.shards.map.shards,

@@ -4,7 +4,7 @@ import { type Clock, QuipuError } from "@quipu/core";
 import type { ClusterAnswer } from "../../api/cluster-requests.ts";
 import { changePlanning, type Planning, planningOf } from "../../api/planning-entry.ts";
 import type { LeftMachine, MachineOrder, PlanningRequest } from "../../api/planning-requests.ts";
-import { rosterOf } from "../../api/roster.ts";
+import { registryOf } from "../../api/node-registry.ts";
 import { clusterNodesMax } from "../../config/cluster-settings.ts";
 
 export async function operatePlanning(
@@ -24,8 +24,8 @@ export async function operatePlanning(
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   }
   if (request.type === "order") {
-    const roster = rosterOf(node.machine) ?? { nodes: [], nextNode: 0 };
-    await changePlanning(node.handler, (present) => withOrder(present, request, roster, clock.wallMs()));
+    const registry = registryOf(node.machine) ?? { nodes: [], nextNode: 0 };
+    await changePlanning(node.handler, (present) => withOrder(present, request, registry, clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
   }
   const { limits } = request;
@@ -68,7 +68,7 @@ function withMachine(present: Planning, machine: LeftMachine, isOwed: boolean): 
 }
 
 /** The nodes of the cluster, as far as orders of machines depend on them. */
-export interface OrderRoster {
+export interface OrderRegistry {
   readonly nodes: readonly { readonly node: number }[];
   readonly nextNode: number;
 }
@@ -76,7 +76,7 @@ export interface OrderRoster {
 export function withOrder(
   present: Planning,
   { id, newest, waitSeconds, isOver }: MachineOrder,
-  { nodes, nextNode }: OrderRoster,
+  { nodes, nextNode }: OrderRegistry,
   nowMs: number,
 ): Planning {
   const { order } = present;

@@ -1,0 +1,167 @@
+/** Nodes in front of a model service, in real turns of the event loop: time goes on only by timers, one after another. */
+import { type Clock, type Int64, type QuipuError, SeededRandom } from "@quipu/core";
+import { externalEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
+import type { Caller } from "@quipu/shard";
+import { text } from "@quipu/shard/testing";
+import { ModelEnsemble, SimulatedKeyValueStore } from "@quipu/simulator";
+import type { OutcomeValue } from "@quipu/state";
+import { ClusterNode, type ClusterNodeSettings } from "../src/mod.ts";
+
+export class TimerClock implements Clock {
+  #nowMs = 1_000;
+  #timers: { readonly atMs: number; readonly callback: () => void }[] = [];
+  #isTurning = false;
+
+  monotonicMs(): number {
+    return this.#nowMs;
+  }
+
+  wallMs(): number {
+    return 1_700_000_000_000 + this.#nowMs;
+  }
+
+  setTimer(delayMs: number, callback: () => void): () => void {
+    const timer = { atMs: this.#nowMs + delayMs, callback };
+    this.#timers.push(timer);
+    this.#turn();
+    return () => {
+      this.#timers = this.#timers.filter((other) => other !== timer);
+    };
+  }
+
+  endOfTurn(callback: () => void): void {
+    setImmediate(callback);
+  }
+
+  #turn(): void {
+    if (this.#isTurning) return;
+    this.#isTurning = true;
+    setImmediate(() => {
+      this.#isTurning = false;
+      const [next] = this.#timers.toSorted((left, right) => left.atMs - right.atMs);
+      if (next === undefined) return;
+      this.#timers = this.#timers.filter((other) => other !== next);
+      this.#nowMs = Math.max(this.#nowMs, next.atMs);
+      this.#turn();
+      next.callback();
+    });
+  }
+}
+
+export class ExternalLogDisk {
+  metadata: MetadataStore = memoryMetadataStore();
+  store: SimulatedKeyValueStore;
+
+  constructor(seed: number) {
+    this.store = new SimulatedKeyValueStore({ random: new SeededRandom(seed), complete: queueMicrotask });
+  }
+}
+
+export class ExternalLogWorld {
+  readonly clock: TimerClock = new TimerClock();
+  readonly cluster: ModelEnsemble;
+  readonly fatal: unknown[] = [];
+  readonly waiting: string[] = [];
+  readonly nodes: ClusterNode[] = [];
+  settings: ClusterNodeSettings = {
+    checkpoints: { intervalMs: 200 },
+    publisher: { logRecordsMin: 20, lookMs: 100 },
+  };
+  #seed = 1;
+
+  /** `bytesMax`: of the log; more the service does not take. */
+  constructor(bytesMax: number = Number.POSITIVE_INFINITY) {
+    this.cluster = new ModelEnsemble({ clock: this.clock, random: this.#random(), bytesMax });
+  }
+
+  disk(): ExternalLogDisk {
+    return new ExternalLogDisk(this.#seed++);
+  }
+
+  make(disk: ExternalLogDisk): ClusterNode {
+    const { clock, cluster } = this;
+    const random = this.#random();
+    const service = cluster.connect();
+    const node = new ClusterNode({
+      backend: { engine: "model", prefix: "/quipu", service, metadata: disk.metadata },
+      engines: {
+        model: externalEngine({ service, clock, random }),
+        other: externalEngine({ service: cluster.connect(), clock, random }),
+      },
+      store: disk.store,
+      clock,
+      random,
+      settings: this.settings,
+      onWaiting: ({ message }) => this.waiting.push(message),
+      onFatal: (error) => this.fatal.push(error),
+    });
+    this.nodes.push(node);
+    return node;
+  }
+
+  async start(disk: ExternalLogDisk): Promise<ClusterNode> {
+    const node = this.make(disk);
+    await node.start();
+    return node;
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.stop()));
+  }
+
+  async until(what: string, isSo: () => boolean): Promise<void> {
+    const deadlineMs = performance.now() + 20_000;
+    while (!isSo()) {
+      if (performance.now() > deadlineMs) throw new Error(`waited in vain for ${what}`);
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+  }
+
+  #random(): SeededRandom {
+    return new SeededRandom(this.#seed++);
+  }
+}
+
+class Once implements Caller {
+  readonly reply: Promise<Int64 | OutcomeValue | QuipuError>;
+  #resolve: (reply: Int64 | OutcomeValue | QuipuError) => void = () => undefined;
+
+  constructor() {
+    this.reply = new Promise((resolve) => (this.#resolve = resolve));
+  }
+
+  deliverInteger(_tag: number, value: Int64): void {
+    this.#resolve(value);
+  }
+
+  deliver(_tag: number, outcome: OutcomeValue): void {
+    this.#resolve(outcome);
+  }
+
+  fail(_tag: number, error: QuipuError): void {
+    this.#resolve(error);
+  }
+
+  ride(): void {
+    // Of connections only.
+  }
+
+  flush(): void {
+    // Every reply is taken at once.
+  }
+}
+
+/** The new value, or the error. */
+export function add(node: ClusterNode, key: string): Promise<unknown> {
+  const caller = new Once();
+  const bytes = text(key);
+  node.openShard?.handler.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
+  return caller.reply;
+}
+
+/** The present value, linearizable, or the error. */
+export function read(node: ClusterNode, key: string): Promise<unknown> {
+  const caller = new Once();
+  node.openShard?.handler.submit(caller, 0, { type: "read", operation: { type: "get", database: 0, key: text(key) } });
+  return caller.reply;
+}

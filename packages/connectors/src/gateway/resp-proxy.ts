@@ -1,0 +1,244 @@
+/**
+ * The gateway's Redis side. Each client connection is forwarded to one node for its whole life, because the node stores its
+ * state (MULTI, WATCH, database, read mode). Bytes pass unchanged, with back pressure in both directions.
+ */
+import { connect, isIP, type Server, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import type { Clock } from "@quipu/core";
+import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
+import type { Log } from "@quipu/platform/process/log";
+import { type ClientTls, createClientListener } from "@quipu/platform/tls/tls-listener";
+import { RespRequestParser } from "@quipu/protocol";
+import { keywordAt, nameAt, textAt } from "quipudb/arguments/command-arguments";
+import type { GatewayNode, GatewayNodes } from "./gateway-nodes.ts";
+import { closeWaitMs, connectionsMax, connectTimeoutMs, unreadyMsMax } from "./limits.ts";
+import { TokenShares, tooManyWithToken } from "./token-shares.ts";
+
+export interface RespProxyOptions {
+  readonly nodes: GatewayNodes;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly connectionsMax?: number;
+  /** Clients of the gateway have to use TLS. */
+  readonly tls?: ClientTls | undefined;
+}
+
+interface Joined {
+  readonly client: Socket;
+  readonly upstream: Socket;
+  readonly node: GatewayNode;
+  isEnding: boolean;
+}
+
+/** Before the login, a node replies only with errors, and to RESET. To QUIT too, but then it closes the connection. */
+const replyToUser = /^(?!\+RESET)[+:$*%_]/m;
+
+export class RespProxy {
+  readonly #options: RespProxyOptions;
+  readonly #server: Server;
+  readonly #clients = new Set<Socket>();
+  /** The node closes those that do not log in in time. */
+  readonly #unauthenticated = new UnauthenticatedConnections();
+  readonly #joined = new Set<Joined>();
+  readonly #shares: TokenShares;
+  #onEmpty: (() => void) | undefined;
+  #isClosed = false;
+
+  constructor(options: RespProxyOptions) {
+    this.#options = options;
+    this.#shares = new TokenShares(options.connectionsMax ?? connectionsMax);
+    this.#server = createClientListener(
+      // Read nothing before a node is connected. A client may close its sending side and still wait for replies.
+      { pauseOnConnect: options.tls === undefined, allowHalfOpen: true, noDelay: true, keepAlive: true },
+      options.tls,
+      "-ERR this port requires TLS: use rediss:// (redis-cli --tls), or quipus:// with the SDK\r\n",
+      (client) => this.#admit(client),
+      (client) => void this.#findNode(client),
+    );
+    this.#server.on("error", (error) => options.log.error({ error: error.message }, "the RESP listener failed"));
+  }
+
+  get server(): Server {
+    return this.#server;
+  }
+
+  get connectionCount(): number {
+    return this.#clients.size;
+  }
+
+  /** Ends connections to nodes that have not been ready for long, if another node is ready for the client's next connection. */
+  leaveUnready(): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (!this.#options.nodes.all.some(({ isReady }) => isReady)) return;
+    for (const joined of this.#joined) {
+      const { isReady, unreadySinceMs } = joined.node;
+      if (!isReady && nowMs - unreadySinceMs > unreadyMsMax) this.#end(joined);
+    }
+  }
+
+  /** Accepts no more connections or bytes, and waits for the replies to what was received. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
+    for (const joined of this.#joined) this.#end(joined);
+    if (this.#clients.size > 0) {
+      await new Promise<void>((resolve) => {
+        const cancel = this.#options.clock.setTimer(closeWaitMs, resolve);
+        this.#onEmpty = () => {
+          cancel();
+          resolve();
+        };
+      });
+    }
+    for (const client of this.#clients) client.destroy();
+    await closed;
+  }
+
+  #admit(client: Socket): boolean {
+    client.on("error", () => client.destroy());
+    const isFull = this.#clients.size >= (this.#options.connectionsMax ?? connectionsMax);
+    if (isFull && !this.#unauthenticated.evictOldest()) {
+      refuse(client, "ERR max number of clients reached");
+      return false;
+    }
+    this.#clients.add(client);
+    this.#unauthenticated.add(client, () => {
+      this.#clients.delete(client);
+      if (this.#clients.size === 0) this.#onEmpty?.();
+    });
+    return true;
+  }
+
+  async #findNode(client: Socket): Promise<void> {
+    const { nodes, clock } = this.#options;
+    const tried = new Set<GatewayNode>();
+    while (!client.destroyed && !this.#isClosed) {
+      const node = nodes.take(tried);
+      if (node === undefined) return refuse(client, "OVERLOADED no node behind the gateway is ready; retry");
+      tried.add(node);
+      const startedMs = clock.monotonicMs();
+      const upstream = await connectTo(node);
+      if (upstream !== undefined) {
+        nodes.joined(node, clock.monotonicMs() - startedMs);
+        return this.#join(client, upstream, node);
+      }
+      nodes.finished(node, "failed", clock.monotonicMs() - startedMs);
+      nodes.unreachable(node);
+    }
+    client.destroy();
+  }
+
+  #join(client: Socket, upstream: Socket, node: GatewayNode): void {
+    const { nodes } = this.#options;
+    const joined: Joined = { client, upstream, node, isEnding: false };
+    this.#joined.add(joined);
+    let hasFailed = false;
+    upstream.on("error", () => {
+      hasFailed = true;
+    });
+    // A node reads nothing after its last reply. A client that never closes its side would keep both sockets for ever.
+    upstream.on("end", () => upstream.destroy());
+    upstream.on("close", () => {
+      this.#joined.delete(joined);
+      nodes.finished(node, hasFailed ? "failed" : "succeeded");
+      this.#release(client);
+    });
+    client.on("close", () => upstream.destroy());
+    if (client.destroyed) {
+      upstream.destroy();
+      return;
+    }
+    this.#watchLogin(client, upstream);
+    upstream.pipe(client);
+    client.pipe(upstream);
+    if (this.#isClosed) this.#end(joined);
+  }
+
+  /** Reads both directions until the client has logged in. Call it before they are piped, so that the node gets nothing of a refused login. */
+  #watchLogin(client: Socket, upstream: Socket): void {
+    const parser = new RespRequestParser();
+    parser.authenticated = false;
+    const noticeTokens = (requests: Buffer): void => {
+      // A copy, because the parser may change the bytes.
+      parser.feed(Buffer.from(requests));
+      while (!upstream.destroyed && parser.next() === "command") {
+        if (tokensIn(parser).every((token) => this.#shares.claim(client, token))) continue;
+        upstream.destroy();
+        client.write(`-ERR max number of clients reached: ${tooManyWithToken}\r\n`);
+      }
+    };
+    const noticeLogin = (replies: Buffer): void => {
+      if (!replyToUser.test(replies.toString("latin1"))) return;
+      upstream.off("data", noticeLogin);
+      client.off("data", noticeTokens);
+      this.#unauthenticated.loggedIn(client);
+      this.#shares.setLoggedIn(client, true);
+    };
+    client.on("data", noticeTokens);
+    upstream.on("data", noticeLogin).once("close", () => client.off("data", noticeTokens));
+  }
+
+  /** Closes the sending side towards the node. The node answers what it has received, and then closes the connection. */
+  #end(joined: Joined): void {
+    if (joined.isEnding) return;
+    joined.isEnding = true;
+    const { client, upstream } = joined;
+    client.unpipe(upstream);
+    client.pause();
+    upstream.end();
+    upstream.once(
+      "close",
+      this.#options.clock.setTimer(closeWaitMs, () => upstream.destroy()),
+    );
+  }
+
+  /**
+   * Closes the client's connection after the last replies. Further input is read and dropped: closing a socket with unread
+   * bytes resets the connection, and the client would lose those replies. A new connection may take its place meanwhile.
+   */
+  #release(client: Socket): void {
+    this.#unauthenticated.loggedOut(client);
+    this.#shares.setLoggedIn(client, false);
+    client.end();
+    client.resume();
+    client.once(
+      "close",
+      this.#options.clock.setTimer(closeWaitMs, () => client.destroy()),
+    );
+  }
+}
+
+/** The words of the parser's command that a node may take for a token: in `AUTH [user] token` and `HELLO 3 AUTH user token`. */
+function tokensIn(parser: RespRequestParser): readonly string[] {
+  const name = nameAt([parser.argument(0)], 0);
+  if (name !== "auth" && name !== "hello") return [];
+  const words = Array.from({ length: parser.argumentCount }, (_, index) => parser.argument(index));
+  if (name === "auth") return [textAt(words, words.length - 1)];
+  return words.slice(0, -2).flatMap((_, index) => (keywordAt(words, index) === "AUTH" ? textAt(words, index + 2) : []));
+}
+
+function refuse(client: Socket, text: string): void {
+  client.write(`-${text}\r\n`);
+  client.destroySoon();
+}
+
+/** Resolves to undefined if the node accepts no connection. */
+function connectTo({ addresses: { resp, isTls } }: GatewayNode): Promise<Socket | undefined> {
+  return new Promise((resolve) => {
+    const options = { ...resp, allowHalfOpen: true, noDelay: true, keepAlive: true, timeout: connectTimeoutMs };
+    const servername = isIP(resp.host) === 0 ? { servername: resp.host } : {};
+    const socket = isTls ? connectTls({ ...options, ...servername }) : connect(options);
+    const give = (): void => {
+      socket.destroy();
+      resolve(undefined);
+    };
+    socket.once("error", give);
+    socket.once("timeout", give);
+    socket.once(isTls ? "secureConnect" : "connect", () => {
+      socket.off("error", give);
+      socket.off("timeout", give);
+      socket.setTimeout(0);
+      resolve(socket);
+    });
+  });
+}

@@ -1,0 +1,80 @@
+/**
+ * Detects which processes are alive: each pair of near nodes exchanges one small message periodically, in place of the
+ * heartbeats of all sleeping groups. It says nothing about any group; a sleeping group only learns that it may keep
+ * sleeping.
+ */
+import type { MemberId } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
+import { randomIdEnd } from "@quipu/protocol";
+import type { PeerHub } from "../../peer/peer-hub.ts";
+
+export interface NodeHeartbeatOptions {
+  readonly hub: PeerHub;
+  readonly clock: Pick<Clock, "wallMs">;
+  /** Interval between two node heartbeats. */
+  readonly everyTicks: number;
+  /** A node that is silent for this long counts as dead. */
+  readonly silenceTicks: number;
+  /** The member was silent for too long, or a new process replaced it. */
+  readonly onGone: (member: MemberId) => void;
+  /** The member was heard again, or for the first time. */
+  readonly onBack: (member: MemberId) => void;
+}
+
+interface Heard {
+  life: number;
+  atTicks: number;
+}
+
+export class NodeHeartbeats {
+  readonly #options: NodeHeartbeatOptions;
+  /** When this process began, which identifies it: two processes of one node never begin in the same millisecond. */
+  readonly #life: number;
+  /** Members that are alive; bounded by the peers of the network. */
+  readonly #heard: Map<MemberId, Heard> = new Map();
+  /** Since when other members are silent. */
+  readonly #silentSince: Map<MemberId, number> = new Map();
+  #nowTicks = 0;
+
+  constructor(options: NodeHeartbeatOptions) {
+    this.#options = options;
+    this.#life = Math.floor(options.clock.wallMs()) % randomIdEnd;
+    options.hub.handle("nodeHeartbeat", (from, { life }) => this.#onNodeHeartbeat(from, life));
+  }
+
+  /** Identifies the live process of a member; undefined: the member is silent. */
+  lifeOf(member: MemberId): number | undefined {
+    return this.#heard.get(member)?.life;
+  }
+
+  /** How long nothing was heard of a near member; at most since this process has started. 0: it is alive. */
+  silentTicks(member: MemberId): number {
+    return this.#heard.has(member) ? 0 : this.#nowTicks - (this.#silentSince.get(member) ?? 0);
+  }
+
+  tick(): void {
+    const { hub, everyTicks, silenceTicks, onGone } = this.#options;
+    this.#nowTicks++;
+    if (this.#nowTicks % everyTicks === 0) {
+      for (const peer of hub.near()) hub.send(peer, { type: "nodeHeartbeat", life: this.#life });
+    }
+    for (const [member, { atTicks }] of this.#heard) {
+      if (this.#nowTicks - atTicks <= silenceTicks) continue;
+      this.#heard.delete(member);
+      this.#silentSince.set(member, atTicks);
+      onGone(member);
+    }
+  }
+
+  #onNodeHeartbeat(from: MemberId, life: number): void {
+    const heard = this.#heard.get(from);
+    if (heard?.life === life) {
+      heard.atTicks = this.#nowTicks;
+      return;
+    }
+    this.#heard.set(from, { life, atTicks: this.#nowTicks });
+    this.#silentSince.delete(from);
+    if (heard !== undefined) this.#options.onGone(from);
+    this.#options.onBack(from);
+  }
+}

@@ -1,0 +1,261 @@
+/**
+ * Sleep of an idle group (docs/decisions/0020-quiesced-groups.md): time stops on all its members, so there are no
+ * heartbeats, elections or other ticks. The leader proposes sleep once all members have the whole log, and falls asleep
+ * when all have agreed. A request to any member wakes it, and a member that wakes also wakes its leader.
+ *
+ * To a core, sleep looks like slow time, and no core relies on time for safety: votes and quorums are counted as
+ * always. A leader that was cut off while it slept is in the same position as one that was cut off a moment ago: it
+ * answers no reads, because a read barrier needs replies from a quorum that were sent after the request.
+ */
+import {
+  type CoreView,
+  isJoint,
+  isQuorum,
+  type MemberId,
+  type PaxosMessage,
+  type RaftMessage,
+  type Term,
+} from "@quipu/consensus";
+import { unreachable } from "@quipu/core";
+import type { Quiescence as QuiesceMessage, QuiesceReply } from "@quipu/protocol";
+import type { GroupHost, GroupMessage, Leadership } from "./group-host.ts";
+import { learnersToPromote } from "./promotion.ts";
+import type { NodeHeartbeats } from "./node-heartbeats.ts";
+import { raftSettings } from "./settings.ts";
+
+type State =
+  | { readonly type: "awake" }
+  /**
+   * The leader waits for the members' answers. Its time has already stopped, because its heartbeats would wake them.
+   */
+  | {
+      readonly type: "asking";
+      readonly term: Term;
+      readonly missing: Set<MemberId>;
+      readonly absent: readonly MemberId[];
+      elapsedTicks: number;
+    }
+  | Asleep;
+
+interface Asleep {
+  readonly type: "asleep";
+  readonly leader: MemberId;
+  /** On a follower: identifies the process of its leader. */
+  readonly life: number | undefined;
+  /** On a leader: members whose nodes were unreachable, so that they do not know that the group sleeps. */
+  readonly absent: readonly MemberId[];
+}
+
+export interface QuiescenceOptions {
+  readonly host: GroupHost;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "lifeOf">;
+  /** True if this member has no work in progress. */
+  readonly isIdle: () => boolean;
+}
+
+/** Replies, which need no answer from a core. */
+const answers: ReadonlySet<(RaftMessage | PaxosMessage)["type"]> = new Set([
+  "heartbeatReply",
+  "appendAccepted",
+  "paxosHeartbeatReply",
+  "accepted",
+  "electionReply",
+]);
+
+const awake: State = { type: "awake" };
+
+export class Quiescence {
+  readonly #host: GroupHost;
+  readonly #nodeHeartbeats: Pick<NodeHeartbeats, "lifeOf">;
+  readonly #isIdle: () => boolean;
+  readonly #electionTicks: number;
+  /** With a heartbeat interval, this stays below the time that a follower waits for its leader. */
+  readonly #askTicks: number;
+  readonly #quiesceAfterTicks: number;
+  #state: State = awake;
+  #attempts = 0;
+  /** Ticks since the last request to this member, or the last change of its log or leader. */
+  #quietTicks = 0;
+  #leadership: Leadership | undefined;
+  #delivered = 0;
+
+  constructor({ host, nodeHeartbeats, isIdle }: QuiescenceOptions) {
+    const { electionTicks, heartbeatTicks } = raftSettings(host.settings);
+    this.#host = host;
+    this.#nodeHeartbeats = nodeHeartbeats;
+    this.#isIdle = isIdle;
+    this.#electionTicks = electionTicks;
+    this.#askTicks = Math.max(1, Math.floor((electionTicks - heartbeatTicks) / 2));
+    // A leadership transfer has succeeded or failed by then.
+    this.#quiesceAfterTicks = Math.max(host.settings.quiesceAfterTicks, electionTicks + 1);
+  }
+
+  /** Time has stopped for this member. */
+  get isQuiesced(): boolean {
+    return this.#state !== awake;
+  }
+
+  /** This member got a request. */
+  stir(): void {
+    this.#quietTicks = 0;
+  }
+
+  /** Whether `message` gives a sleeping member work to do. */
+  isEndedBy(message: GroupMessage): boolean {
+    switch (message.type) {
+      case "raft":
+      case "paxos":
+        // A late reply does not wake a member that has just agreed to sleep, or a leader that is waiting for agreement.
+        // Once all have agreed, a reply means that a member is awake: a delayed heartbeat reached it after it fell
+        // asleep.
+        return !answers.has(message.message.type) || this.#isLeaderQuiesced;
+      case "quiesce":
+      case "quiesceReply":
+      case "checkpointed":
+        return false;
+      case "forward":
+      case "forwardReply":
+      case "barrier":
+      case "barrierReply":
+      case "join":
+      case "wake":
+        return true;
+      default:
+        return unreachable(message);
+    }
+  }
+
+  /**
+   * Called before each tick of a member that is awake, inside a job. Returns true if the core must not get the tick:
+   * the group is about to sleep, and a heartbeat sent after the proposal would wake the other members.
+   */
+  tick(delivered: number): boolean {
+    const { leadership } = this.#host;
+    this.#quietTicks++;
+    if (leadership !== this.#leadership || delivered !== this.#delivered) {
+      this.#leadership = leadership;
+      this.#delivered = delivered;
+      this.#quietTicks = 0;
+    }
+    const mayAsk = leadership.role === "leader" && this.#quietTicks >= this.#quiesceAfterTicks && this.#isIdle();
+    if (mayAsk) this.#ask();
+    return this.isQuiesced;
+  }
+
+  /** All members have agreed to sleep: this one needs a tick only occasionally. */
+  get isAgreed(): boolean {
+    return this.#state.type === "asleep";
+  }
+
+  /** A tick of a member that is not awake. Returns true if it must wake. */
+  doze(isNeeded: () => boolean): boolean {
+    const state = this.#state;
+    return state.type === "asking" ? ++state.elapsedTicks > this.#askTicks : isNeeded();
+  }
+
+  /**
+   * Ends the sleep, because of a message from `by` or an event on this node. Returns how many ticks the core must get
+   * at once. If the leader's process is gone, that is the time in which the core would have noticed it.
+   */
+  wake(by: MemberId | undefined): number {
+    const state = this.#state;
+    this.#state = awake;
+    this.#quietTicks = 0;
+    if (state.type !== "asleep" || state.leader === this.#host.member) return 0;
+    if (this.#isGone(state)) return this.#electionTicks;
+    if (by !== state.leader) this.#host.hub.send(state.leader, { type: "wake", group: this.#host.group });
+    return 0;
+  }
+
+  /** The core of a sleeping leader does not notice that a member has failed; the node heartbeats do. */
+  corrected(view: CoreView): CoreView {
+    if (this.#state.type !== "asleep" || view.role !== "leader") return view;
+    const progress = view.progress.map((each) => (this.#isAbsent(each.member) ? { ...each, active: false } : each));
+    return { ...view, progress };
+  }
+
+  /** A node has failed: returns true if this member must wake. */
+  needs(gone: MemberId): boolean {
+    const state = this.#state;
+    if (state.type !== "asleep") return false;
+    if (state.leader !== this.#host.member) return state.leader === gone;
+    // A leader without a quorum must find out that it has lost it.
+    return !isQuorum(this.#host.configuration, (member) => !this.#isAbsent(member));
+  }
+
+  /** A node is back: returns true if it may lack entries of this group. */
+  missed(back: MemberId): boolean {
+    return this.#state.type === "asleep" && this.#state.absent.includes(back);
+  }
+
+  /** The leader proposes sleep. */
+  onQuiesce(from: MemberId, { group, term, attempt, last }: QuiesceMessage): void {
+    const { hub } = this.#host;
+    const view = this.#host.inspect();
+    const life = this.#nodeHeartbeats.lifeOf(from);
+    const isFollower = view.role === "follower" && view.leader === from && view.term === term;
+    const hasAll = view.last === last && isSettled(view);
+    if (!isFollower || !hasAll || life === undefined || !this.#isIdle()) return;
+    this.#state = { type: "asleep", leader: from, life, absent: [] };
+    hub.send(from, { type: "quiesceReply", group, term, attempt });
+  }
+
+  onReply(from: MemberId, { term, attempt }: QuiesceReply): void {
+    const state = this.#state;
+    if (state.type !== "asking" || state.term !== term || attempt !== this.#attempts) return;
+    state.missing.delete(from);
+    if (state.missing.size === 0) this.#quiesce(state.absent);
+  }
+
+  #ask(): void {
+    const { hub, group } = this.#host;
+    const view = this.#host.inspect();
+    const { last, term } = view;
+    const absent = view.progress.filter(({ member, active }) => !active && this.#isAbsent(member));
+    const isEverywhere = view.progress.every((progress) => {
+      return absent.includes(progress) || (progress.active && progress.match === last);
+    });
+    if (!isSettled(view) || !isEverywhere) return;
+    if (this.#mayChange(view)) return;
+    const missing = new Set(view.progress.filter((one) => !absent.includes(one)).map(({ member }) => member));
+    const absentMembers = absent.map(({ member }) => member);
+    if (!isQuorum(view.configuration, (member) => !absentMembers.includes(member))) return;
+    this.#attempts++;
+    this.#state = { type: "asking", term, missing, absent: absentMembers, elapsedTicks: 0 };
+    for (const member of missing) hub.send(member, { type: "quiesce", group, term, attempt: this.#attempts, last });
+    if (missing.size === 0) this.#quiesce(absentMembers);
+  }
+
+  #quiesce(absent: readonly MemberId[]): void {
+    this.#state = { type: "asleep", leader: this.#host.member, life: undefined, absent };
+  }
+
+  /**
+   * True if the group still has changes ahead that need ticks: learners become voters, and a sealed log is discarded.
+   */
+  #mayChange({ configuration, configurationIndex, committed, sealedAt }: CoreView): boolean {
+    const { votersMax, promoteLearners, placementOf, yields } = this.#host.settings;
+    const { voters } = configuration;
+    const learners = configuration.learners.filter((member) => !yields(member));
+    const hasRoom = placementOf(this.#host.group) !== undefined && learners.length > 0;
+    const promotes = promoteLearners && (hasRoom || learnersToPromote(voters.length, learners.length, votersMax) > 0);
+    return promotes || isJoint(configuration) || configurationIndex > committed || sealedAt !== undefined;
+  }
+
+  get #isLeaderQuiesced(): boolean {
+    return this.#state.type === "asleep" && this.#state.leader === this.#host.member;
+  }
+
+  #isAbsent(member: MemberId): boolean {
+    return member !== this.#host.member && this.#nodeHeartbeats.lifeOf(member) === undefined;
+  }
+
+  #isGone({ leader, life }: Asleep): boolean {
+    return this.#nodeHeartbeats.lifeOf(leader) !== life;
+  }
+}
+
+/** True if everything in its log is committed and durable. */
+function isSettled({ last, committed, delivered, persisted }: CoreView): boolean {
+  return committed === last && delivered === last && persisted >= last;
+}

@@ -1,0 +1,230 @@
+/**
+ * The other nodes of a cluster, beside the log: the links to them, what they say of themselves, who they are. A node that is alone has
+ * none, and opens no port for any.
+ */
+import { type ClusterMembership, type ClusterNode, type BootstrapLink, BootstrapResponder } from "@quipu/cluster";
+import { type MemberId, nodeOf } from "@quipu/consensus";
+import { type Clock, type Network, QuipuError } from "@quipu/core";
+import { type PeerAddress, PeerTransport } from "@quipu/platform/peers/peer-transport";
+import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
+import type { Log } from "@quipu/platform/process/log";
+import {
+  type ClusterAnswer,
+  leaderAnswerSchema,
+  type LeaderRequest,
+  leaderRequestSchema,
+} from "../api/cluster-requests.ts";
+import type { NodeReport } from "../api/node-report.ts";
+import type { WorkReport } from "../api/work-report.ts";
+import type { OwnClusterSettings } from "../config/cluster-settings.ts";
+import { isLoopback } from "../config/loopback.ts";
+import type { RuntimeSettings } from "../core/runtime-start.ts";
+import type { NodeAddress } from "../resp/base/connection-face.ts";
+import { AbandonedJoins } from "./abandoned-joins.ts";
+import { Admissions } from "./admissions.ts";
+import { ControlChannel, type ReachedPeer } from "./control-channel.ts";
+import { ClusterPlanning } from "./planning/cluster-planning.ts";
+import { reportAudience } from "./report-audience.ts";
+import { NodeRegistryController } from "./node-registry-controller.ts";
+
+export interface ClusterPeersOptions {
+  readonly cluster: OwnClusterSettings;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** For people: what is waited for. */
+  readonly onWaiting: (text: string) => void;
+  readonly settings: RuntimeSettings | undefined;
+  /** Undefined: there is nothing to tell yet. */
+  readonly ownReport: () => NodeReport | undefined;
+  /** A broken invariant. */
+  readonly onFatal: (error: unknown) => void;
+  /** Another node asks this one, which leads. */
+  readonly operate: (request: LeaderRequest) => Promise<ClusterAnswer>;
+  /** Has the leader carry it out, which may be this node or another one. */
+  readonly askLeader: (request: LeaderRequest) => Promise<ClusterAnswer>;
+}
+
+export class ClusterPeers {
+  /** As they said last, by name. */
+  readonly reports: Map<string, NodeReport> = new Map();
+  readonly #options: ClusterPeersOptions;
+  readonly #control: ControlChannel;
+  readonly #registry: NodeRegistryController;
+  readonly #joins: AbandonedJoins;
+  #transport: PeerTransport | undefined;
+  #turn = 0;
+  /** Since this node serves. */
+  #planning: ClusterPlanning | undefined;
+
+  constructor(options: ClusterPeersOptions) {
+    this.#options = options;
+    const { cluster, clock, log, onWaiting } = options;
+    this.#control = new ControlChannel(cluster.name, { clock, random: new CryptoRandom() });
+    this.#registry = new NodeRegistryController({ cluster, clock, log, onWaiting });
+    this.#joins = new AbandonedJoins({ clock, log, operate: options.operate });
+  }
+
+  /** Listens for them, and dials those that are listed. */
+  async open(): Promise<void> {
+    const { cluster, clock, log, operate } = this.#options;
+    const transport = await PeerTransport.start({
+      self: { name: cluster.name, cluster: 0, node: 0 },
+      secret: cluster.secret,
+      listen: cluster.listen,
+      peers: new Map([...cluster.peers].filter(([name]) => name !== cluster.name)),
+      ...(cluster.tls === undefined ? {} : { tls: cluster.tls }),
+      clock,
+      random: new CryptoRandom(),
+      log,
+      onControl: (from, message) => this.#control.receive(from, message),
+      onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
+      admit: (hello) => this.#registry.refusalOf(hello),
+    });
+    this.#transport = transport;
+    this.#control.attach(transport);
+    this.#control.onReport = (from, report) => {
+      this.reports.set(from, report);
+      this.#registry.introduced(from, report);
+    };
+    this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
+  }
+
+  close(): void {
+    this.#planning?.close();
+    this.#control.close();
+  }
+
+  /** After the node itself, which speaks until its end. */
+  async closeLinks(): Promise<void> {
+    await this.#transport?.close();
+  }
+
+  get network(): Network {
+    return this.#opened.network;
+  }
+
+  /** Where other nodes reach this one. */
+  get address(): PeerAddress {
+    return this.#registry.address;
+  }
+
+  get peers(): readonly ReachedPeer[] {
+    return this.#control.peers();
+  }
+
+  /** Of this node, for the others. */
+  get work(): WorkReport | undefined {
+    return this.#planning?.report;
+  }
+
+  /** Of this node, and of those that it reaches; by name. */
+  get reportsNow(): ReadonlyMap<string, NodeReport> {
+    const own = this.#options.ownReport();
+    const reports = new Map(own === undefined ? [] : [[this.#options.cluster.name, own]]);
+    for (const { name, reachable } of this.peers) {
+      const report = reachable ? this.reports.get(name) : undefined;
+      if (report !== undefined) reports.set(name, report);
+    }
+    return reports;
+  }
+
+  /** Names of those that this node has a link of its own to. */
+  get linked(): readonly string[] {
+    return this.#opened.peers().flatMap(({ name, reachable }) => (reachable ? [name] : []));
+  }
+
+  get bootstrapLink(): BootstrapLink {
+    const { name, initialMembers } = this.#options.cluster;
+    return {
+      name,
+      names: initialMembers,
+      send: (to, message) => this.#control.sendBootstrap(to, message),
+      onMessage: (handler) => {
+        this.#control.onBootstrap = handler;
+      },
+    };
+  }
+
+  /**
+   * This node knows its cluster. To be called before a quorum is waited for: others that are to belong to it may be waiting for
+   * this very word.
+   */
+  belongTo({ cluster, node, bootstrappedWith }: ClusterMembership): void {
+    this.#registry.bootstrappedWith = bootstrappedWith;
+    this.#registry.cluster = cluster;
+    const { clock, settings, askLeader: ask } = this.#options;
+    const admissions = new Admissions({
+      cluster,
+      registry: this.#registry,
+      transport: this.#opened,
+      clock,
+      settings,
+      ask,
+    });
+    // It lives on as the handler of bootstrap messages.
+    void new BootstrapResponder({
+      link: this.bootstrapLink,
+      cluster,
+      numberOf: (name) => this.#registry.numberOf(name),
+      join: (from, request) => admissions.join(from, request),
+    });
+    this.#opened.setSelf({ name: this.#options.cluster.name, cluster, node });
+  }
+
+  /** Tells others how this node is: after a change all of them, otherwise the {@link reportAudience}. */
+  tell(hasChanged: boolean = false): void {
+    const own = this.#options.ownReport();
+    if (own === undefined) return;
+    const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
+    const leader = own.leader === null ? undefined : this.nameOf(own.leader);
+    const audience = hasChanged ? others : reportAudience(others, leader, this.#turn++);
+    for (const name of audience) this.#control.sendReport(name, own);
+  }
+
+  /** By the node registry, or else by what the node says of itself: a stopped shard 0 may lack the newest registry. */
+  nameOf(member: number): string | undefined {
+    const number = nodeOf(member as MemberId);
+    const isIt = ({ node }: { readonly node: number | undefined }): boolean => node === number;
+    return (this.#registry.registry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
+  }
+
+  /** Takes over what the node registry says. `node` once its log is open. */
+  follow(node: ClusterNode | undefined): void {
+    if (this.#transport !== undefined) this.#registry.follow(node, this.#transport);
+    const { clock, log, onFatal } = this.#options;
+    const reports = (): ReadonlyMap<string, NodeReport> => this.reportsNow;
+    if (node?.isServing === true) this.#planning ??= new ClusterPlanning({ node, clock, log, reports, onFatal });
+    this.#planning?.measure();
+    const isLeading = node?.isServing === true && node.metadataGroup?.leadership.role === "leader";
+    const present = isLeading ? this.reportsNow : undefined;
+    this.#joins.look(isLeading ? this.#registry.registry : undefined, (name) => present?.has(name) === true);
+  }
+
+  /** Has another node carry out a request. */
+  async ask(leader: MemberId, request: LeaderRequest): Promise<ClusterAnswer> {
+    const name = this.nameOf(leader);
+    if (name === undefined) throw new QuipuError("OVERLOADED", "the cluster is starting; retry");
+    return leaderAnswerSchema.parse(await this.#control.request(name, request));
+  }
+
+  /** RESP doors of others that serve. */
+  get nodeAddresses(): readonly NodeAddress[] {
+    return this.peers.flatMap((peer) => {
+      const report = this.reports.get(peer.name);
+      if (report?.ready !== true || !peer.reachable) return [];
+      // Doors that only another machine itself reaches would be taken for doors of the client's own machine.
+      const isElsewhere = isLoopback(report.resp.host) && !isLoopback(peer.address.host);
+      return isElsewhere ? [] : [{ name: peer.name, ...report.resp }];
+    });
+  }
+
+  get #opened(): PeerTransport {
+    if (this.#transport === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+    return this.#transport;
+  }
+
+  #onReachable(name: string, isReachable: boolean): void {
+    const own = isReachable ? this.#options.ownReport() : undefined;
+    if (own !== undefined) this.#control.sendReport(name, own);
+  }
+}

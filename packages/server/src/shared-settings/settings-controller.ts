@@ -1,0 +1,205 @@
+/**
+ * Keeps a node in line with the settings of its cluster, which are a document of the replicated state. At its start, the node stores what
+ * it has to change, or is refused. Then it follows the changes of other nodes.
+ */
+import { type Clock, QuipuError } from "@quipu/core";
+import type { Log } from "@quipu/platform/process/log";
+import { machinesOf } from "@quipu/shard";
+import { SystemEntry } from "../common/system-entry.ts";
+import type { Configuration } from "../config/settings.ts";
+import { type SharedName, sharedNames } from "../config/shared-names.ts";
+import type { RuntimeSettings } from "../core/runtime-start.ts";
+import type { NodeRuntime } from "../core/node-runtime.ts";
+import { externalLogBackendOf } from "../engines/external-log-backend.ts";
+import type { SettingsStatus } from "../status/node-status.ts";
+import {
+  mebibyte,
+  numberOf,
+  type OwnSettings,
+  ownSettingsOf,
+  ownSettingsSchema,
+  type SharedValues,
+  textOfValue,
+} from "./shared-values.ts";
+import {
+  noSettings,
+  refusalOf,
+  settingsAfterStart,
+  type SettingWarning,
+  type StartingNode,
+  type StoredSettings,
+  storedSettingsSchema,
+  warningsOf,
+} from "./stored-settings.ts";
+
+const entry = new SystemEntry("settings", storedSettingsSchema);
+
+/** With the replication, a change takes effect on all nodes well within a second. */
+const lookMs = 200;
+
+export class SettingsController implements RuntimeSettings {
+  readonly own: OwnSettings;
+  /** Called when {@link values} has changed, after {@link settle} has resolved. */
+  onChange: () => void = () => undefined;
+  readonly #configuration: Configuration;
+  readonly #clock: Pick<Clock, "setTimer">;
+  readonly #log: Log;
+  /** What is in effect. Undefined: the node does not know yet. */
+  #present: StoredSettings | undefined;
+  /** False while {@link #present} is only what this node would store: it follows another cluster, or its first shard is stopped. */
+  #isStored = false;
+  #warnings: readonly SettingWarning[] = [];
+  #cancel: (() => void) | undefined;
+  #isClosed = false;
+
+  /** Throws INVALID_CONFIGURATION. */
+  constructor(configuration: Configuration, clock: Pick<Clock, "setTimer">, log: Log) {
+    this.#configuration = configuration;
+    this.#clock = clock;
+    this.#log = log;
+    this.own = ownSettingsOf(configuration);
+  }
+
+  /** Those of the cluster; until the node knows them, its own. */
+  get values(): SharedValues {
+    return this.#present?.values ?? this.own.values;
+  }
+
+  /** Undefined: the node does not know the settings yet. */
+  get status(): SettingsStatus | undefined {
+    if (this.#present === undefined) return undefined;
+    const texts = sharedNames.flatMap((name) => {
+      const text = textOfValue(this.values, name);
+      return text === undefined ? [] : [[name, text] as const];
+    });
+    return { values: Object.fromEntries(texts), warnings: this.#warnings.map(({ text }) => text) };
+  }
+
+  get differing(): readonly SharedName[] {
+    const dropped = this.#present?.dropped ?? {};
+    // What was dropped concerns the whole cluster, and each node says it.
+    return this.#warnings.map(({ name }) => name).filter((name) => dropped[name] === undefined);
+  }
+
+  get mayArchive(): boolean {
+    return this.#present === undefined || this.values.archive !== undefined;
+  }
+
+  get etcd(): RuntimeSettings["etcd"] {
+    return {
+      quotaBytes: numberOf(this.values, "etcd-quota-mebibytes") * mebibyte,
+      compactAfterMs: numberOf(this.values, "etcd-history-seconds") * 1000,
+    };
+  }
+
+  get forJoining(): string {
+    return JSON.stringify(this.own);
+  }
+
+  requireFitting(joining: string): void {
+    const present = this.#isStored ? this.#present : undefined;
+    if (present === undefined) throw new QuipuError("OVERLOADED", "the node that was asked is starting");
+    const own = ownSettingsSchema.parse(JSON.parse(joining));
+    const refusal = refusalOf(
+      settingsAfterStart(present, { own, owner: present.owner, isInitialMember: false }).values,
+      own,
+    );
+    if (refusal !== undefined) throw new QuipuError("INVALID_ARGUMENT", refusal);
+  }
+
+  /**
+   * Call it when the core serves. Resolves when the node knows the settings, and follows them from then on. Rejects with
+   * INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
+   */
+  async settle(core: NodeRuntime): Promise<void> {
+    for (let isTold = false; ; isTold = true) {
+      try {
+        await this.#store(core, true);
+        break;
+      } catch (error) {
+        if (!isPassing(error) || this.#isClosed) throw error;
+        if (!isTold) this.#log.info({ error: error.message }, "waiting for the settings of the cluster");
+      }
+      await new Promise<void>((resolve) => void this.#clock.setTimer(lookMs, resolve));
+    }
+    this.#lookLater(core);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#cancel?.();
+  }
+
+  /** `mayRefuse`: the node serves no clients yet. */
+  async #store(core: NodeRuntime, mayRefuse: boolean): Promise<void> {
+    const { follows, stoppedReplicas, cluster, incarnation } = core.status();
+    const { cluster: flags } = this.#configuration;
+    const isAlone = flags === undefined && externalLogBackendOf(this.#configuration) === undefined;
+    const node: StartingNode = {
+      own: this.own,
+      owner: isAlone || follows !== undefined ? null : (cluster?.id ?? "service"),
+      isInitialMember: incarnation === 1 && (flags?.peers.size ?? 0) > 1,
+    };
+    const refusalFor = ({ values }: StoredSettings): string | undefined =>
+      mayRefuse ? refusalOf(values, this.own) : undefined;
+    const next = (stored: StoredSettings): StoredSettings => {
+      const after = settingsAfterStart(stored, node);
+      const refusal = refusalFor(after);
+      if (refusal !== undefined) throw new QuipuError("INVALID_CONFIGURATION", refusal);
+      return after;
+    };
+    const known = knownTo(core) ?? noSettings;
+    // Neither can write. The second must start all the same, or nobody could void the command that has stopped it.
+    if (follows !== undefined || stoppedReplicas?.some(({ shard }) => shard === 0) === true) {
+      return this.#take(next(known), false);
+    }
+    // A usual start needs no other node. Before it changes or refuses something, it reads the newest version.
+    const isUsual = settingsAfterStart(known, node) === known && refusalFor(known) === undefined;
+    if (isUsual && this.own.changes.length === 0) return this.#take(known, true);
+    this.#take(await entry.change(core.handler, next, noSettings), true);
+    if (this.own.changes.length === 0) return;
+    const text =
+      "the cluster has this node's values of these settings now; leave out --change-settings at the next start";
+    this.#log.warn({ settings: this.own.changes }, text);
+  }
+
+  #lookLater(core: NodeRuntime): void {
+    if (this.#isClosed) return;
+    this.#cancel = this.#clock.setTimer(lookMs, () => void this.#look(core).finally(() => this.#lookLater(core)));
+  }
+
+  async #look(core: NodeRuntime): Promise<void> {
+    if (!this.#isStored) {
+      return await this.#store(core, false).catch((error: unknown) => {
+        if (!isPassing(error))
+          this.#log.error({ error: String(error) }, "the settings of the cluster could not be stored");
+      });
+    }
+    const known = knownTo(core);
+    // A replica that loads a copy of the state has none for a while, or older ones.
+    if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);
+  }
+
+  #take(settings: StoredSettings, isStored: boolean): void {
+    if (this.#isClosed) return;
+    const isNew = JSON.stringify(settings.values) !== JSON.stringify(this.#present?.values);
+    const told = this.#warnings.map(({ text }) => text);
+    this.#present = settings;
+    this.#isStored = isStored;
+    this.#warnings = warningsOf(settings, this.own);
+    for (const { name, text } of this.#warnings) if (!told.includes(text)) this.#log.warn({ setting: name }, text);
+    if (!isNew) return;
+    this.#log.info({ settings: this.status?.values }, "these settings of the cluster are in effect");
+    this.onChange();
+  }
+}
+
+function knownTo({ handler }: NodeRuntime): StoredSettings | undefined {
+  const [first] = machinesOf(handler);
+  return first && entry.knownTo(first);
+}
+
+/** The log has no leader, no room, or does not answer. */
+function isPassing(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && error.code !== "INVALID_CONFIGURATION" && error.code !== "STORE_CORRUPT";
+}
