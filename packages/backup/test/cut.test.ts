@@ -46,7 +46,7 @@ class LoggedShard implements StoredBackup {
     );
     const position = lsn(this.#machine.appliedLsn + 1);
     expect(this.#machine.apply(position, record)).toBe("apply");
-    while (this.#machine.division?.next(100) === true);
+    while (this.#machine.stateSplit?.next(100) === true);
     this.#log.record(position, record);
   }
 
@@ -107,7 +107,7 @@ const work = (...operations: readonly Operation[]): Extract<Command, { readonly 
   atomicity: "all",
 });
 
-const transaction: TransactionId = { anchorSlot: 1, node: 1, incarnation: 1, number: 1 };
+const transaction: TransactionId = { primarySlot: 1, node: 1, incarnation: 1, number: 1 };
 const head = { transaction, startedAtMs: 90, deadlineMs: 5_000, participants: [1, 2], once: null } as const;
 
 describe("the cut", () => {
@@ -135,7 +135,7 @@ describe("the cut", () => {
     expect(await shard.restored("a")).toEqual([1]);
   });
 
-  test("has such a finish also if it is written while the backup waits for the anchor, which then forgets its decision", async () => {
+  test("has such a finish also if it is written while the backup waits for the primary, which then forgets its decision", async () => {
     const participant = new LoggedShard(105);
     const prepare = { type: "prepare", ...head, work: work(add("a", 1)), protocol: "two", remembers: false } as const;
     participant.write(100, prepare);
@@ -153,7 +153,7 @@ describe("the cut", () => {
       openState: (shard) => Promise.resolve((shard === 0 ? participant : new LoggedShard(105)).open()),
       async *readLog(shard) {
         if (shard === 0) return yield* participant.read("shard-0/log-0");
-        // The anchor passes the cut only after the log of the participant was read.
+        // The primary passes the cut only after the log of the participant was read.
         await new Promise(setImmediate);
         if (!isFinished)
           participant.write(110, { type: "finish", transaction, commit: true, decidedAtMs: 101, deadlineMs: 5_000 });

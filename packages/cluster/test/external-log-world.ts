@@ -142,7 +142,7 @@ class Once implements Caller {
     this.#resolve(error);
   }
 
-  ride(): void {
+  localReply(): void {
     // Of connections only.
   }
 

@@ -52,7 +52,7 @@ export { decodeHello, encodeHello, helloNonceBytes, isNodeName, type LinkHello }
 export { decodePeerFrame, encodePeerFrame, isOfUnknownType, type PeerFrame } from "./peer/peer-frame.ts";
 export {
   groupStateBytesMax,
-  hostBytesMax,
+  forwardedBytesMax,
   logStartBytesMax,
   peerEntriesMax,
   peerFrameBytesMax,

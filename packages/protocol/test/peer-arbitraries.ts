@@ -325,7 +325,7 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   }),
   fc.record({ type: fc.constant("stored"), shard: u32, upTo: fc.maxSafeNat(), isServing: fc.boolean() }),
   fc.record({
-    type: fc.constant("hostRequest"),
+    type: fc.constant("shardRequest"),
     shard: u32,
     ticket: randomId,
     request: positive,
@@ -335,7 +335,7 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
     .tuple(u32, positive, fc.nat(1000), fc.nat(1000), fc.uint8Array({ maxLength: 40 }))
     .map(([shard, request, offset, behind, data]) => {
       const totalBytes = offset + data.length + behind;
-      return { type: "hostReply" as const, shard, request, totalBytes, offset, data };
+      return { type: "shardReply" as const, shard, request, totalBytes, offset, data };
     }),
   fc.record({
     type: fc.constant("diskWatermark"),

@@ -306,13 +306,13 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
     "51504601 169b8456 24000000 ffeeddccbbaa 01000000 03040000 3e 050000000000000304",
   ],
   [
-    "hostRequest",
-    { type: "hostRequest", shard: 7, ticket: 5, request: 300, body: Uint8Array.of(1, 2) },
+    "shardRequest",
+    { type: "shardRequest", shard: 7, ticket: 5, request: 300, body: Uint8Array.of(1, 2) },
     "51504601 6d3ddaf3 2a000000 ffeeddccbbaa 01000000 03040000 48 07000000ac02050000000000020102",
   ],
   [
-    "hostReply",
-    { type: "hostReply", shard: 7, request: 300, totalBytes: 9, offset: 4, data: Uint8Array.of(1, 2) },
+    "shardReply",
+    { type: "shardReply", shard: 7, request: 300, totalBytes: 9, offset: 4, data: Uint8Array.of(1, 2) },
     "51504601 ccc27fe4 26000000 ffeeddccbbaa 01000000 03040000 49 07000000ac020904020102",
   ],
   [

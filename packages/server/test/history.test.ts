@@ -239,10 +239,10 @@ test("a history follows its key to the shard that gets it, and to a restored clu
   const leaving = SlotSet.of([[keySlot(key), keySlot(key)]]);
   const staying = SlotSet.of([[0, slotCount - 1]]).without(leaving);
   shard.write(3, { type: "split", child: 1, epoch: 2, base: lsn(1_000), leaving, staying });
-  const { division } = shard.machine;
-  while (division?.next(1_000) === true);
+  const { stateSplit } = shard.machine;
+  while (stateSplit?.next(1_000) === true);
   await shard.archive();
-  const child = new Shard(place, 1, division?.child);
+  const child = new Shard(place, 1, stateSplit?.child);
   child.write(4, add(2));
   await child.archive();
   expect(steps(await read(place))).toEqual(["add 5 -> 6", "add 6 -> 8"]);

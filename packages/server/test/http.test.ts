@@ -62,8 +62,8 @@ const open: ListedTransaction = {
   ageMs: 1_200,
   remainingMs: 1_800,
   participants: [
-    { shard: 1, isAnchor: true, state: null },
-    { shard: 3, isAnchor: false, state: "prepared" },
+    { shard: 1, isPrimary: true, state: null },
+    { shard: 3, isPrimary: false, state: "prepared" },
   ],
 };
 

@@ -152,7 +152,7 @@ test("holds are the oldest first, and the page knows whether these are all", asy
 test("admins see transactions that should have ended, and only those", async () => {
   const world = await World.open();
   const transaction = { id: "1-1-1-1", protocol: "two", state: "prepared", ageMs: 3_100, remainingMs: -100 } as const;
-  const participants = [0, 1].map((shard) => ({ shard, isAnchor: shard === 0, state: "prepared" as const }));
+  const participants = [0, 1].map((shard) => ({ shard, isPrimary: shard === 0, state: "prepared" as const }));
   world.transactions = [
     { ...transaction, participants },
     { ...transaction, id: "1-1-1-2", ageMs: 27_000, remainingMs: -24_000, participants },

@@ -12,7 +12,7 @@ function withBugs(replica: ReplicaHandler): ReplicaHandler {
     if (type !== "append") return replica.submit(caller, tag, request);
     const deliver = (): void => caller.deliver(tag, { type: "array", items: [undefined] } as unknown as OutcomeValue);
     const flush = (): void => caller.flush();
-    const broken: Caller = { deliver, deliverInteger: deliver, fail: deliver, ride: deliver, flush };
+    const broken: Caller = { deliver, deliverInteger: deliver, fail: deliver, localReply: deliver, flush };
     return replica.submit(broken, tag, request);
   };
   return new Proxy(replica, {

@@ -32,7 +32,7 @@ async function mixedBatchUnderWay(): Promise<{ clock: ManualClock; replica: Repl
   replica.submit(caller, 1, { type: "add", database: 0, bytes: text("a"), start: 0, end: 1, delta: 1 });
   replica.submit(caller, 2, { type: "readInOrder", operation: read });
   replica.submit(caller, 3, { type: "write", command: { type: "delete", database: 0, keys: [new Uint8Array(200)] } });
-  replica.submit(caller, 4, { type: "ride" });
+  replica.submit(caller, 4, { type: "localReply" });
   replica.submit(caller, 5, { type: "readInOrder", operation: read });
   await clock.settle();
   expect(caller.replies).toEqual([]);

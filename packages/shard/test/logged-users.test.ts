@@ -5,7 +5,7 @@ import { type Command, CounterMachine, KeyHistory, type Operation } from "@quipu
 import { expect, test } from "vitest";
 import { Coordinator, type RequestHandler, Router } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
-import { GuestWorld } from "./forwarding/guest-world.ts";
+import { ForwardingWorld } from "./forwarding/forwarding-world.ts";
 import { memoryShards } from "./memory-shards.ts";
 import { text } from "./replica-world.ts";
 
@@ -93,12 +93,12 @@ test.each([
 });
 
 test("commands through a node without a replica have their user", async () => {
-  const world = await GuestWorld.open();
-  const guest = world.guest();
+  const world = await ForwardingWorld.open();
+  const remoteShard = world.remoteShard();
   const bytes = text("a");
   const callers = ["ann", "bob", undefined].map((user) => {
     const caller = Object.assign(new RecordingCaller(), { user });
-    guest.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: 1, delta: 1 });
+    remoteShard.submit(caller, 0, { type: "add", database: 0, bytes, start: 0, end: 1, delta: 1 });
     return caller;
   });
   await world.pass(100, () => callers.every(({ replies }) => replies.length === 1));

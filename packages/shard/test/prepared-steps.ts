@@ -1,7 +1,7 @@
 /** The steps of a transaction over shards that another node coordinates, for tests that choose when it is prepared and finished. */
 import type { Operation, TransactionStep } from "@quipu/state";
 
-const idOf = (number: number) => ({ anchorSlot: 0, node: 9, incarnation: 1, number }) as const;
+const idOf = (number: number) => ({ primarySlot: 0, node: 9, incarnation: 1, number }) as const;
 
 /** `number` names the transaction, and is its age: a lower one is older. */
 export function prepareStep(number: number, deadlineMs: number, operations: readonly Operation[]): TransactionStep {

@@ -168,7 +168,7 @@ describe("without a quorum", () => {
     node.clock.advance(50);
     await node.clock.settle();
     node.add(caller, 3, "a"); // No more records may be in flight, so this one was never sent.
-    node.replica.submit(caller, 4, { type: "ride" });
+    node.replica.submit(caller, 4, { type: "localReply" });
     for (let waitedMs = 0; waitedMs < 6_000; waitedMs += 100) {
       await node.clock.settle();
       node.clock.advance(100);

@@ -13,7 +13,7 @@ describe("order of replies", () => {
     const caller = new RecordingCaller();
     add(caller, 1, "a");
     replica.submit(caller, 2, { type: "readInOrder", operation: get("a") });
-    replica.submit(caller, 3, { type: "ride" });
+    replica.submit(caller, 3, { type: "localReply" });
     add(caller, 4, "a");
     replica.submit(caller, 5, { type: "readInOrder", operation: get("a") });
     await clock.settle();
@@ -41,7 +41,7 @@ describe("order of replies", () => {
     log.automatic = false;
     add(caller, 1, "a");
     await clock.settle();
-    replica.submit(caller, 2, { type: "ride" });
+    replica.submit(caller, 2, { type: "localReply" });
     await clock.settle();
     expect(caller.replies).toEqual([]);
     log.settle("kept-and-acknowledged");

@@ -6,7 +6,7 @@ import { type Command, fieldName, type Operation, type ReadOperation } from "@qu
 import { describe, expect, test } from "vitest";
 import { type HandlerRequest, Router } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
-import { GuestWorld } from "./forwarding/guest-world.ts";
+import { ForwardingWorld } from "./forwarding/forwarding-world.ts";
 import { memoryShards } from "./memory-shards.ts";
 import { finishStep, prepareStep } from "./prepared-steps.ts";
 import { get, text } from "./replica-world.ts";
@@ -167,25 +167,25 @@ test("a read that waits fails when its replica stops", async () => {
 });
 
 test("through a guest, a read waits without delaying the reads of other callers", async () => {
-  const guests = await GuestWorld.open();
-  const guest = guests.guest();
-  const deadlineMs = guests.clock.wallMs() + 60_000;
+  const remoteShards = await ForwardingWorld.open();
+  const remoteShard = remoteShards.remoteShard();
+  const deadlineMs = remoteShards.clock.wallMs() + 60_000;
   const [coordinator, waiting, ordered, other] = [0, 1, 2, 3].map(() => new RecordingCaller()) as [
     RecordingCaller,
     RecordingCaller,
     RecordingCaller,
     RecordingCaller,
   ];
-  guest.submit(coordinator, 0, { type: "write", command: prepareStep(1, deadlineMs, [add("a", 5)]) });
-  await guests.pass(100, () => coordinator.replies.length === 1);
-  guest.submit(waiting, 0, { type: "read", operation: get("a") });
-  guest.submit(other, 0, { type: "read", operation: get("free") });
-  guest.submit(waiting, 1, { type: "read", operation: get("free") });
-  guest.submit(ordered, 0, { type: "readInOrder", operation: get("a") });
-  await guests.pass(20);
+  remoteShard.submit(coordinator, 0, { type: "write", command: prepareStep(1, deadlineMs, [add("a", 5)]) });
+  await remoteShards.pass(100, () => coordinator.replies.length === 1);
+  remoteShard.submit(waiting, 0, { type: "read", operation: get("a") });
+  remoteShard.submit(other, 0, { type: "read", operation: get("free") });
+  remoteShard.submit(waiting, 1, { type: "read", operation: get("free") });
+  remoteShard.submit(ordered, 0, { type: "readInOrder", operation: get("a") });
+  await remoteShards.pass(20);
   expect([waiting.replies, ordered.replies, other.replies]).toEqual([[], [], ["0:nil"]]);
-  guest.submit(coordinator, 0, { type: "write", command: finishStep(1, deadlineMs) });
-  await guests.pass(20);
+  remoteShard.submit(coordinator, 0, { type: "write", command: finishStep(1, deadlineMs) });
+  await remoteShards.pass(20);
   expect([waiting.replies, ordered.replies]).toEqual([["0:5", "1:nil"], ["0:5"]]);
-  expect(guests.fatal).toEqual([]);
+  expect(remoteShards.fatal).toEqual([]);
 });

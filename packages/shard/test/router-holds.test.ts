@@ -27,8 +27,8 @@ async function world(hasReplicas: boolean, holds: Readonly<Record<string, string
   await shards.clock.settle();
   const handler = (shard: number): ShardHandler => {
     const replica = shards.handler(shard);
-    const guest = { submit: replica.submit.bind(replica), stampNowMs: () => replica.stampNowMs() };
-    return hasReplicas ? replica : (guest as ShardHandler);
+    const remoteShard = { submit: replica.submit.bind(replica), stampNowMs: () => replica.stampNowMs() };
+    return hasReplicas ? replica : (remoteShard as ShardHandler);
   };
   const running: (() => void)[] = [];
   const router = new Router({

@@ -18,7 +18,7 @@ type Step =
   | { readonly type: "add"; readonly key: Uint8Array; readonly delta: number }
   | { readonly type: "write"; readonly command: Command }
   | { readonly type: "read"; readonly operation: ReadOperation }
-  | { readonly type: "ride" };
+  | { readonly type: "localReply" };
 
 const seeds = effort(12);
 const shardCount = 5;
@@ -54,7 +54,7 @@ class Steps {
     const database = this.#database;
     const draw = this.#random.below(20);
     if (draw < 7) return { type: "add", key: this.#key(), delta: 1 + this.#random.below(5) };
-    if (draw < 8) return { type: "ride" };
+    if (draw < 8) return { type: "localReply" };
     if (draw < 11) return { type: "read", operation: this.#read(database) };
     if (draw < 12) return { type: "write", command: this.#session(database) };
     if (draw < 14) {
@@ -132,7 +132,7 @@ function submit(handler: RequestHandler, caller: RecordingCaller, tag: number, d
       end: step.key.length,
       delta: step.delta,
     });
-  else if (step.type === "ride") handler.submit(caller, tag, { type: "ride" });
+  else if (step.type === "localReply") handler.submit(caller, tag, { type: "localReply" });
   else if (step.type === "write") handler.submit(caller, tag, { type: "write", command: step.command });
   else handler.submit(caller, tag, { type: "readInOrder", operation: step.operation });
 }

@@ -54,7 +54,7 @@ describe("order of replies", () => {
     for (const log of shards.logs) log.automatic = false;
     add(caller, 1, a);
     add(caller, 2, b, 5);
-    router.submit(caller, 3, { type: "ride" });
+    router.submit(caller, 3, { type: "localReply" });
     add(caller, 4, c, (2n ** 60n) as unknown as number);
     add(caller, 5, a);
     await shards.clock.settle();
@@ -88,7 +88,7 @@ describe("order of replies", () => {
     expect(caller.flushes).toBe(2);
   });
 
-  test("a lane grows if more commands are in progress than it has space for", async () => {
+  test("a reply queue grows if more commands are in progress than it has space for", async () => {
     const { shards, add } = await world(4);
     const caller = new RecordingCaller();
     const expected: string[] = [];

@@ -72,7 +72,7 @@ export class ScratchRunner implements TransactionRunner {
         deliver,
         deliverInteger: (tag, value) => deliver(tag, { type: "integer", value }),
         fail: (_tag, error) => fail(error),
-        ride: () => undefined,
+        localReply: () => undefined,
         flush: () => undefined,
       };
       this.#shards

@@ -144,7 +144,7 @@ describe("restarts of a shard", () => {
     handler.submit(caller, 2, { type: "add", database: 0, bytes: text("a"), start: 0, end: 1, delta: 1 });
     two.log.connected = true;
     two.log.deliver();
-    handler.submit(caller, 3, { type: "ride" });
+    handler.submit(caller, 3, { type: "localReply" });
     await two.add("a", caller, 4);
     expect(two.shard.status.phase).toBe("fetching");
     expect(handler.overloaded).toBe(true);

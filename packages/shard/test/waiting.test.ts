@@ -75,7 +75,7 @@ test("replies to a caller stay in order, and its reads return its earlier writes
   add(6, "b");
   get(7, "c");
   add(8, "c");
-  replicas[0]?.submit(caller, 9, { type: "ride" });
+  replicas[0]?.submit(caller, 9, { type: "localReply" });
   await clock.settle();
   const other = new RecordingCaller();
   replicas[0]?.submit(other, 1, { type: "write", command: set("d", "1") });

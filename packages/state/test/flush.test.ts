@@ -129,10 +129,10 @@ test("what was copied ahead for a split does not come back after a flush, and a 
   while (feed.machine.prepareSplit(leaving, 1_000));
   feed.apply([flushAll, ...again], epochMs);
   feed.apply([{ type: "split", child: 1, epoch: 2, base: lsn(1e9), leaving, staying }], epochMs);
-  const { division } = feed.machine;
-  while (division?.next(1_000) === true);
-  expect(feed.machine.statistics.keys + (division?.child.statistics.keys ?? 0)).toBe(count);
-  expect(division?.child["state"].counters.heldNames.keys).toBe(0);
+  const { stateSplit } = feed.machine;
+  while (stateSplit?.next(1_000) === true);
+  expect(feed.machine.statistics.keys + (stateSplit?.child.statistics.keys ?? 0)).toBe(count);
+  expect(stateSplit?.child["state"].counters.heldNames.keys).toBe(0);
   feed.apply([flushAll, add("again1", 1)], epochMs);
   const { statistics } = feed.machine;
   expect(statistics.keys).toBe(1);

@@ -12,7 +12,7 @@ const available = (bench: Bench, key: string): Plain =>
   bench.read({ type: "available", database: 0, keys: [bytes(key)] })?.[0] ?? null;
 
 /** The part of a hold whose id is on another shard. */
-const part = { spread: { type: "part", anchor: bytes("cart"), request: { low: 1, high: 2 } } } as const;
+const part = { spread: { type: "part", primary: bytes("cart"), request: { low: 1, high: 2 } } } as const;
 
 describe("a part", () => {
   function opened(): Bench {
@@ -23,20 +23,20 @@ describe("a part", () => {
     return bench;
   }
 
-  test("stays held after its time, until its anchor says that the hold has ended", () => {
+  test("stays held after its time, until its primary says that the hold has ended", () => {
     const bench = opened();
     expect(available(bench, "stock")).toBe("3");
     expect([...bench.machine.overdueHoldParts]).toEqual([
-      { name: { database: 0, key: bytes("\0{1}cart") }, anchor: { database: 0, key: bytes("cart") } },
+      { name: { database: 0, key: bytes("\0{1}cart") }, primary: { database: 0, key: bytes("cart") } },
     ]);
-    const follow = { type: "followAnchor", database: 0, key: bytes("\0{1}cart") } as const;
+    const follow = { type: "followPrimary", database: 0, key: bytes("\0{1}cart") } as const;
     expect(bench.run({ ...follow, isOpen: true, endsAtMs: bench.timeMs + 50 })).toBe("OK");
     expect([...bench.machine.overdueHoldParts]).toEqual([]);
     bench.tick(60);
     expect([...bench.machine.overdueHoldParts]).toHaveLength(1);
     expect(bench.run({ ...follow, isOpen: false, endsAtMs: bench.timeMs })).toBe("OK");
     expect(available(bench, "stock")).toBe("5");
-    // The customer pays late, and the anchor has said so.
+    // The customer pays late, and the primary has said so.
     expect(bench.run(settle("\0{1}cart"))).toEqual(["LATE", "3"]);
   });
 
@@ -167,7 +167,7 @@ describe("a replica that has just loaded its state ends the same entries as the 
     expect(copy.stateHash()).toBe(shard.machine.stateHash());
   }
 
-  test("parts that wait for their anchor", () => {
+  test("parts that wait for their primary", () => {
     const shard = new ShardBench(limits);
     for (const name of ["1", "2", "3"]) shard.run(hold(`\0{${name}}cart`, 10, { stock: 1 }, part));
     shard.tick(20);

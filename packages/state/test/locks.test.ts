@@ -172,7 +172,7 @@ describe("a split", () => {
     const staying = everySlot.without(leaving);
     const command: SplitCommand = { type: "split", child: 1, epoch: 2, base: 2 ** 36, leaving, staying };
     expect(bench.run(command)).toBe("OK");
-    while (bench.machine.division?.next(10) === true);
+    while (bench.machine.stateSplit?.next(10) === true);
     return bench;
   }
 
@@ -189,9 +189,9 @@ describe("a split", () => {
     expect(bench.run(command)).toBe("OK");
     expect(bench.takeResumed().map(([, outcome]) => outcome)).toEqual(["0"]);
     for (let more = true; more;) {
-      const { division } = machine;
-      child = division?.child;
-      more = division?.next(10) === true;
+      const { stateSplit } = machine;
+      child = stateSplit?.child;
+      more = stateSplit?.next(10) === true;
     }
     const half = new ShardBench({}, child);
     half.lsn = 2 ** 36;

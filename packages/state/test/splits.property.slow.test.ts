@@ -50,11 +50,11 @@ function split(feed: Feed, leaving: SlotSet, stampMs: number, slice: number): Fe
 }
 
 function divide(machine: CounterMachine, slice: number): Feed {
-  const { division } = machine;
-  if (division === undefined) throw new Error("nothing to divide");
-  while (division.next(slice));
-  expect(machine.division).toBeUndefined();
-  const feed = new Feed(division.child);
+  const { stateSplit } = machine;
+  if (stateSplit === undefined) throw new Error("nothing to divide");
+  while (stateSplit.next(slice));
+  expect(machine.stateSplit).toBeUndefined();
+  const feed = new Feed(stateSplit.child);
   feed.position = feed.machine.appliedLsn;
   return feed;
 }
@@ -256,7 +256,7 @@ test("checkpoints before, during and after a split, and a replay over it, come t
       for (const [position, record] of log) {
         if (position <= store.position) continue;
         expect(apply.call(replayed, position, record)).toBe("apply");
-        if (replayed.division !== undefined) again = divide(replayed, 7);
+        if (replayed.stateSplit !== undefined) again = divide(replayed, 7);
       }
       expect(replayed.stateHash()).toBe(feed.machine.stateHash());
       expect(again?.machine.stateHash()).toBe(child?.machine.stateHash());
@@ -349,7 +349,7 @@ test("after a preparation, the work of a split does not grow with the counters a
     }
     feed.apply([{ type: "split", child: 1, epoch: 2, base, leaving, staying: everySlot.without(leaving) }], 5);
     let slices = 0;
-    while (feed.machine.division?.next(10) === true) slices++;
+    while (feed.machine.stateSplit?.next(10) === true) slices++;
     expect(feed.machine.hasBacklog).toBe(true);
     expect(feed.machine.statistics.keys).toBeLessThan(0.6 * count);
     return slices;
@@ -416,20 +416,20 @@ test.each(["x", "cart"])(
       split(feed, slotOf("y"), 20, 9);
       feed.apply([], 1_010);
       const ends = [...feed.machine.overdueHoldParts].map(({ name }): Command => ({
-        type: "followAnchor",
+        type: "followPrimary",
         ...name,
         isOpen: false,
         endsAtMs: 1_510,
       }));
       expect(ends).toHaveLength(1);
       feed.apply(isFollowed ? ends : [], 1_510);
-      // The anchor is remembered for an hour, and the part for half a second more.
+      // The primary is remembered for an hour, and the part for half a second more.
       expect(feed.apply([hold("cart", 1_000, { x: 2 })], 3_601_100).map(replyText)).not.toContainEqual(
         expect.stringMatching(/^e:/),
       );
       const child = split(feed, slotOf(key), 3_601_200, 9);
-      const [ofCounter, ofAnchor] = key === "x" ? [child, feed] : [feed, child];
-      expect([ofCounter, ofAnchor].map(({ machine }) => machine.statistics.openHolds)).toEqual([1, 1]);
+      const [ofCounter, ofPrimary] = key === "x" ? [child, feed] : [feed, child];
+      expect([ofCounter, ofPrimary].map(({ machine }) => machine.statistics.openHolds)).toEqual([1, 1]);
       const info = { type: "info", database: 0, key: bytesOf("x") } as const;
       expect(ofCounter.machine.read(info)).toEqual(restoreFrom(ofCounter.machine.snapshot()).read(info));
     }
@@ -468,7 +468,7 @@ test("a split is refused if it is not alone in its record, was made before, or n
   expect(tried({ ...command, leaving: SlotSet.of([]) })).toEqual(["e:INVALID_ARGUMENT"]);
   expect(tried({ ...command, base: 1 })).toEqual(["e:INVALID_ARGUMENT"]);
   expect(tried({ ...command, epoch: 3 })).toEqual(["e:CONFLICT"]);
-  expect(feed.machine.division).toBeUndefined();
+  expect(feed.machine.stateSplit).toBeUndefined();
   expect(hash).not.toBe("");
   expect(tried(command)).toEqual(["ok"]);
   const child = divide(feed.machine, 1);

@@ -197,8 +197,8 @@ test("after a split each half counts the idempotency keys that it has, before an
   const leaving = SlotSet.of([[0, 8_191]]);
   const staying = SlotSet.of([[8_192, slotCount - 1]]);
   feed.apply([{ type: "split", child: 1, epoch: 2, base: lsn(1_000), leaving, staying }], epochMs);
-  const division = feed.machine.division as NonNullable<CounterMachine["division"]>;
-  while (division.next(100));
+  const stateSplit = feed.machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>;
+  while (stateSplit.next(100));
   const left = keys.filter((key) => staying.has(keySlot(bytesOf(key)))).length;
   const expected = { keys: left, idempotencyKeys: left, replyBytes: (before.replyBytes / keys.length) * left };
   expect(feed.machine.hasBacklog).toBe(true);
@@ -345,7 +345,7 @@ describe("a user that has exhausted a resource", () => {
 
   test("gets none either by a command that has waited for a transaction, also across a restart", () => {
     const feed = new Feed();
-    const transaction = { anchorSlot: 1, node: 1, incarnation: 1, number: 1 };
+    const transaction = { primarySlot: 1, node: 1, incarnation: 1, number: 1 };
     const head = { transaction, startedAtMs: epochMs, deadlineMs: epochMs + 5_000 };
     const work = { watches: [], conditions: [], operations: [set("new", "1")], places: [0], atomicity: "all" } as const;
     feed.apply(

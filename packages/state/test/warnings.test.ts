@@ -230,9 +230,9 @@ test("after a split, each half has the warnings and marks of its counters, and k
   const leaving = SlotSet.of([[0, slotCount / 2 - 1]]);
   const staying = SlotSet.of([[slotCount / 2, slotCount - 1]]);
   feed.apply([{ type: "split", child: 1, epoch: feed.machine.epoch + 1, base: 2 ** 36, leaving, staying }], 1_000);
-  const { division } = feed.machine;
-  while (division?.next(3) === true);
-  const child = new Feed(division?.child);
+  const { stateSplit } = feed.machine;
+  while (stateSplit?.next(3) === true);
+  const child = new Feed(stateSplit?.child);
   child.position = child.machine.appliedLsn;
   for (const [half, slots] of [
     [feed, staying],

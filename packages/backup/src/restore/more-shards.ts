@@ -86,7 +86,7 @@ export async function divideShard(
     const staying = (machine.slots ?? everySlotOf(plan, shard)).without(leaving);
     const base = lsn(machine.appliedLsn + 2); // Behind the record of the split.
     writer.write([{ type: "split", child, epoch, base, leaving, staying }]);
-    if (machine.division === undefined) {
+    if (machine.stateSplit === undefined) {
       const text = `shard ${shard} cannot be split: a transaction on a hold was open at that moment; restore without --shards`;
       throw new QuipuError("CONFLICT", text);
     }

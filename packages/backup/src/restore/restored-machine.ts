@@ -277,7 +277,7 @@ async function replay(
           late.push(...finishes);
           hasLateRule ||= bringsOnlyUp;
         }
-        if (machine.division !== undefined) born.push(await divided(shard, machine, clock));
+        if (machine.stateSplit !== undefined) born.push(await divided(shard, machine, clock));
       }
     }
   }
@@ -288,7 +288,7 @@ async function replay(
 
 /** The new shard, after a split. */
 export async function divided(shard: number, machine: CounterMachine, clock: Pick<Clock, "endOfTurn">): Promise<Born> {
-  const { child, epoch, leaving } = (machine.division as NonNullable<CounterMachine["division"]>).split;
+  const { child, epoch, leaving } = (machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>).split;
   const state = (await divideState(machine, clock, () => false)) as CounterMachine;
   return { shard: child, split: { shard, child, epoch, leaving }, machine: state };
 }

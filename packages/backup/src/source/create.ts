@@ -50,7 +50,7 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
 }
 
 /**
- * In two rounds: when the second one begins, every shard has passed the cut. So if an anchor has forgotten a decision by the
+ * In two rounds: when the second one begins, every shard has passed the cut. So if a primary has forgotten a decision by the
  * cut, the logs of the others have its `finish`.
  */
 async function writeLogs(

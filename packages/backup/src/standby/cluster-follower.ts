@@ -279,7 +279,7 @@ export class ClusterFollower implements ShardSet {
       if (this.#isStopped) throw stopped();
       this.#fetched.add(shard.shard, shard.machine.appliedLsn, chunk);
       shard.apply(chunk);
-      if (shard.machine.division !== undefined) {
+      if (shard.machine.stateSplit !== undefined) {
         await this.#divide(shard);
         return true;
       }
@@ -291,14 +291,14 @@ export class ClusterFollower implements ShardSet {
   async #divide(shard: FollowedShard): Promise<void> {
     const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
-    shard.beginDivision();
+    shard.beginSplit();
     const born = await divided(shard.shard, shard.machine, clock);
     this.#add(born, this.#upToDateOf(shard));
     // Later records of both shards may have the same log time as this one.
     this.#completeMs = Math.min(this.#completeMs, shard.machine.logTimeMs - 1);
     const router = this.#routerNow();
     onHandler(router);
-    router.sendAgain(shard.endDivision(), slots);
+    router.sendAgain(shard.endSplit(), slots);
     if (this.#storing !== undefined) this.#poll(this.handler(born.shard), pauseMsMin);
   }
 
@@ -321,7 +321,7 @@ export class ClusterFollower implements ShardSet {
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
     const pastMs = shards.length === 1 || mutation === "replica-complete-too-early" ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
-    // An anchor may have forgotten a decision before that time, whose finish came to another shard after it was read (decision 0045).
+    // A primary may have forgotten a decision before that time, whose finish came to another shard after it was read (decision 0045).
     if (shards.length > 1) await this.#catchUpAll(0);
     // Split meanwhile: the next time.
     if (this.#shards.size === shards.length) this.#completeMs = timeMs;

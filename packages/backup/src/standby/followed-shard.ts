@@ -1,7 +1,7 @@
 /** One shard of the cluster that a replica cluster follows, and its door, which answers reads only. */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
-  Answerer,
+  Applier,
   type Caller,
   type HandlerRequest,
   HeldReads,
@@ -32,7 +32,7 @@ export class FollowedShard implements ReplicaHandler {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly #options: FollowedShardOptions;
-  readonly #answerer: Answerer;
+  readonly #applier: Applier;
   readonly #reads: ReadQueue;
   /** While the state is divided. */
   #held: TakenBack[] | undefined;
@@ -51,8 +51,8 @@ export class FollowedShard implements ReplicaHandler {
     };
     const late = (text: string): QuipuError => new QuipuError("NOT_READY", text);
     const heldReads = new HeldReads(machine, clock, () => undefined);
-    this.#answerer = new Answerer(machine, () => clock.monotonicMs(), undefined, undefined, heldReads);
-    this.#reads = new ReadQueue(this.#answerer, machine, clock, tail, readDeadlineMs, late);
+    this.#applier = new Applier(machine, () => clock.monotonicMs(), undefined, undefined, heldReads);
+    this.#reads = new ReadQueue(this.#applier, machine, clock, tail, readDeadlineMs, late);
   }
 
   /** Applies the records that are new here, up to a split. Throws LOG_CORRUPT, VERSION_TOO_OLD. */
@@ -63,28 +63,28 @@ export class FollowedShard implements ReplicaHandler {
       const { commandCount } = understoodHeader(position, record, machine);
       machine.apply(position, record);
       if (commandCount > 0) this.changedMs = machine.logTimeMs;
-      if (machine.division !== undefined) break;
+      if (machine.stateSplit !== undefined) break;
     }
-    if (!machine.isDividing) this.#answerer.owed.releaseReads();
+    if (!machine.isDividing) this.#applier.owed.releaseReads();
     this.#reads.advance(machine.appliedLsn + 1);
     // No checkpoint is written here. That needs no memory beyond the entries: each counts as changed once, and a removed one goes at once.
     if (machine.hasBacklog) machine.workOffBacklog(backlogPerChunk);
   }
 
   /** The shard was split, and its state is being divided: requests wait. */
-  beginDivision(): void {
-    this.#held = [...this.#answerer.owed.takeBack(), ...this.#reads.takeBack()];
+  beginSplit(): void {
+    this.#held = [...this.#applier.owed.takeBack(), ...this.#reads.takeBack()];
   }
 
   /** Returns what has waited. It has to find its way anew. */
-  endDivision(): readonly TakenBack[] {
+  endSplit(): readonly TakenBack[] {
     const held = this.#held ?? [];
     this.#held = undefined;
     return held;
   }
 
   close(error: QuipuError): void {
-    this.#answerer.owed.giveUp(Infinity, error, error);
+    this.#applier.owed.giveUp(Infinity, error, error);
     this.#reads.close(error);
   }
 
@@ -98,8 +98,8 @@ export class FollowedShard implements ReplicaHandler {
         return this.#reads.add(caller, tag, request);
       case "readAfter":
         return this.#reads.addAfter(caller, tag, request.position, request.operation);
-      case "ride":
-        caller.ride(tag);
+      case "localReply":
+        caller.localReply(tag);
         break;
       default:
         caller.fail(tag, this.#options.readOnly());

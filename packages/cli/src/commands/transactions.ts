@@ -66,7 +66,7 @@ function describe(transactions: readonly ListedTransaction[]): string {
 
 /** Of a few each; of many the one that decides, and how many of the others are how far. */
 function describeShards(participants: ListedTransaction["participants"]): string {
-  const texts = participants.map(({ shard, isAnchor, state }) => `${shard}${isAnchor ? "*" : ""} ${state ?? "-"}`);
+  const texts = participants.map(({ shard, isPrimary, state }) => `${shard}${isPrimary ? "*" : ""} ${state ?? "-"}`);
   if (texts.length <= 4) return texts.join(", ");
   const counts = new Map<string, number>();
   for (const { state } of participants.slice(1)) counts.set(state ?? "-", (counts.get(state ?? "-") ?? 0) + 1);

@@ -179,7 +179,7 @@ export class SplitController {
         deliver: (_tag: number, outcome: OutcomeValue) => resolve(outcome),
         deliverInteger: () => reject(new Error("a split was answered with a number")),
         fail: (_tag: number, error: QuipuError) => reject(error),
-        ride: () => undefined,
+        localReply: () => undefined,
         flush: () => undefined,
       };
       this.#options.shards.of(shard).handler.submit(caller, 0, { type: "write", command });

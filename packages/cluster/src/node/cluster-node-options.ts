@@ -48,7 +48,7 @@ export interface ClusterNodeSettings {
   readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs" | "failpoint">;
   readonly replica?: Partial<ReplicaLimits>;
   /** Of commands on shards whose replicas are on other nodes. */
-  readonly guest?: Partial<ReplicaLimits>;
+  readonly remoteShard?: Partial<ReplicaLimits>;
   readonly checkpoints?: Partial<CheckpointSettings>;
   readonly snapshots?: Partial<SnapshotSettings>;
   /** Of snapshots in a service. */

@@ -32,7 +32,7 @@ import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { type Placement, replicaNodes, servesFromStart } from "../placement/placement.ts";
 import type { Placements } from "../placement/placements.ts";
-import { Guests } from "../shards/guests.ts";
+import { RemoteShards } from "../shards/remote-shards.ts";
 import { areLeadersKnown, problemOf, versionsOf, versionsReached } from "../shards/node-logs.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import type { ClusterMember, ClusterNodeOptions } from "./cluster-node-options.ts";
@@ -78,7 +78,7 @@ export class ClusterNode {
   #splits: SplitController | undefined;
   #shards: NodeShards | undefined;
   /** Doors to shards whose replicas are on other nodes. */
-  #guests: Guests | undefined;
+  #remoteShards: RemoteShards | undefined;
   #snapshots: Map<number, ServiceSnapshots> = new Map();
   #damage: string | undefined;
   /** The disk was set back: the log is about to be closed, and opened as another member's. */
@@ -172,14 +172,14 @@ export class ClusterNode {
     });
     if (clusterLog !== undefined) this.#followCluster(clusterLog);
     const clocks = this.#clocks;
-    const guests = new Guests({ backend, node: this.#options, shards: () => this.#shards });
-    this.#guests = guests;
+    const remoteShards = new RemoteShards({ backend, node: this.#options, shards: () => this.#shards });
+    this.#remoteShards = remoteShards;
     const extras = shardExtras(this.#options);
     const shards = new NodeShards({
       map,
       logs: new Map([...logs].filter(([shard]) => clusterLog?.opening.chainOf(shard).hasReplica !== false)),
       store,
-      guests,
+      remoteShards,
       takesPart: (shard) => {
         const placement = this.placements?.of(shard);
         return placement === undefined || replicaNodes(placement).includes(nodeOf(backend.member));
@@ -299,7 +299,7 @@ export class ClusterNode {
     this.#splits?.close();
     const moving = this.#placement?.close();
     const publishing = [...this.#snapshots.values()].map((snapshots) => snapshots.close());
-    await Promise.all([this.#shards?.stop(), this.#guests?.close()]);
+    await Promise.all([this.#shards?.stop(), this.#remoteShards?.close()]);
     await Promise.all([...publishing, moving]);
   }
 

@@ -117,14 +117,14 @@ export async function replayLeftLogs(
       await loadMachine(store, machine, options.clock);
       const storedPosition = machine.appliedLsn;
       if (storedPosition === 0) machine = splitChildren.get(shard) ?? machine;
-      const divisions: Division[] = [];
+      const stateSplits: StateSplit[] = [];
       const replayed = await replayShard(wal, segments, machine, (position, record) =>
-        apply(machine, position, voided.mark(shard, position, record), divisions),
+        apply(machine, position, voided.mark(shard, position, record), stateSplits),
       );
-      for (const { split, child } of divisions) splitChildren.set(split.child, child);
+      for (const { split, child } of stateSplits) splitChildren.set(split.child, child);
       map = map.learn({
         past: [],
-        splits: divisions.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving })),
+        splits: stateSplits.map(({ split: { child, epoch, leaving } }) => ({ shard, child, epoch, leaving })),
       });
       for (
         let next = map.splitOf(shard);
@@ -239,17 +239,17 @@ async function replayLocal(
 type ApplyRecord = (position: Lsn, record: Uint8Array) => void;
 
 /** The record has split the shard: of its state, and of that of the new one. */
-type Division = NonNullable<CounterMachine["division"]>;
+type StateSplit = NonNullable<CounterMachine["stateSplit"]>;
 
-function apply(machine: CounterMachine, position: Lsn, record: Uint8Array, divisions: Division[]): void {
+function apply(machine: CounterMachine, position: Lsn, record: Uint8Array, stateSplits: StateSplit[]): void {
   if (readRecordId(record, machine.featureLevelMax) === undefined) {
     throw recordNotUnderstood(position, record, machine.featureLevelMax);
   }
   machine.apply(position, record);
-  const { division } = machine;
-  if (division === undefined) return;
-  while (division.next(Infinity));
-  divisions.push(division);
+  const { stateSplit } = machine;
+  if (stateSplit === undefined) return;
+  while (stateSplit.next(Infinity));
+  stateSplits.push(stateSplit);
 }
 
 /** In a group of this node's write-ahead log. */

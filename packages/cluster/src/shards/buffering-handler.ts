@@ -55,7 +55,7 @@ export class BufferingHandler implements ShardHandler {
   }
 
   #copyOf(request: HandlerRequest<Lsn>): () => HandlerRequest<Lsn> {
-    if (request.type === "ride") return () => request;
+    if (request.type === "localReply") return () => request;
     const take = this.#parked.keep(commandOf(request) as Command);
     if (request.type === "write" || request.type === "add" || request.type === "onceAdd") {
       return () => ({ type: "write", command: take() });
@@ -87,7 +87,7 @@ export class BufferingHandler implements ShardHandler {
   /** The oldest ones. */
   #refuse(count: number, error: QuipuError): void {
     for (const { caller, tag, take } of this.#held.splice(0, count)) {
-      if (take().type === "ride") caller.ride(tag);
+      if (take().type === "localReply") caller.localReply(tag);
       else caller.fail(tag, error);
       caller.flush();
     }

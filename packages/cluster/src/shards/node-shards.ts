@@ -26,7 +26,7 @@ import {
   type TakenBack,
   type WatchedShards,
 } from "@quipu/shard";
-import type { Guests } from "./guests.ts";
+import type { RemoteShards } from "./remote-shards.ts";
 import { type ArchiveNeeds, KeptLogs } from "./kept-logs.ts";
 import { NodeSplits, type SendAgain } from "./node-splits.ts";
 
@@ -45,7 +45,7 @@ export interface NodeShardsOptions {
   /** This node is to have a replica of the shard. */
   readonly takesPart: (shard: number) => boolean;
   /** Serve the clients of this node that use a shard whose replicas are on other nodes. */
-  readonly guests: Pick<Guests, "of" | "find" | "commandsAnswered">;
+  readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** Whether an archiver may come when the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
@@ -83,7 +83,7 @@ export class NodeShards implements ShardSet {
     this.#splits = new NodeSplits({
       map,
       clock: common.clock,
-      guests: options.guests,
+      remoteShards: options.remoteShards,
       shardOf: (shard) => this.#shards.get(shard),
       hasState: (shard) => isStateStored(this.#storeOf(shard)),
       elsewhere: this.#elsewhere,
@@ -158,11 +158,11 @@ export class NodeShards implements ShardSet {
   serveHere(shard: number): void {
     if (!this.#elsewhere.has(shard) || this.#arriving.has(shard)) return;
     this.#arriving.add(shard);
-    const guest = this.#options.guests.of(shard);
-    void guest.handOver((batches) => {
+    const remoteShard = this.#options.remoteShards.of(shard);
+    void remoteShard.handOver((batches) => {
       const { replica } = this.#shards.get(shard)?.parts ?? {};
       if (!this.#arriving.delete(shard) || replica === undefined || !this.#splits.isUpToDate(shard)) return false;
-      replica.adopt(batches, () => guest.seen);
+      replica.adopt(batches, () => remoteShard.seen);
       this.#elsewhere.delete(shard);
       this.handlersChanged();
       return true;
@@ -178,7 +178,7 @@ export class NodeShards implements ShardSet {
     const { replica } = this.#shards.get(shard)?.parts ?? {};
     if (replica !== undefined) {
       const { machine } = replica;
-      void this.#options.guests.of(shard).followReplica(replica.flush(), () => machine.appliedLsn);
+      void this.#options.remoteShards.of(shard).followReplica(replica.flush(), () => machine.appliedLsn);
     }
     this.handlersChanged();
   }
@@ -265,7 +265,7 @@ export class NodeShards implements ShardSet {
   get commandsAnswered(): ReadonlyMap<number, number> {
     const answered = (shard: number): number => {
       const here = this.#shards.get(shard)?.parts.replica?.statistics.commandsAnswered ?? 0;
-      return here + this.#options.guests.commandsAnswered(shard);
+      return here + this.#options.remoteShards.commandsAnswered(shard);
     };
     return new Map(this.map.shards.map((shard) => [shard, answered(shard)]));
   }
@@ -292,7 +292,7 @@ export class NodeShards implements ShardSet {
     const held = this.#splits.handlerOf(shard);
     if (held !== undefined) return held;
     const replica = this.#elsewhere.has(shard) ? undefined : this.#shards.get(shard);
-    return replica?.handler ?? this.#options.guests.of(shard);
+    return replica?.handler ?? this.#options.remoteShards.of(shard);
   }
 
   hasReplica(shard: number): boolean {

@@ -18,7 +18,7 @@ import {
   type TakenBack,
 } from "@quipu/shard";
 import { storedUpTo } from "../logs/stored-positions.ts";
-import type { Guests } from "./guests.ts";
+import type { RemoteShards } from "./remote-shards.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
 import { SplitChildren } from "./split-children.ts";
 
@@ -28,7 +28,7 @@ export type SendAgain = (takenBack: readonly TakenBack[], slots: SlotSet) => voi
 export interface NodeSplitsOptions {
   readonly map: ShardMap;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly guests: Pick<Guests, "of" | "find">;
+  readonly remoteShards: Pick<RemoteShards, "of" | "find">;
   readonly shardOf: (shard: number) => Shard | undefined;
   /** Shards with a replica on this node whose clients use replicas on other nodes. */
   readonly elsewhere: Set<number>;
@@ -114,7 +114,7 @@ export class NodeSplits {
     const learned = this.#map.learn(register);
     this.#map = learned;
     this.#tellLearned();
-    for (const { shard } of this.#map.splits) this.#followGuest(shard);
+    for (const { shard } of this.#map.splits) this.#followForwarder(shard);
   }
 
   #tellLearned(): void {
@@ -131,7 +131,7 @@ export class NodeSplits {
     this.#map = this.#map.divide(child);
     this.sendAgain([...takenBack, ...returned, ...held], slots);
     // The new shard may have been split, too.
-    this.#followGuest(child);
+    this.#followForwarder(child);
     if (this.#options.shardOf(child)?.isServing === true) void this.#followReplica(child);
   }
 
@@ -161,7 +161,7 @@ export class NodeSplits {
     const divided = this.#states.divide(split, state);
     if (elsewhere.has(shard)) {
       this.sendAgain(takenBack, slots);
-      void divided.then(() => this.#followGuest(shard));
+      void divided.then(() => this.#followForwarder(shard));
     } else if (isNext && this.#map.epochOf(shard) < epoch) {
       // Such a replica would take commands for slots that it has given away, so it serves only when the map has followed.
       const isAhead = (this.#options.shardOf(child)?.machine.epoch ?? 0) > epoch;
@@ -194,7 +194,7 @@ export class NodeSplits {
 
   /** Keeps what clients ask of the new shard until its replica on this node serves. `divided`: it can have its state. */
   #hold(child: number, parent: number, divided: Promise<void>): void {
-    const { shardOf, clock, elsewhere, guests } = this.#options;
+    const { shardOf, clock, elsewhere, remoteShards } = this.#options;
     elsewhere.delete(child);
     if (shardOf(child)?.isServing === true) return;
     const handler = new BufferingHandler(clock, () => shardOf(parent)?.handler.stampNowMs() ?? 0);
@@ -202,11 +202,11 @@ export class NodeSplits {
     const releaseLate = (): void => {
       clock.setTimer(heldMsMax, () => {
         if (this.#held.get(child) !== handler || this.#isStopped) return;
-        const guest = guests.of(child);
+        const remoteShard = remoteShards.of(child);
         // A server that is alone has only its own replica.
-        if (!guest.hasHosts) return releaseLate();
+        if (!remoteShard.hasHosts) return releaseLate();
         elsewhere.add(child);
-        this.#release(child, guest);
+        this.#release(child, remoteShard);
       });
     };
     // Other nodes divide a large state for as long as this one.
@@ -217,7 +217,7 @@ export class NodeSplits {
     const handler = this.#held.get(child);
     if (handler === undefined) return;
     this.#held.delete(child);
-    handler.release(target ?? this.#options.guests.of(child));
+    handler.release(target ?? this.#options.remoteShards.of(child));
     this.handlersChanged();
   }
 
@@ -242,35 +242,35 @@ export class NodeSplits {
   /** The replica on this node, and the clients of this node, are at the same epoch. */
   isUpToDate(shard: number): boolean {
     const isSame = this.#options.shardOf(shard)?.machine.epoch === this.#map.epochOf(shard);
-    if (!isSame) this.#followGuest(shard);
+    if (!isSame) this.#followForwarder(shard);
     return isSame && !this.#retiring.has(shard);
   }
 
   /** Another node has said that the shard was split, or the metadata say it. */
   #isSplit({ shard, child, epoch }: ShardSplit): boolean {
-    const { shardOf, guests } = this.#options;
-    const heard = Math.max(shardOf(shard)?.machine.epoch ?? 0, guests.find(shard)?.hostEpoch ?? 0);
+    const { shardOf, remoteShards } = this.#options;
+    const heard = Math.max(shardOf(shard)?.machine.epoch ?? 0, remoteShards.find(shard)?.serviceEpoch ?? 0);
     return heard >= epoch || this.#register.past.some((split) => split.child === child);
   }
 
   /** Clients that use replicas on other nodes change over. */
-  #followGuest(shard: number): void {
-    const { elsewhere, shardOf, guests, serveHere } = this.#options;
+  #followForwarder(shard: number): void {
+    const { elsewhere, shardOf, remoteShards, serveHere } = this.#options;
     // A shard that the map lacks is followed when its parent has been.
     const split = this.#map.shards.includes(shard) ? this.#map.splitOf(shard) : undefined;
-    const hasGuest = elsewhere.has(shard) || shardOf(shard) === undefined;
-    if (split === undefined || !hasGuest || this.#retiring.has(shard) || !this.#isSplit(split)) return;
+    const hasForwarder = elsewhere.has(shard) || shardOf(shard) === undefined;
+    if (split === undefined || !hasForwarder || this.#retiring.has(shard) || !this.#isSplit(split)) return;
     const changeOver = (takenBack: readonly TakenBack[]): void => {
       this.#retiring.delete(shard);
       if (this.#isStopped) return refuseAll(takenBack);
       this.#divide(split, takenBack);
-      this.#followGuest(shard);
+      this.#followForwarder(shard);
       if (elsewhere.has(shard) && shardOf(shard)?.isServing === true) serveHere(shard);
     };
-    const guest = guests.find(shard);
-    if (guest === undefined) return changeOver([]);
+    const remoteShard = remoteShards.find(shard);
+    if (remoteShard === undefined) return changeOver([]);
     this.#retiring.add(shard);
-    guest.changeOver(changeOver);
+    remoteShard.changeOver(changeOver);
   }
 
   /** The host of a guest has refused what was sent under this epoch. */
@@ -285,6 +285,6 @@ export class NodeSplits {
       this.#returned.delete(shard);
       refuseAll(kept);
     });
-    this.#followGuest(shard);
+    this.#followForwarder(shard);
   }
 }

@@ -23,7 +23,7 @@ import {
   writeRandomId,
   writeU32,
 } from "./fields.ts";
-import { readHostMessage, writeHostMessage } from "./host-body.ts";
+import { readForwardingMessage, writeForwardingMessage } from "./forwarding-body.ts";
 import {
   readServiceAppend,
   readServiceAppendReply,
@@ -123,9 +123,9 @@ export function writePeerBody(writer: ByteWriter, message: OtherMessage): void {
       return writeServiceAppend(writer, message);
     case "serviceAppendReply":
       return writeServiceAppendReply(writer, message);
-    case "hostRequest":
-    case "hostReply":
-      return writeHostMessage(writer, message);
+    case "shardRequest":
+    case "shardReply":
+      return writeForwardingMessage(writer, message);
     default:
       unreachable(message);
   }
@@ -190,9 +190,9 @@ export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): Ot
       return readServiceAppend(reader);
     case "serviceAppendReply":
       return readServiceAppendReply(reader);
-    case "hostRequest":
-    case "hostReply":
-      return readHostMessage(reader, type);
+    case "shardRequest":
+    case "shardReply":
+      return readForwardingMessage(reader, type);
     default:
       return unreachable(type);
   }

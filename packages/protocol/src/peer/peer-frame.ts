@@ -82,8 +82,8 @@ const otherTypes: Readonly<Record<OtherMessage["type"], number>> = {
   diskWatermark: 63,
   diskWatermarkSeen: 64,
   wallTime: 65,
-  hostRequest: 72,
-  hostReply: 73,
+  shardRequest: 72,
+  shardReply: 73,
 };
 const raftTypeNames = namesByNumber(raftTypes);
 const paxosTypeNames = namesByNumber(paxosTypes);
@@ -117,9 +117,9 @@ function frameBytesBound(message: PeerMessage): number {
     for (const record of message.records) bytes += record.length + 8;
   } else if (message.type === "snapshotChunk") {
     bytes += message.logStart.length + message.data.length;
-  } else if (message.type === "hostRequest") {
+  } else if (message.type === "shardRequest") {
     bytes += message.body.length;
-  } else if (message.type === "hostReply") {
+  } else if (message.type === "shardReply") {
     bytes += message.data.length;
   } else if (message.type === "stateHash") {
     bytes += message.hashes.length * stateHashBytesMax;

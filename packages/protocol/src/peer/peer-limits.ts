@@ -24,10 +24,10 @@ export const groupStateBytesMax = 1024;
 export const snapshotChunkBytesMax: number = 4 * 1024 * 1024;
 
 /**
- * Size of the body of one HostRequest, and of the data of one HostReply: the largest record of a replica fits, and a network buffers a few
+ * Size of the body of one ShardRequest, and of the data of one ShardReply: the largest record of a replica fits, and a network buffers a few
  * of these per peer.
  */
-export const hostBytesMax: number = 8 * 1024 * 1024;
+export const forwardedBytesMax: number = 8 * 1024 * 1024;
 
 /** Size of an engine's description of where its log continues: a log start, or the equivalent of another engine. */
 export const logStartBytesMax: number = 4096;

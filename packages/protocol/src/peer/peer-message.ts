@@ -32,8 +32,8 @@ export type PeerMessage =
   | DiskWatermarkSeen
   | ServiceAppend
   | ServiceAppendReply
-  | HostRequest
-  | HostReply;
+  | ShardRequest
+  | ShardReply;
 
 /** One message of one Raft group. */
 export interface RaftPeerMessage {
@@ -318,8 +318,8 @@ export interface ServiceAppendReply {
 /**
  * From a node without a replica of the shard (a guest) to one that has a replica. The receiver handles each request at most once.
  */
-export interface HostRequest {
-  readonly type: "hostRequest";
+export interface ShardRequest {
+  readonly type: "shardRequest";
   readonly shard: number;
   /** Given by the receiver, so that it ignores requests to an earlier process. 0: the sender asks for a ticket. */
   readonly ticket: number;
@@ -330,8 +330,8 @@ export interface HostRequest {
 }
 
 /** A part of the reply to a request. The reply is complete when all its bytes have arrived. */
-export interface HostReply {
-  readonly type: "hostReply";
+export interface ShardReply {
+  readonly type: "shardReply";
   readonly shard: number;
   readonly request: number;
   readonly totalBytes: number;

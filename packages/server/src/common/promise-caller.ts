@@ -37,7 +37,7 @@ class PromiseCaller implements Caller {
     this.#reject(error);
   }
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {}
 }

@@ -21,7 +21,7 @@ const listSchema = z
         participants: z.array(
           z.object({
             shard: count,
-            isAnchor: z.boolean().describe("This shard keeps the idempotency key, and with two phases the decision"),
+            isPrimary: z.boolean().describe("This shard keeps the idempotency key, and with two phases the decision"),
             state: z.enum(["prepared", "committed", "finished"]).nullable(),
           }),
         ),

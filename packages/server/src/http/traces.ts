@@ -99,8 +99,8 @@ class TracedCaller implements Caller {
     this.#caller.fail(tag, error);
   }
 
-  ride(tag: number): void {
-    this.#caller.ride(tag);
+  localReply(tag: number): void {
+    this.#caller.localReply(tag);
   }
 
   flush(): void {

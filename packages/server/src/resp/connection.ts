@@ -214,7 +214,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     } else {
       this.#replies.writeLater(write);
       this.pendingOrdered += 1;
-      this.#replica.submit(this, 0, { type: "ride" });
+      this.#replica.submit(this, 0, { type: "localReply" });
     }
   }
 
@@ -375,9 +375,9 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.replyLocally((reply) => this.#replies.failNewest(reply, tag, error));
   }
 
-  ride(): void {
+  localReply(): void {
     this.#settle();
-    this.#replies.writeRide();
+    this.#replies.writeLocalReply();
   }
 
   flush(): void {

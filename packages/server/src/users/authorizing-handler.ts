@@ -73,7 +73,7 @@ class AuthorizingHandler extends RuleGuardHandler {
 
   #isAllowed(request: HandlerRequest): boolean {
     switch (request.type) {
-      case "ride":
+      case "localReply":
         return true;
       case "add":
         return this.#mayAdd(request);
@@ -103,7 +103,7 @@ class AuthorizingHandler extends RuleGuardHandler {
 
   /** The first key of an operation that the user may not read or change. */
   #forbiddenKey(request: HandlerRequest): ForbiddenKey | undefined {
-    if (request.type === "ride") return undefined;
+    if (request.type === "localReply") return undefined;
     if (request.type === "add" || request.type === "onceAdd") {
       const { database, bytes, start, end } = request.type === "add" ? request : request.add;
       return { need: "change", key: clientKeyOf(database, bytes, start, end) };

@@ -11,7 +11,7 @@ export type ReplicaMutation =
   | "snapshot-position-off-by-one";
 
 /** Of a node that works for nodes without a replica of a shard. */
-export type HostMutation =
+export type ForwardingMutation =
   /** Replicas remember the outcomes of the last record of each guest, whatever its number. */
   | "guest-outcomes-without-number"
   /** A request that the network repeats is handled again. */
@@ -20,7 +20,7 @@ export type HostMutation =
   | "host-reads-without-tail";
 
 /** Of a node without a replica of a shard. */
-export type GuestMutation =
+export type RemoteShardMutation =
   /** A new host gets only the newest of the records in progress. */
   | "new-host-gets-newest-record"
   /** Forgotten outcomes are taken for a refusal. */

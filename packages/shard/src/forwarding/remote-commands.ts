@@ -1,5 +1,5 @@
 /**
- * Stands where the state machine of a replica would: gives the Answerer what a host has returned for a record, command by command.
+ * Stands where the state machine of a replica would: gives the Applier what a host has returned for a record, command by command.
  */
 import { ByteReader, DecodeError, invariant, InvariantViolation, type Lsn, lsn } from "@quipu/core";
 import {
@@ -68,7 +68,7 @@ export class RemoteCommands implements AppliedCommands {
     return waiting;
   }
 
-  /** A command that has waited has its result; undefined: no host remembers it. Delivered by the Answerer's `endRecord`. */
+  /** A command that has waited has its result; undefined: no host remembers it. Delivered by the Applier's `endRecord`. */
   resume(place: LinePlace, results: Uint8Array | undefined): void {
     this.#resumed.push({ place, results });
   }

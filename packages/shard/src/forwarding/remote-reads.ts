@@ -7,10 +7,10 @@
  */
 import { ByteReader, ByteWriter, type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type OutcomeValue, readCommand, type ReadOperation, writeOperation } from "@quipu/state";
-import type { GuestLimits } from "../replica/forwarding-limits.ts";
+import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { TakenBack } from "../replica/taken-back.ts";
 import type { Caller } from "../requests/caller.ts";
-import type { HostLink } from "./host-link.ts";
+import type { ServiceLink } from "./service-link.ts";
 
 interface WaitingRead {
   readonly caller: Caller;
@@ -38,11 +38,11 @@ const waitingReplyMsMax = 6_000;
 const repeatMs = 20;
 
 export interface RemoteReadsOptions {
-  readonly link: HostLink;
+  readonly link: ServiceLink;
   readonly clock: Clock;
   readonly epoch: () => number;
   readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
-  readonly limits: GuestLimits;
+  readonly limits: RemoteShardLimits;
   readonly deadlineMs: number;
   readonly late: (text: string) => QuipuError;
   /** The last record that the outcomes which come next have seen. */

@@ -2,8 +2,8 @@
 import { type Clock, type Lsn, lsn } from "@quipu/core";
 import type { DatabaseStatistics, MachineStatistics } from "@quipu/state";
 import type { ShardSummary } from "../requests/caller.ts";
-import type { HostLink } from "./host-link.ts";
-import type { HostState } from "./host-state.ts";
+import type { ServiceLink } from "./service-link.ts";
+import type { RemoteState } from "./remote-state.ts";
 import type { ShardFigures } from "./requests.ts";
 
 /** Of a shard of which nothing is known. */
@@ -28,8 +28,8 @@ export const noFigures: ShardFigures = {
 };
 
 export class RemoteSummary implements ShardSummary {
-  readonly #link: HostLink;
-  readonly #host: HostState;
+  readonly #link: ServiceLink;
+  readonly #host: RemoteState;
   readonly #nowMs: () => number;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #ageMsMax: number;
@@ -37,8 +37,8 @@ export class RemoteSummary implements ShardSummary {
   #askedMs = Number.NEGATIVE_INFINITY;
 
   constructor(
-    link: HostLink,
-    host: HostState,
+    link: ServiceLink,
+    host: RemoteState,
     nowMs: () => number,
     clock: Pick<Clock, "monotonicMs">,
     ageMsMax: number,

@@ -1,5 +1,5 @@
 /** Puts replies together that take several messages, such as that to KEYS on a large database. */
-import type { HostReply } from "@quipu/protocol";
+import type { ShardReply } from "@quipu/protocol";
 
 /** Twice the largest outcome of a command: a reply above it comes from a faulty host. */
 const replyBytesMax = 128 * 1024 * 1024;
@@ -15,7 +15,7 @@ export class ReplyParts {
   readonly #partial = new Map<number, Partial>();
 
   /** The whole reply, once its last part has arrived. */
-  add({ request, totalBytes, offset, data }: HostReply): Uint8Array | undefined {
+  add({ request, totalBytes, offset, data }: ShardReply): Uint8Array | undefined {
     if (data.length === totalBytes) return data;
     if (totalBytes > replyBytesMax) return undefined;
     const partial = this.#partial.get(request) ?? {

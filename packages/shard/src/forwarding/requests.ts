@@ -1,4 +1,4 @@
-/** Encodes what guests ask their hosts, and the replies. The bodies of `HostRequest` and `HostReply` of packages/protocol. */
+/** Encodes what guests ask their hosts, and the replies. The bodies of `ShardRequest` and `ShardReply` of packages/protocol. */
 import type { MemberId } from "@quipu/consensus";
 import { type ByteReader, ByteWriter, DecodeError, type ErrorCode, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
@@ -16,7 +16,7 @@ import {
 import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import { readSearch, readSearchResult, writeSearch, writeSearchResult } from "./search-codec.ts";
 
-export type GuestRequest =
+export type ForwardedRequest =
   /** Begins the guest's requests to this host: the reply has its ticket. */
   | { readonly type: "open" }
   /** To be appended to the log as it is, unless the host knows its outcomes. */
@@ -39,7 +39,7 @@ export type GuestRequest =
 const requestTags = { open: 1, record: 2, reads: 3, waiting: 4, figures: 5, search: 6 } as const;
 
 /** What a host says of the shard in each reply. */
-export interface HostWord {
+export interface ShardReport {
   /** As of the record that it has applied last: includes all outcomes in the reply. */
   readonly logTimeMs: number;
   /** The last record that it has applied. */
@@ -59,7 +59,7 @@ export interface ShardFigures {
   readonly position: Lsn;
 }
 
-export type HostAnswer =
+export type ForwardedAnswer =
   | { readonly type: "opened"; readonly ticket: number }
   /** See results.ts. */
   | { readonly type: "applied"; readonly results: Uint8Array }
@@ -95,7 +95,7 @@ const answerTags = {
 
 const itemsMax = 1_000_000;
 
-export function encodeRequest(request: GuestRequest): Uint8Array {
+export function encodeRequest(request: ForwardedRequest): Uint8Array {
   const writer = new ByteWriter(request.type === "record" ? request.record.length + 8 : 256);
   writer.u8(requestTags[request.type]);
   if (request.type === "record") writer.bytesWithLength(request.record);
@@ -118,7 +118,7 @@ export function encodeRequest(request: GuestRequest): Uint8Array {
 }
 
 /** Throws DecodeError. Byte strings are views. */
-export function decodeRequest(reader: ByteReader): GuestRequest {
+export function decodeRequest(reader: ByteReader): ForwardedRequest {
   const tag = reader.u8();
   switch (tag) {
     case requestTags.open:
@@ -150,7 +150,7 @@ function readRead(reader: ByteReader): ReadOperation {
   return command;
 }
 
-export function encodeAnswer(word: HostWord, answer: HostAnswer): Uint8Array {
+export function encodeAnswer(word: ShardReport, answer: ForwardedAnswer): Uint8Array {
   const writer = new ByteWriter(answer.type === "applied" ? answer.results.length + 64 : 256);
   writer.f64(word.logTimeMs);
   writer.varint(word.position);
@@ -163,7 +163,7 @@ export function encodeAnswer(word: HostWord, answer: HostAnswer): Uint8Array {
   return writer.copy();
 }
 
-function writeAnswer(writer: ByteWriter, answer: HostAnswer): void {
+function writeAnswer(writer: ByteWriter, answer: ForwardedAnswer): void {
   switch (answer.type) {
     case "opened":
       return writer.f64(answer.ticket);
@@ -202,14 +202,14 @@ function writeAnswer(writer: ByteWriter, answer: HostAnswer): void {
 const nothing = new Uint8Array(0);
 
 /** Throws DecodeError. The bytes belong to the reply. */
-export function decodeAnswer(reader: ByteReader): { readonly word: HostWord; readonly answer: HostAnswer } {
+export function decodeAnswer(reader: ByteReader): { readonly word: ShardReport; readonly answer: ForwardedAnswer } {
   const logTimeMs = readTime(reader);
   const position = lsn(reader.varint());
   const featureLevel = reader.u16();
   const epoch = reader.varint();
   const flags = reader.u8();
   const leader = reader.u32();
-  const word: HostWord = {
+  const word: ShardReport = {
     logTimeMs,
     position,
     featureLevel,
@@ -221,7 +221,7 @@ export function decodeAnswer(reader: ByteReader): { readonly word: HostWord; rea
   return { word, answer: readAnswer(reader) };
 }
 
-function readAnswer(reader: ByteReader): HostAnswer {
+function readAnswer(reader: ByteReader): ForwardedAnswer {
   const tag = reader.u8();
   switch (tag) {
     case answerTags.opened:

@@ -5,7 +5,7 @@
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { LinePlace } from "@quipu/state";
-import type { HostLink } from "./host-link.ts";
+import type { ServiceLink } from "./service-link.ts";
 
 interface WaitingCommand {
   readonly place: LinePlace;
@@ -19,7 +19,7 @@ const repeatMs = 20;
 const placesMax = 4096;
 
 export interface WaitingCommandsOptions {
-  readonly link: HostLink;
+  readonly link: ServiceLink;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly deadlineMs: number;
   /** `results` undefined: no host remembers the outcome. */

@@ -6,8 +6,8 @@ import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state"
 import type { DivergenceReport } from "../agreement/agreement.ts";
 import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
-import type { CheckpointerMutation, HostMutation, ReplicaMutation, ShardMutation } from "../common/mutation.ts";
-import type { HostLimits } from "../replica/forwarding-limits.ts";
+import type { CheckpointerMutation, ForwardingMutation, ReplicaMutation, ShardMutation } from "../common/mutation.ts";
+import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
 import type { VotersClocks } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
@@ -69,7 +69,7 @@ export interface ShardOptions {
   /** Who leads the log of a shard, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
   /** What this node does for nodes without a replica of the shard. */
-  readonly host?: Partial<HostLimits>;
+  readonly host?: Partial<ForwardingLimits>;
   /** In each life: the state is loaded and the log replayed, before anybody is served. */
   readonly recovered?: (shard: number) => void;
   /** Absent: the shard is never split, nor made by a split. */
@@ -84,5 +84,5 @@ export interface ShardOptions {
   readonly mutation?: ShardMutation;
   readonly replicaMutation?: ReplicaMutation;
   readonly checkpointerMutation?: CheckpointerMutation;
-  readonly hostMutation?: HostMutation;
+  readonly forwardingMutation?: ForwardingMutation;
 }

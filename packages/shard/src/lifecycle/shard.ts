@@ -20,7 +20,7 @@ import { loadMachine, rejectState } from "../checkpoint/state-store.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
 import type { ReplicaMutation } from "../common/mutation.ts";
 import { Room } from "../common/room.ts";
-import { Host } from "../forwarding/host.ts";
+import { ForwardingService } from "../forwarding/forwarding-service.ts";
 import { drainInTime } from "../replica/drain.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import { Replica } from "../replica/replica.ts";
@@ -47,7 +47,7 @@ export class Shard {
   readonly #source: SnapshotSource;
   readonly #agreement: Agreement;
   /** Works for nodes without a replica of this shard. */
-  readonly #host: Host;
+  readonly #host: ForwardingService;
   readonly #room: Room;
   #phase: ShardPhase = "loading";
   #entriesLoaded = 0;
@@ -92,7 +92,9 @@ export class Shard {
       () => (this.#isStopped ? stopping() : this.#failure === undefined ? notYet() : replicaStopped(this.#failure)),
     );
     this.handler = this.#handler;
-    this.#host = new Host(options, this.#handler, () => (this.isServing ? this.#replica?.remembered : undefined));
+    this.#host = new ForwardingService(options, this.#handler, () =>
+      this.isServing ? this.#replica?.remembered : undefined,
+    );
     const common = { shard, link, clock, settings: this.#settings };
     const isUnchecked = options.mutation === "snapshot-chunk-unchecked";
     this.#chunks = new ReceivedChunks(options.store);
@@ -353,7 +355,15 @@ export class Shard {
 
   #newReplica(identity: WriterIdentity, isAboveSnapshot: boolean): Replica {
     const { log, clock, random, nextIdentity, replica: limits, groupCommit, replicaMutation } = this.#options;
-    const { votersClocks, writeTimes, gate, onRecord, host: hostLimits, hostMutation, splits } = this.#options;
+    const {
+      votersClocks,
+      writeTimes,
+      gate,
+      onRecord,
+      host: forwardingLimits,
+      forwardingMutation,
+      splits,
+    } = this.#options;
     const { shard, voided } = this.#options;
     const offByOne: ReplicaMutation = "snapshot-position-off-by-one";
     const mutation = this.#options.mutation === offByOne && isAboveSnapshot ? offByOne : replicaMutation;
@@ -362,7 +372,7 @@ export class Shard {
       machine: this.machine,
       clock,
       identity,
-      ...{ votersClocks, writeTimes, gate, onRecord, hostLimits, hostMutation, onSplit: splits?.applied },
+      ...{ votersClocks, writeTimes, gate, onRecord, forwardingLimits, forwardingMutation, onSplit: splits?.applied },
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,

@@ -9,7 +9,7 @@ import { tooLarge } from "../common/log-errors.ts";
 import type { Caller, OnceAddRequest, ReadRequest } from "../requests/caller.ts";
 
 /** `places[i]` when item i is not a command of the record. */
-export const placeRide = -1;
+export const placeLocalReply = -1;
 export const placeRead = -2;
 export const placeFailure = -3;
 

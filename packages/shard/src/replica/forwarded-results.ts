@@ -1,6 +1,6 @@
 /**
  * Encodes what the commands of one record have answered. A replica writes it when it applies a guest's record; the guest reads it as its
- * Answerer would read a state machine. Folded additions stay folded.
+ * Applier would read a state machine. Folded additions stay folded.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import {

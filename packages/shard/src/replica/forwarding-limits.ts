@@ -3,17 +3,17 @@ import { defaultReplicaLimits, type ReplicaLimits } from "../common/limits.ts";
 
 /**
  * Records that a guest has written and that have no outcome yet. A record with the number n says that the guest has the outcomes of all up to
- * n - guestRecordsMax, so that replicas forget them.
+ * n - forwarderRecordsMax, so that replicas forget them.
  */
-export const guestRecordsMax = 4;
+export const forwarderRecordsMax = 4;
 
 /**
  * Two at a time: one is on its way to the host while the other is in the log. More would make smaller records, and each record costs every
  * replica a sync.
  */
-export const guestReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, recordsInFlightMax: 2 };
+export const forwarderReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, recordsInFlightMax: 2 };
 
-export interface HostLimits {
+export interface ForwardingLimits {
   /** Outcomes of guests' records that a replica remembers for one shard, in bytes: those of a few hundred records. */
   readonly rememberedBytesMax: number;
   /** The same, by number. */
@@ -21,7 +21,7 @@ export interface HostLimits {
   /** The same, by log time: far longer than callers wait for a reply. */
   readonly rememberedMsMax: number;
   /** Guests that a host knows. The one that has been silent for the longest time has to introduce itself again. */
-  readonly guestsMax: number;
+  readonly forwardersMax: number;
   /** Bytes of guests' records that a host is appending; above it, guests get OVERLOADED. */
   readonly appendingBytesMax: number;
   /** Reads of guests in progress at a host; above it, guests get OVERLOADED. */
@@ -30,18 +30,18 @@ export interface HostLimits {
 
 const mebibyte = 1024 * 1024;
 
-export const defaultHostLimits: HostLimits = {
+export const defaultForwardingLimits: ForwardingLimits = {
   rememberedBytesMax: 16 * mebibyte,
   rememberedMax: 65_536,
   rememberedMsMax: 60_000,
-  guestsMax: 1024,
+  forwardersMax: 1024,
   appendingBytesMax: 64 * mebibyte,
   readsMax: 100_000,
 };
 
-export interface GuestLimits {
+export interface RemoteShardLimits {
   /** A host that has sent nothing for this long, though it was asked, is replaced by another. */
-  readonly hostSilentMsMax: number;
+  readonly serviceSilentMsMax: number;
   /** A host that has to reply and has sent nothing for this long gets a short question. */
   readonly pingMs: number;
   /** A request whose reply is lost is repeated after this time, if the host still sends others. */
@@ -59,9 +59,9 @@ export interface GuestLimits {
   readonly readsMax: number;
 }
 
-export const defaultGuestLimits: GuestLimits = {
+export const defaultRemoteShardLimits: RemoteShardLimits = {
   // A host answers within milliseconds; a garbage collection or a slow disk does not take that long.
-  hostSilentMsMax: 1_000,
+  serviceSilentMsMax: 1_000,
   pingMs: 250,
   replyMsMax: 2_000,
   // Longer than an election or a restart, shorter than callers wait.

@@ -19,7 +19,7 @@ export type Reply =
   | { readonly type: "outcome"; readonly outcome: OutcomeValue }
   | { readonly type: "integer"; readonly value: Int64 }
   | { readonly type: "failure"; readonly error: QuipuError }
-  | { readonly type: "ride" }
+  | { readonly type: "localReply" }
   /** The command is sent again, and its reply comes from there. */
   | { readonly type: "none" };
 
@@ -216,7 +216,7 @@ export function tell(caller: Caller, tag: number, reply: Reply | undefined): voi
   if (reply.type === "outcome") caller.deliver(tag, reply.outcome);
   else if (reply.type === "integer") caller.deliverInteger(tag, reply.value);
   else if (reply.type === "failure") caller.fail(tag, reply.error);
-  else if (reply.type === "ride") caller.ride(tag);
+  else if (reply.type === "localReply") caller.localReply(tag);
 }
 
 /** Evaluates a read that is not logged. It changes nothing, so a bug in it fails only this request. */

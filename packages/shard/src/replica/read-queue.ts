@@ -27,7 +27,7 @@ interface ReadGroup {
 }
 
 /** Answers the reads whose positions are reached. */
-export interface ReadAnswerer {
+export interface ReadApplier {
   read(caller: Caller, tag: number, request: ReadRequest): void;
   fail(caller: Caller, tag: number, error: QuipuError): void;
   /** Replies that it has not given yet. */
@@ -51,7 +51,7 @@ export class ReadQueue {
   #cancelDeadline: (() => void) | undefined;
   /** When the timer of the deadlines fires. */
   #watchedUntilMs = Infinity;
-  readonly #answerer: ReadAnswerer;
+  readonly #applier: ReadApplier;
   readonly #tail: () => Promise<{ readonly tail: Lsn }>;
   readonly #deadlineMs: number;
   readonly #late: (text: string) => QuipuError;
@@ -77,7 +77,7 @@ export class ReadQueue {
    * have waited for too long.
    */
   constructor(
-    answerer: ReadAnswerer,
+    applier: ReadApplier,
     machine: ReadMachine,
     clock: Pick<Clock, "monotonicMs" | "setTimer">,
     tail: () => Promise<{ readonly tail: Lsn }>,
@@ -86,7 +86,7 @@ export class ReadQueue {
   ) {
     this.#late = late;
     this.#deadlineMs = deadlineMs;
-    this.#answerer = answerer;
+    this.#applier = applier;
     this.#clock = clock;
     this.#tail = tail;
     this.#nextPosition = machine.appliedLsn + 1;
@@ -220,7 +220,7 @@ export class ReadQueue {
   }
 
   #admit(caller: Caller, tag: number): boolean {
-    if (this.#count + this.#answerer.owed.size < waitingReadsMax && this.#closedBecause === undefined) {
+    if (this.#count + this.#applier.owed.size < waitingReadsMax && this.#closedBecause === undefined) {
       this.#count += 1;
       return true;
     }
@@ -273,7 +273,7 @@ export class ReadQueue {
       const { caller, tag, request } = reads[at++] as WaitingRead;
       this.#count -= 1;
       this.#answered += 1;
-      this.#answerer.read(caller, tag, request);
+      this.#applier.read(caller, tag, request);
       // A write to a socket costs more than many reads.
       if (reads[at]?.caller !== caller || this.#machine.spentSteps >= pauseAtSteps) caller.flush();
     }
@@ -283,7 +283,7 @@ export class ReadQueue {
   #fail(reads: readonly WaitingRead[], error: QuipuError): void {
     this.#count -= reads.length;
     for (const [at, { caller, tag }] of reads.entries()) {
-      this.#answerer.fail(caller, tag, error);
+      this.#applier.fail(caller, tag, error);
       if (reads[at + 1]?.caller !== caller) caller.flush();
     }
   }

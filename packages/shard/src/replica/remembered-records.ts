@@ -12,7 +12,7 @@ import {
   type Resumed,
 } from "@quipu/state";
 import { writeResult, writeResumed, writeRun, writeWaits } from "./forwarded-results.ts";
-import { guestRecordsMax, type HostLimits } from "./forwarding-limits.ts";
+import { forwarderRecordsMax, type ForwardingLimits } from "./forwarding-limits.ts";
 
 /** Hears of what guests wait for. */
 export interface RememberedListener {
@@ -30,7 +30,7 @@ interface Remembered {
 export class RememberedRecords {
   listener: RememberedListener | undefined;
   readonly #machine: CounterMachine;
-  readonly #limits: HostLimits;
+  readonly #limits: ForwardingLimits;
   readonly #isNumberIgnored: boolean;
   readonly #writer = new ByteWriter(1024);
   /** By record id, and by place those of commands that have waited. The oldest first. */
@@ -40,7 +40,7 @@ export class RememberedRecords {
   readonly #waiting = new Set<string>();
 
   /** `isNumberIgnored`: the mutation "guest-outcomes-without-number". */
-  constructor(machine: CounterMachine, limits: HostLimits, isNumberIgnored: boolean = false) {
+  constructor(machine: CounterMachine, limits: ForwardingLimits, isNumberIgnored: boolean = false) {
     this.#machine = machine;
     this.#limits = limits;
     this.#isNumberIgnored = isNumberIgnored;
@@ -68,7 +68,7 @@ export class RememberedRecords {
       }
     }
     const results = writer.copy();
-    this.#forget(this.#nameOf({ ...id, number: id.number - guestRecordsMax }));
+    this.#forget(this.#nameOf({ ...id, number: id.number - forwarderRecordsMax }));
     this.#remember(this.#nameOf(id), results);
     this.listener?.applied(id, results);
   }

@@ -3,10 +3,10 @@ import type { Clock, Lsn } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
-import type { HostMutation, ReplicaMutation } from "../common/mutation.ts";
+import type { ForwardingMutation, ReplicaMutation } from "../common/mutation.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
-import type { HostLimits } from "./forwarding-limits.ts";
+import type { ForwardingLimits } from "./forwarding-limits.ts";
 import type { GroupCommit } from "./group-commit.ts";
 import type { ClockDoubt, VotersClocks } from "./log-clock.ts";
 import type { SplitApplied } from "./taken-back.ts";
@@ -17,7 +17,7 @@ export interface WriterIdentity {
   /** Raised and made durable at each start, so that numbers begin at 1 again without meeting old ones. */
   readonly incarnation: number;
   /** The node has no replica of the shard. */
-  readonly isGuest?: boolean;
+  readonly isRemote?: boolean;
 }
 
 export interface ReplicaOptions {
@@ -33,8 +33,8 @@ export interface ReplicaOptions {
   readonly raiseIncarnation?: (above: number) => Promise<WriterIdentity>;
   readonly limits?: Partial<ReplicaLimits>;
   /** What it remembers for nodes without a replica. */
-  readonly hostLimits?: Partial<HostLimits> | undefined;
-  readonly hostMutation?: HostMutation | undefined;
+  readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
+  readonly forwardingMutation?: ForwardingMutation | undefined;
   /** Of the hash tables of open batches, unknown to clients. Influences speed only. */
   readonly seed?: number;
   /** Of all shards of the node: says when records leave. Absent: at the end of each turn. */

@@ -12,13 +12,13 @@ import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPer
 import { gapWithoutPeers, logTooShort, notInTime, recordNotUnderstood, replicaStopped } from "../common/log-errors.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import type { RecordTimes } from "../requests/write-times.ts";
-import { Answerer } from "./answerer.ts";
+import { Applier } from "./applier.ts";
 import { BatchQueue } from "./batch-queue.ts";
 import type { Batch } from "./batch.ts";
 import { firstTail } from "./first-tail.ts";
-import { defaultHostLimits } from "./forwarding-limits.ts";
+import { defaultForwardingLimits } from "./forwarding-limits.ts";
 import { HeldReads } from "./held-reads.ts";
-import { Intake } from "./intake.ts";
+import { Batcher } from "./batcher.ts";
 import { KnownLevel } from "./known-level.ts";
 import { LogClock, type StampClock } from "./log-clock.ts";
 import { ReadQueue } from "./read-queue.ts";
@@ -50,9 +50,9 @@ export class Replica implements ReplicaHandler {
   /** Of this replica and its batches. */
   readonly #sharing: { isShared: boolean };
   readonly #knownLevel: KnownLevel;
-  readonly #answerer: Answerer;
+  readonly #applier: Applier;
   readonly #reads: ReadQueue;
-  readonly #intake: Intake;
+  readonly #batcher: Batcher;
   #subscription: Subscription | undefined;
   readonly #batches: BatchQueue;
   /** First position that has not been delivered to us: everything below is applied. */
@@ -95,22 +95,22 @@ export class Replica implements ReplicaHandler {
     this.#logClock = this.#newLogClock();
     options.machine.tellTime(() => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()));
     const { log, clock, identity, groupCommit, mutation } = options;
-    const hostLimits = { ...defaultHostLimits, ...options.hostLimits };
+    const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(
       options.machine,
-      hostLimits,
-      options.hostMutation === "guest-outcomes-without-number",
+      forwardingLimits,
+      options.forwardingMutation === "guest-outcomes-without-number",
     );
-    const heldReads = new HeldReads(options.machine, clock, () => this.#intake.checkDrained());
+    const heldReads = new HeldReads(options.machine, clock, () => this.#batcher.checkDrained());
     const nowMs = (): number => clock.monotonicMs();
-    this.#answerer = new Answerer(options.machine, nowMs, options.writeTimes, this.remembered, heldReads);
-    this.#intake = new Intake({
+    this.#applier = new Applier(options.machine, nowMs, options.writeTimes, this.remembered, heldReads);
+    this.#batcher = new Batcher({
       log,
       clock,
       identity,
       limits: this.#limits,
       batches: this.#batches,
-      answerer: this.#answerer,
+      applier: this.#applier,
       knownLevel: this.#knownLevel,
       groupCommit,
       gate: options.gate,
@@ -125,7 +125,7 @@ export class Replica implements ReplicaHandler {
       mutation === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
     const late = (text: string): QuipuError => notInTime(log, text);
     const { appliedLsn } = options.machine;
-    this.#reads = new ReadQueue(this.#answerer, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
+    this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
     this.#nextPosition = appliedLsn + (mutation === "snapshot-position-off-by-one" ? 2 : 1);
     this.#ticker = new Ticker({
       clock,
@@ -137,7 +137,7 @@ export class Replica implements ReplicaHandler {
   }
 
   get #forTicker(): { readonly turn: number; readonly knowsTime: () => boolean } {
-    return { turn: this.#intake.submitter.node, knowsTime: () => this.#logClock.knowsCluster };
+    return { turn: this.#batcher.proposer.node, knowsTime: () => this.#logClock.knowsCluster };
   }
 
   /**
@@ -147,7 +147,7 @@ export class Replica implements ReplicaHandler {
   share(): void {
     if (this.#sharing.isShared) return;
     this.#sharing.isShared = true;
-    this.#intake.submitter.recordsInFlightMax = this.#inFlightMaxShared;
+    this.#batcher.proposer.recordsInFlightMax = this.#inFlightMaxShared;
     this.#ticker.share(this.#forTicker);
     if (this.#isStarted) this.#logClock.share(this.machine.logTimeMs);
   }
@@ -174,13 +174,13 @@ export class Replica implements ReplicaHandler {
       this.#reads.whenApplied(tail, resolve);
     });
     this.#throwIfStopped();
-    await this.#intake.submitter.outrankEarlierLives(this.machine, this.#raiseIncarnation);
+    await this.#batcher.proposer.outrankEarlierLives(this.machine, this.#raiseIncarnation);
     this.#throwIfStopped();
     // Now that log time is known: stamps below it would let it stand still.
     this.#logClock = this.#newLogClock();
     // On a shared log it makes no claim about the time: our clock may be the one that is wrong.
     this.#submit(this.#batches.spare(), this.#sharing.isShared ? this.machine.logTimeMs : this.#logClock.nowMs());
-    await this.#intake.whenDrained();
+    await this.#batcher.whenDrained();
     this.#throwIfStopped();
     this.#startFailed = undefined;
     this.#isStarted = true;
@@ -202,7 +202,7 @@ export class Replica implements ReplicaHandler {
         this.#reads.addAfter(caller, tag, request.position, request.operation);
         return;
       default:
-        this.#intake.submit(caller, tag, request);
+        this.#batcher.submit(caller, tag, request);
     }
   }
 
@@ -217,11 +217,11 @@ export class Replica implements ReplicaHandler {
   }
 
   get deliveringTimes(): RecordTimes | undefined {
-    return this.#answerer.answering;
+    return this.#applier.answering;
   }
 
   get overloaded(): boolean {
-    return this.#intake.overloaded;
+    return this.#batcher.overloaded;
   }
 
   stampNowMs(): number {
@@ -271,18 +271,18 @@ export class Replica implements ReplicaHandler {
 
   /** Resolves once everything submitted so far is answered. Doors have stopped submitting by then. */
   drain(): Promise<void> {
-    return this.#intake.drain();
+    return this.#batcher.drain();
   }
 
-  /** See {@link Intake.flush}. */
+  /** See {@link Batcher.flush}. */
   flush(): Promise<void> {
-    return this.#intake.flush();
+    return this.#batcher.flush();
   }
 
   /** Commands that a guest has held: this node has a replica now. */
   adopt(batches: readonly Batch[], seenElsewhere: () => number): void {
     this.#reads.follow(seenElsewhere);
-    this.#intake.adopt(batches);
+    this.#batcher.adopt(batches);
   }
 
   /** Stops. What is unanswered fails: INDOUBT where its record may be in the log, else with `reason`, a definite error. */
@@ -321,8 +321,8 @@ export class Replica implements ReplicaHandler {
       }
       if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(this.machine.logTimeMs);
       this.#reads.advance(this.#nextPosition);
-      if (this.#sharing.isShared) this.#intake.closeLater(); // What other shards, and callers who go on, submit in this turn leaves together.
-      else this.#intake.closeBatches();
+      if (this.#sharing.isShared) this.#batcher.closeLater(); // What other shards, and callers who go on, submit in this turn leaves together.
+      else this.#batcher.closeBatches();
       this.#ticker.schedule();
     } catch (error) {
       this.#failed(error);
@@ -363,47 +363,47 @@ export class Replica implements ReplicaHandler {
     // Passing over what somebody acknowledged would lose it: a later version of Quipu has written here.
     if (id === undefined) throw recordNotUnderstood(position, record, this.machine.featureLevelMax);
     const verdict = this.machine.beginRecord(position, record);
-    const { submitter } = this.#intake;
-    const own = submitter.ownNumber(id);
-    const isOthersWord = id.node !== submitter.node && !id.isClockHeard;
+    const { proposer } = this.#batcher;
+    const own = proposer.ownNumber(id);
+    const isOthersWord = id.node !== proposer.node && !id.isClockHeard;
     if (this.#isStarted && isOthersWord) this.#logClock.heard(id.node, id.clockMs || id.stampMs);
     if (verdict === "apply") {
       if (own === undefined) {
-        if (id.isGuest) this.remembered.apply(id, position);
-        this.#answerer.applyUnanswered();
-        this.#intake.checkDrained();
-        if (this.#isStarted && id.number === 1 && !id.isGuest) this.#ticker.tellNewcomer();
+        if (id.isRemote) this.remembered.apply(id, position);
+        this.#applier.applyUnanswered();
+        this.#batcher.checkDrained();
+        if (this.#isStarted && id.number === 1 && !id.isRemote) this.#ticker.tellNewcomer();
       } else {
-        const batch = submitter.resolve(own);
+        const batch = proposer.resolve(own);
         // How long it was on its way is known.
         if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(id.stampMs, batch.submittedMs);
-        if (!this.#batches.isEmpty) submitter.gather();
+        if (!this.#batches.isEmpty) proposer.gather();
         const { cost } = batch;
         const { spentSteps } = this.machine;
         // Its callers may have been answered long ago.
-        this.#intake.finish(batch, () =>
-          batch.isGivenUp ? this.#answerer.applyUnanswered() : this.#answerer.applyAndAnswer(batch, position),
+        this.#batcher.finish(batch, () =>
+          batch.isGivenUp ? this.#applier.applyUnanswered() : this.#applier.applyAndAnswer(batch, position),
         );
         this.#batches.noteSteps(cost, this.machine.spentSteps - spentSteps);
       }
-    } else if (id.isGuest) this.remembered.passed(id, verdict);
-    submitter.checkAlone(this.machine);
+    } else if (id.isRemote) this.remembered.passed(id, verdict);
+    proposer.checkAlone(this.machine);
     this.#nextPosition = position + 1;
     this.#recordsApplied += 1;
     this.#recordBytesApplied += record.length;
     this.#onApplied?.(position);
     this.#onRecord?.(record);
-    if (this.machine.division !== undefined) this.#divide();
+    if (this.machine.stateSplit !== undefined) this.#divide();
   }
 
   /** The record has split the shard. */
   #divide(): void {
     this.#isDividing = true;
-    void this.#intake.hold();
+    void this.#batcher.hold();
     this.#reads.hold();
     const { machine } = this;
-    const { split } = machine.division as NonNullable<CounterMachine["division"]>;
-    const takenBack = [...this.#intake.takeBack(split.epoch), ...this.#reads.takeBack()];
+    const { split } = machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>;
+    const takenBack = [...this.#batcher.takeBack(split.epoch), ...this.#reads.takeBack()];
     const child = divideState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
       (error: unknown): undefined => {
         this.#failed(machine.failed("the split of the shard", error));
@@ -417,21 +417,21 @@ export class Replica implements ReplicaHandler {
   #divided(): void {
     if (this.#stoppedBecause !== undefined) return;
     this.#isDividing = false;
-    this.#intake.resume();
+    this.#batcher.resume();
     this.#readAgain();
     this.#reads.resume(this.#nextPosition);
     this.#ticker.schedule();
   }
 
   #tick(claims: boolean = true): boolean {
-    if (!this.#intake.isIdle || !this.#intake.submitter.hasRoom) return false;
+    if (!this.#batcher.isIdle || !this.#batcher.proposer.hasRoom) return false;
     this.#submit(this.#batches.spare(), claims ? this.#logClock.nowMs() : this.machine.logTimeMs);
     return true;
   }
 
   #submit(batch: Batch, stampMs: number): void {
     const { level } = this.#knownLevel;
-    this.#intake.submitter.submit(batch, stampMs, { level, epoch: this.machine.epoch }, this.#logClock);
+    this.#batcher.proposer.submit(batch, stampMs, { level, epoch: this.machine.epoch }, this.#logClock);
   }
 
   #stop(error: QuipuError): void {
@@ -439,7 +439,7 @@ export class Replica implements ReplicaHandler {
     this.#stoppedBecause = error;
     this.#ticker.stop();
     this.#subscription?.close();
-    this.#intake.stop(error);
+    this.#batcher.stop(error);
     this.#reads.close(error);
     this.#startFailed?.(error);
   }

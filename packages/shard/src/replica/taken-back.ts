@@ -6,7 +6,7 @@ import type { Clock, Lsn, QuipuError } from "@quipu/core";
 import { commandsOf, type CounterMachine, isRead, isStep, type SplitCommand } from "@quipu/state";
 import type { Caller, HandlerRequest } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
-import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
+import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 
 export interface TakenBack {
   readonly caller: Caller;
@@ -31,7 +31,7 @@ export function requestsOf(batch: Batch, record: Uint8Array): readonly TakenBack
   for (let item = 0; item < batch.itemCount; item++) {
     const [caller, tag, place] = [batch.caller(item), batch.tag(item), batch.place(item)];
     const command = commands[place];
-    if (place === placeRide) requests.push({ caller, tag, request: { type: "ride" } });
+    if (place === placeLocalReply) requests.push({ caller, tag, request: { type: "localReply" } });
     else if (place === placeRead) {
       const request = batch.reads[reads++];
       if (request !== undefined) requests.push({ caller, tag, request });
@@ -58,7 +58,7 @@ export function isOfNode(request: TakenBack["request"]): boolean {
 /** Tells all of them to retry. */
 export function refuseAll(takenBack: readonly TakenBack[]): void {
   for (const { caller, tag, request } of takenBack) {
-    if (request.type === "ride") caller.ride(tag);
+    if (request.type === "localReply") caller.localReply(tag);
     else caller.fail(tag, request.type === "refused" ? request.error : new SentBack());
     caller.flush();
   }
@@ -73,10 +73,10 @@ export async function divideState(
   clock: Pick<Clock, "endOfTurn">,
   isOver: () => boolean,
 ): Promise<CounterMachine | undefined> {
-  const { division } = machine;
-  while (division?.next(entriesPerTurn) === true) {
+  const { stateSplit } = machine;
+  while (stateSplit?.next(entriesPerTurn) === true) {
     await new Promise<void>((resolve) => clock.endOfTurn(resolve));
     if (isOver()) return undefined;
   }
-  return division?.child;
+  return stateSplit?.child;
 }

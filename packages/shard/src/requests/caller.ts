@@ -39,8 +39,8 @@ export interface Caller {
    * earlier requests. Missing: {@link fail} is called.
    */
   refuse?(tag: number, error: QuipuError): void;
-  /** The place of a {@link RideRequest} is reached. */
-  ride(tag: number): void;
+  /** The place of a {@link LocalReplyRequest} is reached. */
+  localReply(tag: number): void;
   /** Called once after the last of a series of deliveries to this caller: send what has piled up. */
   flush(): void;
 }
@@ -75,8 +75,8 @@ export interface WriteRequest {
 }
 
 /** A reply that the caller makes itself (PING), at its place behind the caller's unfinished commands. */
-export interface RideRequest {
-  readonly type: "ride";
+export interface LocalReplyRequest {
+  readonly type: "localReply";
 }
 
 /**
@@ -110,7 +110,7 @@ export type HandlerRequest<Position = Lsn | ShardPositions> =
   | AddRequest
   | OnceAddRequest
   | WriteRequest
-  | RideRequest
+  | LocalReplyRequest
   | ReadRequest
   | ReadAfterRequest<Position>;
 

@@ -32,7 +32,7 @@ export class StableHandler<Target extends RequestHandler = ReplicaHandler> imple
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     if (this.target !== undefined) return this.target.submit(caller, tag, request);
-    if (request.type === "ride") caller.ride(tag);
+    if (request.type === "localReply") caller.localReply(tag);
     else caller.fail(tag, this.#refusal());
     caller.flush();
   }

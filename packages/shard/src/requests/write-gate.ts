@@ -32,7 +32,7 @@ export class WriteGate {
 
   /** The same as {@link refusal}, if the request has to stay outside. */
   refusalOf(request: Pick<HandlerRequest, "type"> & { readonly command?: Command }): QuipuError | undefined {
-    if (this.refusal === undefined || request.type === "readInOrder" || request.type === "ride") return undefined;
+    if (this.refusal === undefined || request.type === "readInOrder" || request.type === "localReply") return undefined;
     const { command } = request;
     return command !== undefined && isOfCluster(command) ? undefined : this.refusal;
   }

@@ -106,7 +106,7 @@ class ShardCaller implements Caller {
     this.#gathering.answered(this.#index, error);
   }
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {
     this.#gathering.flush();

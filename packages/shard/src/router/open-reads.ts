@@ -8,7 +8,7 @@
 import { QuipuError } from "@quipu/core";
 import { clientDatabaseOf, eachKey, type Operation, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import type { Caller, ShardHandler } from "../requests/caller.ts";
-import { slotMany } from "./crossings.ts";
+import { slotMany } from "./cross-shard-order.ts";
 
 /** A read without an answer, and the caller of its barrier. */
 class OpenRead implements Caller {
@@ -35,7 +35,7 @@ class OpenRead implements Caller {
 
   fail(): void {}
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {}
 

@@ -1,5 +1,5 @@
 /**
- * Decides which commands of one caller have to keep their order. Usually those that name keys in the same slot; `crossings.ts` makes them
+ * Decides which commands of one caller have to keep their order. Usually those that name keys in the same slot; `cross-shard-order.ts` makes them
  * wait for each other. There are two exceptions:
  *
  * - Additions under an idempotency key need no order.

@@ -1,7 +1,7 @@
 /** Commands that wait for others of the same caller. They are copied, because the caller uses its buffer again. */
 import { ByteReader, ByteWriter } from "@quipu/core";
 import { type Command, type CommitProtocol, readCommand, writeCommand } from "@quipu/state";
-import type { Lane } from "./lane.ts";
+import type { ReplyQueue } from "./reply-queue.ts";
 
 /**
  * For all callers together. Above it, the doors accept no more commands: about one or two seconds of network traffic.
@@ -19,9 +19,14 @@ export class ParkedCommands {
   }
 
   /** Calls `submit` with a copy when the order of the caller's commands on `slot` allows it. */
-  park<Parked extends Command>(lane: Lane, slot: number, command: Parked, submit: (copy: Parked) => void): void {
+  park<Parked extends Command>(
+    replyQueue: ReplyQueue,
+    slot: number,
+    command: Parked,
+    submit: (copy: Parked) => void,
+  ): void {
     const take = this.keep(command);
-    lane.park(slot, () => submit(take()));
+    replyQueue.park(slot, () => submit(take()));
   }
 
   /** Copies a command. The returned function gives the copy, once. */

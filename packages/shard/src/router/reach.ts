@@ -11,7 +11,7 @@ import {
   type TransactionStep,
 } from "@quipu/state";
 import { keySlot, type ShardMap } from "@quipu/routing";
-import { slotMany } from "./crossings.ts";
+import { slotMany } from "./cross-shard-order.ts";
 
 /** The shard for data of the cluster itself, such as its registry, whatever their slots are. */
 export const systemShard = 0;

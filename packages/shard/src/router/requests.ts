@@ -7,7 +7,7 @@ import type { Request } from "./reach.ts";
 export type TransactionalCommand = Operation | TransactionCommand | OnceCommand;
 
 /** Those that consist of numbers and views become commands, with the same views. */
-export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type: "ride" }>): Request {
+export function commandOf(request: Exclude<HandlerRequest<Lsn>, { readonly type: "localReply" }>): Request {
   if (request.type === "write") return request.command as Exclude<Command, { readonly type: "split" }> as Request;
   if (request.type === "add") {
     const { database, bytes, start, end, delta } = request;

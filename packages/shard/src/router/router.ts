@@ -6,7 +6,7 @@
  *   a batch of an SDK session     → its share to each shard
  *   DBSIZE, SCAN, FLUSHALL …      → to every shard, not atomic
  *
- * A caller gets its replies in the order of its requests (`lane.ts`), and its commands on one key run in that order (`order.ts`, `crossings.ts`).
+ * A caller gets its replies in the order of its requests (`reply-queue.ts`), and its commands on one key run in that order (`order.ts`, `cross-shard-order.ts`).
  */
 import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap, SlotSet } from "@quipu/routing";
@@ -44,9 +44,9 @@ import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/runner.ts";
 import { askingAgain, joinShares } from "./asking-again.ts";
-import { placedSlot, slotMany, slotNone, unordered } from "./crossings.ts";
+import { placedSlot, slotMany, slotNone, unordered } from "./cross-shard-order.ts";
 import { type AskAgain, Gathering, joinAnswers, type ShardAnswer } from "./gathering.ts";
-import { Lane, type LaneOwner } from "./lane.ts";
+import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { commutes, holdsLookedAtMax, slotsWithHolds } from "./order.ts";
 import { ParkedCommands } from "./parked-commands.ts";
 import { isOnOneKey, isWhole, onlyShard, type Reach, reachOf, shardOfKey, slotOf, systemShard } from "./reach.ts";
@@ -62,14 +62,14 @@ const severalKeysInBatch =
 
 const noSlots = SlotSet.of([]);
 
-export class Router implements RequestHandler, LaneOwner {
+export class Router implements RequestHandler, ReplyQueueOwner {
   readonly #options: RouterOptions;
   readonly #shards: ShardSet;
   readonly #transactions: TransactionRunner;
   readonly #clock: Pick<Clock, "endOfTurn">;
   readonly #parked = new ParkedCommands();
   deliveringSlot: number = slotNone;
-  #unflushed: Lane[] = [];
+  #unflushed: ReplyQueue[] = [];
   /** The doors of the shards in `#map`. */
   #handlers: readonly ShardHandler[] = [];
   #map: ShardMap | undefined;
@@ -90,23 +90,23 @@ export class Router implements RequestHandler, LaneOwner {
     return new Router({ ...this.#options, asked });
   }
 
-  #laneOf(caller: Caller): Lane {
+  #replyQueueOf(caller: Caller): ReplyQueue {
     // Only the router writes this field.
-    return (caller.routing ??= new Lane(caller, this)) as Lane;
+    return (caller.routing ??= new ReplyQueue(caller, this)) as ReplyQueue;
   }
 
   // RequestHandler
 
   submit(caller: Caller, tag: number, request: HandlerRequest): void {
-    const lane = this.#laneOf(caller);
-    const place = lane.nextPlace;
+    const replyQueue = this.#replyQueueOf(caller);
+    const place = replyQueue.nextPlace;
     try {
       this.#route(caller, tag, request);
     } catch (error) {
-      if (lane.nextPlace !== place) return lane.abort(error);
+      if (replyQueue.nextPlace !== place) return replyQueue.abort(error);
       // Nothing was sent, so the caller's other requests go on.
-      lane.fail(lane.take(tag, slotNone), new InternalError(error, "definite"));
-      lane.flush();
+      replyQueue.fail(replyQueue.take(tag, slotNone), new InternalError(error, "definite"));
+      replyQueue.flush();
     }
   }
 
@@ -117,8 +117,8 @@ export class Router implements RequestHandler, LaneOwner {
         return this.#add(caller, tag, request);
       case "write":
         return this.#write(caller, tag, request.command);
-      case "ride":
-        return this.#ride(caller, tag);
+      case "localReply":
+        return this.#localReply(caller, tag);
       case "read":
         return this.#readAmongReads(caller, tag, request.operation, this.#read);
       case "readInOrder":
@@ -130,22 +130,22 @@ export class Router implements RequestHandler, LaneOwner {
 
   #add(caller: Caller, tag: number, request: AddRequest | OnceAddRequest): void {
     const { database, bytes, start, end } = request.type === "add" ? request : request.add;
-    const lane = this.#laneOf(caller);
+    const replyQueue = this.#replyQueueOf(caller);
     const slot = keySlot(bytes, start, end);
-    const place = lane.take(tag, slot);
-    if (lane.admits(slot)) lane.send(this.#handlerOf(database, slot), place, request);
-    else this.#park(lane, place, slot, commandOf(request));
+    const place = replyQueue.take(tag, slot);
+    if (replyQueue.admits(slot)) replyQueue.send(this.#handlerOf(database, slot), place, request);
+    else this.#park(replyQueue, place, slot, commandOf(request));
   }
 
   #write(caller: Caller, tag: number, command: Command): void {
-    const lane = this.#laneOf(caller);
+    const replyQueue = this.#replyQueueOf(caller);
     if (isOnOneKey(command)) {
       const slot = keySlot(command.key);
       const shard = shardOfKey(this.#presentMap(), command.database, slot);
-      return this.#writeTo(shard, lane, lane.take(tag, slot), slot, command);
+      return this.#writeTo(shard, replyQueue, replyQueue.take(tag, slot), slot, command);
     }
     if (isWhole(command)) {
-      this.#spreadInOrder(lane, lane.take(tag, slotMany), command);
+      this.#spreadInOrder(replyQueue, replyQueue.take(tag, slotMany), command);
       return;
     }
     invariant(
@@ -155,93 +155,102 @@ export class Router implements RequestHandler, LaneOwner {
     const reach = reachOf(this.#presentMap(), command);
     // A batch takes only holds whose counters are in the slot of their id.
     if (command.type !== "session") {
-      if (reach.isWhole) return this.#alone(lane, lane.take(tag, slotNone), command);
+      if (reach.isWhole) return this.#alone(replyQueue, replyQueue.take(tag, slotNone), command);
       const onHolds = operationsOf(command).filter(isHoldCommand);
-      if (onHolds.length > 0) return this.#writeOnHolds(lane, tag, command, reach, onHolds);
+      if (onHolds.length > 0) return this.#writeOnHolds(replyQueue, tag, command, reach, onHolds);
     }
     const only = onlyShard(reach);
     if (only !== undefined) {
       const slot = slotOf(reach);
-      if (slot === slotMany && lane.hasCrossings) return this.#crossWithin(lane, tag, command, reach.slots);
-      this.#writeTo(only, lane, lane.take(tag, slot), slot, command);
+      if (slot === slotMany && replyQueue.hasCrossShard)
+        return this.#crossWithin(replyQueue, tag, command, reach.slots);
+      this.#writeTo(only, replyQueue, replyQueue.take(tag, slot), slot, command);
     } else if (command.type === "session") {
-      this.#writeSession(lane, tag, command);
+      this.#writeSession(replyQueue, tag, command);
     } else {
-      this.#cross(lane, lane.take(tag, slotNone), command, reach.slots);
+      this.#cross(replyQueue, replyQueue.take(tag, slotNone), command, reach.slots);
     }
   }
 
   /** A command that changes counters which it does not name: see `order.ts`. */
-  #writeOnHolds(lane: Lane, tag: number, command: TransactionalCommand, reach: Reach, names: readonly KeyName[]): void {
-    if (names.length > holdsLookedAtMax) return this.#alone(lane, lane.take(tag, slotNone), command);
+  #writeOnHolds(
+    replyQueue: ReplyQueue,
+    tag: number,
+    command: TransactionalCommand,
+    reach: Reach,
+    names: readonly KeyName[],
+  ): void {
+    if (names.length > holdsLookedAtMax) return this.#alone(replyQueue, replyQueue.take(tag, slotNone), command);
     const holds = names.flatMap((name) => {
       const handler = this.#handlerOf(name.database, keySlot(name.key));
       return lastingHold(handler.machine?.read(askHold(name)), handler.stampNowMs()) ?? [];
     });
-    if (holds.length < names.length) return this.#askForHolds(lane, lane.take(tag, slotNone), command, reach, names);
+    if (holds.length < names.length)
+      return this.#askForHolds(replyQueue, replyQueue.take(tag, slotNone), command, reach, names);
     const slots = slotsWithHolds(reach.slots, holds);
     const slot = slotOf({ slots });
     // A repetition must go the same way as the first request, whatever is known of the hold by then.
     const needsCoordinator = command.type === "once" || holds.some(({ parts }) => parts.length > 0);
-    const only = needsCoordinator || (slot === slotMany && lane.hasCrossings) ? undefined : onlyShard(reach);
-    if (only === undefined) this.#cross(lane, lane.take(tag, slotNone), command, slots);
-    else this.#writeTo(only, lane, lane.take(tag, slot), slot, command);
+    const only = needsCoordinator || (slot === slotMany && replyQueue.hasCrossShard) ? undefined : onlyShard(reach);
+    if (only === undefined) this.#cross(replyQueue, replyQueue.take(tag, slotNone), command, slots);
+    else this.#writeTo(only, replyQueue, replyQueue.take(tag, slot), slot, command);
   }
 
   /** This node does not know the holds. Later commands wait for the answers, but the questions of a pipeline travel together. */
   #askForHolds(
-    lane: Lane,
+    replyQueue: ReplyQueue,
     place: number,
     command: TransactionalCommand,
     reach: Reach,
     names: readonly KeyName[],
   ): void {
     const take = this.#parked.keep(command);
-    const cross = lane.crossLater();
+    const cross = replyQueue.crossLater();
     const finish = (answers: readonly ShardAnswer[]): void => {
       const holds = answers.flatMap(({ shard, outcome }) =>
         outcome instanceof QuipuError ? [] : (lastingHold(outcome, this.#presentHandler(shard).stampNowMs()) ?? []),
       );
       if (holds.length === names.length) {
         const slots = slotsWithHolds(reach.slots, holds);
-        const begin = (): void => this.#run(lane, place, take(), () => lane.crossed(slots));
-        return cross(slots, () => lane.sendInTurn(place, begin));
+        const begin = (): void => this.#run(replyQueue, place, take(), () => replyQueue.crossed(slots));
+        return cross(slots, () => replyQueue.sendInTurn(place, begin));
       }
       const copy = take();
       // If a shard does not answer, the caller's commands on its holds should not find that out one after another.
       const failure = answers.map(({ outcome }) => outcome).find((outcome) => outcome instanceof QuipuError);
-      if (failure === undefined || failure instanceof SentBack) this.#alone(lane, place, copy);
-      else lane.fail(place, failure);
-      cross([], () => lane.crossed([]));
+      if (failure === undefined || failure instanceof SentBack) this.#alone(replyQueue, place, copy);
+      else replyQueue.fail(place, failure);
+      cross([], () => replyQueue.crossed([]));
     };
     const requests = names.map(({ database, key }) => ({
       shard: shardOfKey(this.#presentMap(), database, keySlot(key)),
       request: askHold({ database, key: key.slice() }),
     }));
-    new Gathering(requests, guarded(lane, finish), () => lane.flush()).ask(lane.user, (shard, from, request) =>
-      this.#read(shard, from, 0, request),
+    new Gathering(requests, guarded(replyQueue, finish), () => replyQueue.flush()).ask(
+      replyQueue.user,
+      (shard, from, request) => this.#read(shard, from, 0, request),
     );
   }
 
-  #ride(caller: Caller, tag: number): void {
-    const lane = this.#laneOf(caller);
-    lane.ride(lane.take(tag, slotNone));
-    lane.flush();
+  #localReply(caller: Caller, tag: number): void {
+    const replyQueue = this.#replyQueueOf(caller);
+    replyQueue.localReply(replyQueue.take(tag, slotNone));
+    replyQueue.flush();
   }
 
   #readInOrder(caller: Caller, tag: number, request: ReadRequest): void {
     const { operation, ifReserved } = request;
-    const lane = this.#laneOf(caller);
-    if (isWhole(operation)) return this.#spreadInOrder(lane, lane.take(tag, slotMany), operation);
+    const replyQueue = this.#replyQueueOf(caller);
+    if (isWhole(operation)) return this.#spreadInOrder(replyQueue, replyQueue.take(tag, slotMany), operation);
     const reach = reachOf(this.#presentMap(), operation);
     const only = onlyShard(reach);
-    if (only === undefined) return this.#cross(lane, lane.take(tag, slotNone), operation, reach.slots);
+    if (only === undefined) return this.#cross(replyQueue, replyQueue.take(tag, slotNone), operation, reach.slots);
     const slot = slotOf(reach);
-    const place = lane.take(tag, slot);
-    if (lane.admits(slot)) return lane.send(this.#presentHandler(only), place, request);
-    this.#parked.park(lane, slot, operation, (copy) =>
-      lane.sendInTurn(place, () =>
-        resend(this.#ways, lane, place, { type: "readInOrder", operation: copy, ifReserved }),
+    const place = replyQueue.take(tag, slot);
+    if (replyQueue.admits(slot)) return replyQueue.send(this.#presentHandler(only), place, request);
+    this.#parked.park(replyQueue, slot, operation, (copy) =>
+      replyQueue.sendInTurn(place, () =>
+        resend(this.#ways, replyQueue, place, { type: "readInOrder", operation: copy, ifReserved }),
       ),
     );
   }
@@ -262,10 +271,10 @@ export class Router implements RequestHandler, LaneOwner {
     };
     const shares = "keys" in operation ? readShares(this.#presentMap(), operation) : [];
     if (shares.length <= 1) return this.#readAmongReads(caller, tag, operation, submit);
-    const lane = this.#laneOf(caller);
+    const replyQueue = this.#replyQueueOf(caller);
     this.#gather(
-      lane,
-      lane.take(tag, slotNone),
+      replyQueue,
+      replyQueue.take(tag, slotNone),
       shares,
       (shard, from, request) => submit(shard, from, 0, request),
       (answers) => joinAnswers(answers, false, (outcomes) => joinReads(shares, outcomes)),
@@ -327,19 +336,19 @@ export class Router implements RequestHandler, LaneOwner {
     return this.#handlers.reduce((earliest, handler) => Math.min(earliest, handler.stampNowMs()), Infinity);
   }
 
-  // LaneOwner
+  // ReplyQueueOwner
 
-  flushLater(lane: Lane): void {
-    if (this.#unflushed.push(lane) > 1) return;
+  flushLater(replyQueue: ReplyQueue): void {
+    if (this.#unflushed.push(replyQueue) > 1) return;
     this.#clock.endOfTurn(() => {
-      const lanes = this.#unflushed;
+      const replyQueues = this.#unflushed;
       this.#unflushed = [];
-      for (const each of lanes) each.flushNow();
+      for (const each of replyQueues) each.flushNow();
     });
   }
 
-  coordinate(lane: Lane, place: number, command: OnceCommand): void {
-    this.#run(lane, place, command, () => undefined);
+  coordinate(replyQueue: ReplyQueue, place: number, command: OnceCommand): void {
+    this.#run(replyQueue, place, command, () => undefined);
   }
 
   /** What was on its way to a shard that was split. The map is the new one by now; `slots`: those of the old one. */
@@ -348,30 +357,30 @@ export class Router implements RequestHandler, LaneOwner {
   }
 
   /** For parts of the command at `place`, if their shards are split meanwhile. */
-  #askAgain(lane: Lane, place: number): AskAgain {
+  #askAgain(replyQueue: ReplyQueue, place: number): AskAgain {
     const options = {
       map: () => this.#presentMap(),
       submit: (shard: number, from: Caller, request: HandlerRequest<Lsn>) =>
         this.#presentHandler(shard).submit(from, 0, request),
       transactions: this.#transactions,
-      user: lane.user,
+      user: replyQueue.user,
     };
-    return askingAgain(options, (ask) => lane.sendInTurn(place, ask));
+    return askingAgain(options, (ask) => replyQueue.sendInTurn(place, ask));
   }
 
   readonly #ways: Ways = {
     map: () => this.#presentMap(),
-    laneOf: (caller) => this.#laneOf(caller),
+    replyQueueOf: (caller) => this.#replyQueueOf(caller),
     owner: this,
     submit: (caller, tag, request) => this.submit(caller, tag, request),
-    toShard: (shard, lane, place, request) => lane.send(this.#presentHandler(shard), place, request),
-    toEveryShard: (lane, place, operation) => this.#spread(lane, place, operation, this.#inOrder),
-    asShares: (lane, place, command) => {
+    toShard: (shard, replyQueue, place, request) => replyQueue.send(this.#presentHandler(shard), place, request),
+    toEveryShard: (replyQueue, place, operation) => this.#spread(replyQueue, place, operation, this.#inOrder),
+    asShares: (replyQueue, place, command) => {
       const shares = sessionShares(this.#presentMap(), command);
-      if (shares === undefined) this.#refuse(lane, place, severalKeysInBatch);
-      else this.#writeShares(lane, place, shares);
+      if (shares === undefined) this.#refuse(replyQueue, place, severalKeysInBatch);
+      else this.#writeShares(replyQueue, place, shares);
     },
-    asTransaction: (lane, place, command) => this.#runAlone(lane, place, command),
+    asTransaction: (replyQueue, place, command) => this.#runAlone(replyQueue, place, command),
   };
 
   // Shards and their doors
@@ -396,117 +405,122 @@ export class Router implements RequestHandler, LaneOwner {
     return this.#handlers[shard] as ShardHandler;
   }
 
-  #writeTo(shard: number, lane: Lane, place: number, slot: number, command: Command): void {
-    if (lane.admits(slot)) lane.send(this.#presentHandler(shard), place, { type: "write", command });
-    else this.#park(lane, place, slot, command);
+  #writeTo(shard: number, replyQueue: ReplyQueue, place: number, slot: number, command: Command): void {
+    if (replyQueue.admits(slot)) replyQueue.send(this.#presentHandler(shard), place, { type: "write", command });
+    else this.#park(replyQueue, place, slot, command);
   }
 
   /** The shard of its keys may be split until it begins. */
-  #park(lane: Lane, place: number, slot: number, command: Command): void {
-    this.#parked.park(lane, slot, command, (copy) =>
-      lane.sendInTurn(place, () => resend(this.#ways, lane, place, { type: "write", command: copy })),
+  #park(replyQueue: ReplyQueue, place: number, slot: number, command: Command): void {
+    this.#parked.park(replyQueue, slot, command, (copy) =>
+      replyQueue.sendInTurn(place, () => resend(this.#ways, replyQueue, place, { type: "write", command: copy })),
     );
   }
 
   /** The caller has only reads in progress, so their order does not matter. */
   #readAmongReads(caller: Caller, tag: number, operation: ReadOperation, submit: SubmitRead): void {
-    const lane = this.#laneOf(caller);
+    const replyQueue = this.#replyQueueOf(caller);
     if (isWhole(operation)) {
-      const place = lane.take(tag, slotNone);
-      return this.#spread(lane, place, operation, (shard, from, of) => submit(shard, from, 0, of as ReadOperation));
+      const place = replyQueue.take(tag, slotNone);
+      return this.#spread(replyQueue, place, operation, (shard, from, of) =>
+        submit(shard, from, 0, of as ReadOperation),
+      );
     }
     const reach = reachOf(this.#presentMap(), operation);
     const only = onlyShard(reach);
-    const place = lane.take(tag, only === undefined ? slotNone : unordered(slotOf(reach)));
-    if (only !== undefined) return submit(only, lane, place, operation);
-    this.#run(lane, place, operation, () => undefined);
+    const place = replyQueue.take(tag, only === undefined ? slotNone : unordered(slotOf(reach)));
+    if (only !== undefined) return submit(only, replyQueue, place, operation);
+    this.#run(replyQueue, place, operation, () => undefined);
   }
 
   // Commands over several shards
 
-  #cross(lane: Lane, place: number, command: TransactionalCommand, slots: readonly number[]): void {
+  #cross(replyQueue: ReplyQueue, place: number, command: TransactionalCommand, slots: readonly number[]): void {
     let take = (): TransactionalCommand => command;
     let hasBegun = false;
     const begin = (): void => {
       hasBegun = true;
-      this.#run(lane, place, take(), () => lane.crossed(slots));
+      this.#run(replyQueue, place, take(), () => replyQueue.crossed(slots));
     };
-    lane.cross(slots, () => lane.sendInTurn(place, begin), commutes(command));
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin), commutes(command));
     // The command may have views of a buffer that the caller uses again after this call.
     if (!hasBegun) take = this.#parked.keep(command);
   }
 
   /** For a command that may be on any key. */
-  #alone(lane: Lane, place: number, command: TransactionalCommand): void {
+  #alone(replyQueue: ReplyQueue, place: number, command: TransactionalCommand): void {
     const take = this.#parked.keep(command);
-    lane.sendAlone(place, () => this.#runAlone(lane, place, take()));
+    replyQueue.sendAlone(place, () => this.#runAlone(replyQueue, place, take()));
   }
 
-  #runAlone(lane: Lane, place: number, command: TransactionalCommand): void {
+  #runAlone(replyQueue: ReplyQueue, place: number, command: TransactionalCommand): void {
     const hasWhole = command.type === "transaction" && command.operations.some(isWhole);
     const divided = hasWhole ? divideMulti(new Copier().copy(command)) : undefined;
     // The coordinator refuses what cannot be divided.
-    if (divided === undefined) return this.#run(lane, place, command, () => undefined);
+    if (divided === undefined) return this.#run(replyQueue, place, command, () => undefined);
     const ways: MultiWays = {
       toEveryShard: (operations, answered) => {
         const { requests, combine } = spreadTogether(operations, (operation) => this.#spreadOf(operation));
-        const finish = guarded(lane, (answers) => {
+        const finish = guarded(replyQueue, (answers) => {
           if (answers.some(({ outcome }) => outcome instanceof SentBack)) ways.toEveryShard(operations, answered);
           else answered(joinAnswers(answers, !operations.every(isRead), combine));
         });
-        new Gathering(requests, finish, () => undefined, this.#askAgain(lane, place)).ask(lane.user, this.#submitShare);
+        new Gathering(requests, finish, () => undefined, this.#askAgain(replyQueue, place)).ask(
+          replyQueue.user,
+          this.#submitShare,
+        );
       },
-      asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, lane.user),
+      asTransaction: (onKeys, answered) => this.#transactions.run(onKeys, answered, answered, replyQueue.user),
     };
     runDivided(divided, ways, (outcome) => {
-      if (outcome instanceof QuipuError) lane.fail(place, outcome);
-      else lane.deliver(place, outcome);
-      lane.flush();
+      if (outcome instanceof QuipuError) replyQueue.fail(place, outcome);
+      else replyQueue.deliver(place, outcome);
+      replyQueue.flush();
     });
   }
 
-  #refuse(lane: Lane, place: number, why: string): void {
-    lane.fail(place, new QuipuError("INVALID_ARGUMENT", why));
-    lane.flush();
+  #refuse(replyQueue: ReplyQueue, place: number, why: string): void {
+    replyQueue.fail(place, new QuipuError("INVALID_ARGUMENT", why));
+    replyQueue.flush();
   }
 
   /**
    * A command on several slots of one shard, while other commands cross. It waits in the lines of its slots only. As a
    * command on any slot, it would wait until no crossing is in progress, and delay all later commands.
    */
-  #crossWithin(lane: Lane, tag: number, command: Command, slots: readonly number[]): void {
-    const place = lane.take(tag, slotNone);
+  #crossWithin(replyQueue: ReplyQueue, tag: number, command: Command, slots: readonly number[]): void {
+    const place = replyQueue.take(tag, slotNone);
     let take = (): Command => command;
     let hasBegun = false;
     const answered = (outcome: OutcomeValue | QuipuError): void => {
-      lane.crossed(slots);
-      if (outcome instanceof QuipuError) lane.fail(place, outcome);
-      else lane.deliver(place, outcome);
-      lane.flush();
+      replyQueue.crossed(slots);
+      if (outcome instanceof QuipuError) replyQueue.fail(place, outcome);
+      else replyQueue.deliver(place, outcome);
+      replyQueue.flush();
     };
     const begin = (): void => {
       hasBegun = true;
       // The shard may be split by now.
-      this.#askAgain(lane, place)({ type: "write", command: take() }, noSlots, answered);
+      this.#askAgain(replyQueue, place)({ type: "write", command: take() }, noSlots, answered);
     };
-    lane.cross(slots, () => lane.sendInTurn(place, begin));
+    replyQueue.cross(slots, () => replyQueue.sendInTurn(place, begin));
     if (!hasBegun) take = this.#parked.keep(command);
   }
 
-  #run(lane: Lane, place: number, command: TransactionalCommand, onDone: () => void): void {
+  #run(replyQueue: ReplyQueue, place: number, command: TransactionalCommand, onDone: () => void): void {
     this.#transactions.run(
       command,
       (outcome) => {
         onDone();
-        lane.deliver(place, outcome);
-        lane.flush();
+        replyQueue.deliver(place, outcome);
+        replyQueue.flush();
       },
       (error) => {
         onDone();
-        lane.fail(place, error);
-        lane.flush();
+        replyQueue.fail(place, error);
+        replyQueue.flush();
       },
-      lane.user,
+      replyQueue.user,
     );
   }
 
@@ -516,20 +530,20 @@ export class Router implements RequestHandler, LaneOwner {
     else handler.submit(caller, 0, { type: "write", command: operation });
   };
 
-  #spreadInOrder(lane: Lane, place: number, operation: DatabaseOperation): void {
-    if (lane.admits(slotMany)) this.#spread(lane, place, operation, this.#inOrder);
+  #spreadInOrder(replyQueue: ReplyQueue, place: number, operation: DatabaseOperation): void {
+    if (replyQueue.admits(slotMany)) this.#spread(replyQueue, place, operation, this.#inOrder);
     else {
-      this.#parked.park(lane, slotMany, operation, (copy) =>
-        lane.sendInTurn(place, () => this.#spread(lane, place, copy, this.#inOrder)),
+      this.#parked.park(replyQueue, slotMany, operation, (copy) =>
+        replyQueue.sendInTurn(place, () => this.#spread(replyQueue, place, copy, this.#inOrder)),
       );
     }
   }
 
-  #spread(lane: Lane, place: number, operation: DatabaseOperation, submit: Submit): void {
+  #spread(replyQueue: ReplyQueue, place: number, operation: DatabaseOperation, submit: Submit): void {
     const { requests, combine } = this.#spreadOf(operation);
     const join = (answers: readonly ShardAnswer[]): OutcomeValue | QuipuError =>
       joinAnswers(answers, !isRead(operation), combine);
-    this.#gather(lane, place, requests, submit, join, () => this.#spread(lane, place, operation, submit));
+    this.#gather(replyQueue, place, requests, submit, join, () => this.#spread(replyQueue, place, operation, submit));
   }
 
   #spreadOf(operation: DatabaseOperation): Spread {
@@ -552,14 +566,14 @@ export class Router implements RequestHandler, LaneOwner {
     return summaryOf(handler).databases.find((each) => each.database === database)?.keys ?? 0;
   }
 
-  #writeSession(lane: Lane, tag: number, command: SessionCommand): void {
+  #writeSession(replyQueue: ReplyQueue, tag: number, command: SessionCommand): void {
     const shares = sessionShares(this.#presentMap(), command);
-    if (shares === undefined) return this.#refuse(lane, lane.take(tag, slotNone), severalKeysInBatch);
-    const place = lane.take(tag, slotMany);
-    if (lane.admits(slotMany)) this.#writeShares(lane, place, shares);
+    if (shares === undefined) return this.#refuse(replyQueue, replyQueue.take(tag, slotNone), severalKeysInBatch);
+    const place = replyQueue.take(tag, slotMany);
+    if (replyQueue.admits(slotMany)) this.#writeShares(replyQueue, place, shares);
     else {
-      this.#parked.park(lane, slotMany, command, (copy) =>
-        lane.sendInTurn(place, () => this.#ways.asShares(lane, place, copy)),
+      this.#parked.park(replyQueue, slotMany, command, (copy) =>
+        replyQueue.sendInTurn(place, () => this.#ways.asShares(replyQueue, place, copy)),
       );
     }
   }
@@ -567,40 +581,43 @@ export class Router implements RequestHandler, LaneOwner {
   readonly #submitShare = (shard: number, from: Caller, command: Command): void =>
     this.#presentHandler(shard).submit(from, 0, { type: "write", command });
 
-  #writeShares(lane: Lane, place: number, shares: readonly Share<SessionCommand>[]): void {
-    lane.beforeWrite(slotMany);
-    this.#gather(lane, place, shares, this.#submitShare, (answers) => joinShares(shares, answers));
+  #writeShares(replyQueue: ReplyQueue, place: number, shares: readonly Share<SessionCommand>[]): void {
+    replyQueue.beforeWrite(slotMany);
+    this.#gather(replyQueue, place, shares, this.#submitShare, (answers) => joinShares(shares, answers));
   }
 
   /** Sends each request to its shard, and makes one reply of the answers. */
   #gather<Request>(
-    lane: Lane,
+    replyQueue: ReplyQueue,
     place: number,
     requests: readonly { readonly shard: number; readonly request: Request }[],
     submit: (shard: number, from: Caller, request: Request) => void,
     join: (answers: readonly ShardAnswer[]) => OutcomeValue | QuipuError,
     again?: () => void,
   ): void {
-    const finish = guarded(lane, (answers) => {
+    const finish = guarded(replyQueue, (answers) => {
       // One of the shards was split.
       if (again !== undefined && answers.some(({ outcome }) => outcome instanceof SentBack)) return again();
       const joined = join(answers);
-      if (joined instanceof QuipuError) lane.fail(place, joined);
-      else lane.deliver(place, joined);
+      if (joined instanceof QuipuError) replyQueue.fail(place, joined);
+      else replyQueue.deliver(place, joined);
     });
-    new Gathering(requests, finish, () => lane.flush(), this.#askAgain(lane, place)).ask(lane.user, submit);
+    new Gathering(requests, finish, () => replyQueue.flush(), this.#askAgain(replyQueue, place)).ask(
+      replyQueue.user,
+      submit,
+    );
   }
 }
 
 type Finish = (answers: readonly ShardAnswer[]) => void;
 
 /** An exception must not reach the replica that gives the last answer. */
-function guarded(lane: Lane, finish: Finish): Finish {
+function guarded(replyQueue: ReplyQueue, finish: Finish): Finish {
   return (answers) => {
     try {
       finish(answers);
     } catch (error) {
-      lane.abort(error);
+      replyQueue.abort(error);
     }
   };
 }

@@ -9,22 +9,22 @@ import { isOfNode, type TakenBack } from "../replica/taken-back.ts";
 import type { Caller, HandlerRequest } from "../requests/caller.ts";
 import { SentBack } from "../requests/sent-back.ts";
 import { isHoldCommand } from "../transactions/hold-shares.ts";
-import { slotNone } from "./crossings.ts";
-import { Lane, type LaneOwner } from "./lane.ts";
+import { slotNone } from "./cross-shard-order.ts";
+import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { isWhole, onlyShard, reachOf } from "./reach.ts";
 import { commandOf, type TransactionalCommand } from "./requests.ts";
 
 /** The ways of the router. Each answers at `place`. */
 export interface Ways {
   readonly map: () => ShardMap;
-  /** The lane of a caller that comes from the door of the only shard. */
-  readonly laneOf: (caller: Caller) => Lane;
-  readonly owner: LaneOwner;
+  /** The reply queue of a caller that comes from the door of the only shard. */
+  readonly replyQueueOf: (caller: Caller) => ReplyQueue;
+  readonly owner: ReplyQueueOwner;
   readonly submit: (caller: Caller, tag: number, request: HandlerRequest<Lsn>) => void;
-  readonly toShard: (shard: number, lane: Lane, place: number, request: HandlerRequest<Lsn>) => void;
-  readonly toEveryShard: (lane: Lane, place: number, operation: DatabaseOperation) => void;
-  readonly asShares: (lane: Lane, place: number, command: SessionCommand) => void;
-  readonly asTransaction: (lane: Lane, place: number, command: TransactionalCommand) => void;
+  readonly toShard: (shard: number, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>) => void;
+  readonly toEveryShard: (replyQueue: ReplyQueue, place: number, operation: DatabaseOperation) => void;
+  readonly asShares: (replyQueue: ReplyQueue, place: number, command: SessionCommand) => void;
+  readonly asTransaction: (replyQueue: ReplyQueue, place: number, command: TransactionalCommand) => void;
 }
 
 /** `slots`: those that the shard had before. */
@@ -34,34 +34,34 @@ export function sendAgain(ways: Ways, takenBack: readonly TakenBack[], slots: Sl
     else if (isOfNode(request)) {
       caller.fail(tag, new SentBack());
       caller.flush();
-    } else if (caller instanceof Lane && caller.owner !== ways.owner) {
+    } else if (caller instanceof ReplyQueue && caller.owner !== ways.owner) {
       // Clients that know clusters have a router of their own.
       caller.owner.sendAgain([{ caller, tag, request }], slots);
-    } else if (caller instanceof Lane) {
+    } else if (caller instanceof ReplyQueue) {
       caller.sendInTurn(tag, () => {
         if (request.type === "refused") caller.fail(tag, request.error);
         else resend(ways, caller, tag, request);
         caller.flush();
       });
     } else if (request.type === "refused") {
-      const lane = ways.laneOf(caller);
-      lane.fail(lane.take(tag, slotNone), request.error);
-      lane.flush();
+      const replyQueue = ways.replyQueueOf(caller);
+      replyQueue.fail(replyQueue.take(tag, slotNone), request.error);
+      replyQueue.flush();
     } else ways.submit(caller, tag, request);
   }
 }
 
-/** `place`: that of the command in its lane, where it has been since it came. */
-export function resend(ways: Ways, lane: Lane, place: number, request: HandlerRequest<Lsn>): void {
-  if (request.type === "ride") return lane.ride(place);
+/** `place`: that of the command in its reply queue, where it has been since it came. */
+export function resend(ways: Ways, replyQueue: ReplyQueue, place: number, request: HandlerRequest<Lsn>): void {
+  if (request.type === "localReply") return replyQueue.localReply(place);
   const command = commandOf(request);
-  if (isWhole(command)) return lane.sendAlone(place, () => ways.toEveryShard(lane, place, command));
+  if (isWhole(command)) return replyQueue.sendAlone(place, () => ways.toEveryShard(replyQueue, place, command));
   // A hold may have got parts on the other shard. Those that a batch takes have all counters in one slot.
   const isOnHold = command.type !== "session" && operationsOf(command).some(isHoldCommand);
   const only = isOnHold ? undefined : onlyShard(reachOf(ways.map(), command));
-  if (only !== undefined) return ways.toShard(only, lane, place, request);
-  lane.sendAlone(place, () => {
-    if (command.type === "session") ways.asShares(lane, place, command);
-    else ways.asTransaction(lane, place, command);
+  if (only !== undefined) return ways.toShard(only, replyQueue, place, request);
+  replyQueue.sendAlone(place, () => {
+    if (command.type === "session") ways.asShares(replyQueue, place, command);
+    else ways.asTransaction(replyQueue, place, command);
   });
 }

@@ -57,8 +57,8 @@ export type SnapshotMessageType =
   | "snapshotRefused"
   | "stateHash"
   | "stored"
-  | "hostRequest"
-  | "hostReply";
+  | "shardRequest"
+  | "shardReply";
 
 /** The part of a node's peer connections that snapshots use. */
 export interface SnapshotLink {

@@ -19,7 +19,7 @@ export class RecordingCaller implements Caller {
     this.replies.push(`${tag}:!${error.code}/${error.outcome}`);
   }
 
-  ride(tag: number): void {
+  localReply(tag: number): void {
     this.replies.push(`${tag}:ride`);
   }
 

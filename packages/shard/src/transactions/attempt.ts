@@ -68,7 +68,7 @@ export interface AttemptOptions {
 
 export class Attempt {
   readonly options: AttemptOptions;
-  /** All slots where something may be left to finish, the anchor's first: after a split they may be on more shards. */
+  /** All slots where something may be left to finish, the primary's first: after a split they may be on more shards. */
   readonly participants: readonly number[];
   /** False if there is an idempotency key, because the reply has to be stored. */
   readonly isReadOnly: boolean;
@@ -83,10 +83,10 @@ export class Attempt {
 
   constructor(options: AttemptOptions) {
     this.options = options;
-    // With two phases, the anchor does its work when it decides, so there is nothing to finish in its other slots.
-    const [anchor, ...others] = options.branches;
-    const ofAnchor = (options.protocol === "two" ? anchor?.slots.slice(0, 1) : anchor?.slots) ?? [];
-    this.participants = [...ofAnchor, ...others.flatMap(({ slots }) => slots)];
+    // With two phases, the primary does its work when it decides, so there is nothing to finish in its other slots.
+    const [primary, ...others] = options.branches;
+    const ofPrimary = (options.protocol === "two" ? primary?.slots.slice(0, 1) : primary?.slots) ?? [];
+    this.participants = [...ofPrimary, ...others.flatMap(({ slots }) => slots)];
     this.isReadOnly = options.once === null && options.branches.every((branch) => branch.isReadOnly);
     this.#outcomes = Array.from({ length: options.operationCount });
     this.#isLarge = options.branches.reduce((sum, branch) => sum + keysOf(branch), 0) > keysPerTurn;
@@ -135,7 +135,7 @@ export class Attempt {
 
   async #prepareOne(branch: Branch): Promise<No | undefined> {
     const { steps, protocol, transaction, startedAtMs, deadlineMs, once, user } = this.options;
-    const isAnchor = branch.slot === transaction.anchorSlot;
+    const isPrimary = branch.slot === transaction.primarySlot;
     const step: PrepareCommand = {
       type: "prepare",
       transaction,
@@ -145,7 +145,7 @@ export class Attempt {
       protocol,
       participants: this.participants,
       remembers: once !== null || protocol === "three",
-      once: isAnchor ? once : null,
+      once: isPrimary ? once : null,
     };
     const result = await this.inTurn(branch, () => steps.sendWork(branch.slots, step, user));
     if (result.type === "prepared") {

@@ -30,7 +30,7 @@ interface OpenBranch {
 }
 
 /**
- * The first branch is the anchor's: the one with the lowest slot among the keys that the client has named, where the state machine also
+ * The first branch is the primary's: the one with the lowest slot among the keys that the client has named, where the state machine also
  * looks for an idempotency key. Watches and conditions count only if there are no operations. Throws CROSS_SLOT for a script whose
  * keys are on several shards.
  */
@@ -49,9 +49,9 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     return branch;
   };
   flat.operations.forEach((operation, place) => {
-    // A script without keys runs on the anchor.
+    // A script without keys runs on the primary.
     const named = slotsOf(operation);
-    const slot = named[0] ?? flat.anchorSlot;
+    const slot = named[0] ?? flat.primarySlot;
     const others = named.slice(1);
     const branch = branchAt(slot);
     const isScript = operation.type === "runScript" || operation.type === "readScript";
@@ -73,11 +73,11 @@ export function branchesOf(flat: FlatTransaction, map: ShardMap): readonly Branc
     branch.conditionPlaces.push(index - flat.conditions.length);
   }
   // Other keys of a hold may have lower slots.
-  const anchor = flat.operations.length === 0 ? undefined : byShard.get(map.shardOf(flat.anchorSlot));
-  if (anchor !== undefined) anchor.slot = flat.anchorSlot;
+  const primary = flat.operations.length === 0 ? undefined : byShard.get(map.shardOf(flat.primarySlot));
+  if (primary !== undefined) primary.slot = flat.primarySlot;
   const branches = [...byShard.values()].sort(
     (left, right) =>
-      Number(right === anchor) - Number(left === anchor) ||
+      Number(right === primary) - Number(left === primary) ||
       Number(right.operations.length > 0) - Number(left.operations.length > 0) ||
       left.slot - right.slot,
   );

@@ -1,5 +1,5 @@
 /**
- * Completes a transaction of another coordinator, which has died or is slow. The decision is in the log of the anchor,
+ * Completes a transaction of another coordinator, which has died or is slow. The decision is in the log of the primary,
  * or with a majority of the participants; nothing is decided here. So several nodes may do this at the same time, also
  * together with the coordinator.
  */
@@ -14,7 +14,7 @@ export interface Abandoned {
   readonly transaction: TransactionId;
   readonly protocol: CommitProtocol;
   readonly deadlineMs: number;
-  /** All slots where something may be left to finish, the anchor's first. */
+  /** All slots where something may be left to finish, the primary's first. */
   readonly participants: readonly number[];
 }
 
@@ -34,7 +34,7 @@ export interface CarryOnOptions {
 }
 
 interface Decision extends Verdict {
-  /** Outcomes of the anchor's branch, if the anchor has decided. */
+  /** Outcomes of the primary's branch, if the primary has decided. */
   readonly outcomes: readonly PlacedOutcome[];
 }
 
@@ -42,11 +42,11 @@ interface Decision extends Verdict {
 export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Promise<boolean> {
   const { transaction, protocol, participants, deadlineMs } = abandoned;
   const { steps, untilMs } = options;
-  const decision = protocol === "two" ? await askAnchor(abandoned, options) : await askMajority(abandoned, options);
+  const decision = protocol === "two" ? await askPrimary(abandoned, options) : await askMajority(abandoned, options);
   if (decision === undefined) return false;
   const { commit, decidedAtMs } = decision;
   const step = { type: "finish", transaction, commit, decidedAtMs, deadlineMs } as const;
-  // With two phases, the anchor did its work when it decided.
+  // With two phases, the primary did its work when it decided.
   const toFinish = participants.slice(commit && protocol === "two" ? 1 : 0);
   const results = await steps.insistAll(toFinish, step, untilMs);
   if (results.some(({ type }) => type === "lost" || type === "failed")) return false;
@@ -58,12 +58,12 @@ export async function carryOn(abandoned: Abandoned, options: CarryOnOptions): Pr
 }
 
 /**
- * The anchor answers "unknown" for transactions that are complete. Reservations that are left then belong to an aborted
+ * The primary answers "unknown" for transactions that are complete. Reservations that are left then belong to an aborted
  * one.
  */
-async function askAnchor(abandoned: Abandoned, { steps, untilMs }: CarryOnOptions): Promise<Decision | undefined> {
+async function askPrimary(abandoned: Abandoned, { steps, untilMs }: CarryOnOptions): Promise<Decision | undefined> {
   const { transaction, deadlineMs } = abandoned;
-  const result = await steps.insist(transaction.anchorSlot, { type: "resolve", transaction, deadlineMs }, untilMs);
+  const result = await steps.insist(transaction.primarySlot, { type: "resolve", transaction, deadlineMs }, untilMs);
   if (result.type === "committed") return { commit: true, ...result };
   const isAborted = result.type === "aborted" || result.type === "unknown";
   return isAborted ? { commit: false, decidedAtMs: 0, outcomes: [] } : undefined;
@@ -87,7 +87,7 @@ async function tidy(abandoned: Abandoned, reply: OutcomeValue | null, options: C
   const { transaction, participants } = abandoned;
   const { steps, untilMs } = options;
   const complete = { type: "complete", transactions: [{ transaction, reply }] } as const;
-  const completed = await steps.insist(transaction.anchorSlot, complete, untilMs);
+  const completed = await steps.insist(transaction.primarySlot, complete, untilMs);
   if (isTooLong(completed) && reply !== replyTooLong) return await tidy(abandoned, replyTooLong, options);
   if (completed.type === "lost" || completed.type === "failed") return false;
   for (const [slot] of steps.byShard(participants.slice(1))) {

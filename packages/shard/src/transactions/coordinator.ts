@@ -1,7 +1,7 @@
 /**
  * Runs commands whose keys are on several shards (decision 0018), and answers as one state machine would.
  *
- *   MSET a 1 b 2                   a is on shard 1 (the anchor: it has the lowest slot), b on shard 2
+ *   MSET a 1 b 2                   a is on shard 1 (the primary: it has the lowest slot), b on shard 2
  *
  *   flat-transaction.ts            SET a 1 · SET b 2                 operations on one key each
  *   branches.ts                    branch of 1: SET a 1              branch of 2: SET b 2
@@ -106,7 +106,7 @@ export class Coordinator implements TransactionRunner {
   ): Promise<void> {
     const { clock, identity } = this.#options;
     const once = onceOf(command);
-    const transaction = { anchorSlot: keySlot(once.first.key), ...identity, number: ++this.#lastNumber };
+    const transaction = { primarySlot: keySlot(once.first.key), ...identity, number: ++this.#lastNumber };
     const untilMs = clock.monotonicMs() + this.#limits.requestMs;
     const known = await replyToImpossible(this.#steps, once, transaction, refusal, untilMs);
     if (known instanceof QuipuError) fail(known);
@@ -140,7 +140,7 @@ export class Coordinator implements TransactionRunner {
       once: command.type === "once" ? onceOf(command) : null,
       command: command.type === "once" && command.describes === true ? withDescription(inner) : inner,
       user,
-      nextId: (anchorSlot) => ({ anchorSlot, ...identity, number: ++this.#lastNumber }),
+      nextId: (primarySlot) => ({ primarySlot, ...identity, number: ++this.#lastNumber }),
       answer,
       fail,
     });

@@ -45,7 +45,7 @@ export interface FlatTransaction {
   /** True: the reply to the command is an array of these replies; false: it is the only one. */
   readonly isArray: boolean;
   /** The lowest slot among the keys that the client has named: there the state machine looks for an idempotency key. */
-  readonly anchorSlot: number;
+  readonly primarySlot: number;
   /** The reply if a condition is not met. */
   readonly unmet: OutcomeValue;
 }
@@ -125,7 +125,7 @@ export function flatten(
   return {
     ...{ operations, watches, conditions, commands, replies, isArray },
     atomicity: isArray ? command.atomicity : "all",
-    anchorSlot: anchorSlotOf(command),
+    primarySlot: primarySlotOf(command),
     unmet: absent.length > 0 || command.type === "rename" ? zero : unmetCondition,
   };
 }
@@ -143,7 +143,7 @@ function withhold(operation: Operation): Operation {
 }
 
 /** Without any key it is slot 0, as on one shard. */
-function anchorSlotOf(command: Operation | TransactionCommand): number {
+function primarySlotOf(command: Operation | TransactionCommand): number {
   let lowest = Infinity;
   for (const operation of operationsOf(command)) {
     eachKey(operation, (_, key) => void (lowest = Math.min(lowest, keySlot(key))));

@@ -1,6 +1,6 @@
 /**
- * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the anchor ends a hold. So when the
- * time of a part has come, its shard asks the anchor: the hold has ended, or the part asks again later. Every node with a
+ * Ends the parts of holds over several shards (hold-shares.ts). Only the log time of the primary ends a hold. So when the
+ * time of a part has come, its shard asks the primary: the hold has ended, or the part asks again later. Every node with a
  * replica of the shard does this, its leader first; the answers are harmless if several do.
  */
 import type { Clock, Random } from "@quipu/core";
@@ -11,7 +11,7 @@ import { askHold, knownHoldOf } from "./hold-shares.ts";
 import { itemsOf } from "./outcome-parts.ts";
 import type { Steps } from "./steps.ts";
 
-/** So much longer than the anchor's own amounts can the others stay held, and two rounds of the log. */
+/** So much longer than the primary's own amounts can the others stay held, and two rounds of the log. */
 const lookMs = 300;
 /** Parts of one shard in one record. The next look takes the rest. */
 const partsMax = 2_000;
@@ -20,7 +20,7 @@ const looksPerRank = 4;
 
 interface OverduePart {
   readonly name: KeyName;
-  readonly anchor: KeyName;
+  readonly primary: KeyName;
 }
 
 export interface HoldPartsOptions {
@@ -59,12 +59,12 @@ export class HoldParts {
     await Promise.all(asked);
   }
 
-  /** Asks the anchors, one record for each of their shards, and tells the parts. */
+  /** Asks the primaries, one record for each of their shards, and tells the parts. */
   async #follow(parts: readonly OverduePart[]): Promise<void> {
     const { steps } = this.#options;
     const byShard = new Map<number, OverduePart[]>();
     for (const part of parts) {
-      const shard = steps.shardOf(keySlot(part.anchor.key));
+      const shard = steps.shardOf(keySlot(part.primary.key));
       byShard.set(shard, [...(byShard.get(shard) ?? []), part]);
     }
     await Promise.all([...byShard.values()].map((together) => this.#followOne(together)));
@@ -75,12 +75,14 @@ export class HoldParts {
     const [first] = parts;
     if (first === undefined) return;
     // In a transaction, the reads wait while another one settles the hold.
-    const heads = itemsOf(await steps.ask(keySlot(first.anchor.key), each(parts.map(({ anchor }) => askHold(anchor)))));
+    const heads = itemsOf(
+      await steps.ask(keySlot(first.primary.key), each(parts.map(({ primary }) => askHold(primary)))),
+    );
     const answers = parts.flatMap(({ name }, at): Operation[] => {
       const head = heads[at];
       if (head === undefined || head.type === "error") return [];
       const hold = knownHoldOf(head);
-      return [{ type: "followAnchor", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
+      return [{ type: "followPrimary", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
     });
     if (answers.length > 0) await steps.ask(keySlot(first.name.key), each(answers));
   }

@@ -1,5 +1,5 @@
 /**
- * Commands on holds whose counters are on several shards. The entry under the id is the anchor; each other slot that has
+ * Commands on holds whose counters are on several shards. The entry under the id is the primary; each other slot that has
  * counters of the hold has a part, under a name in that slot. So every operation names one key:
  *
  *   Q.HOLD cart:17 600000 ADD stock:7 -2 ADD coupons -1      HOLD cart:17 (no amounts) · HOLD part1 stock:7 -2 · HOLD part2 coupons -1
@@ -24,7 +24,7 @@ type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly typ
 
 export type HoldCommand = Variant<"settle" | "release" | "extend">;
 
-/** What the anchor says of its hold. */
+/** What the primary says of its hold. */
 export interface KnownHold {
   readonly isOpen: boolean;
   readonly endsAtMs: number;
@@ -44,23 +44,23 @@ export function isHoldCommand(operation: Operation): operation is HoldCommand {
 
 export function shareHold(operation: Variant<"hold">): Shares {
   const { type, database, key: id, lifetimeMs, owner, upTo, amounts } = operation;
-  const [anchor, ...others] = sharesOfHold(id, amounts);
+  const [primary, ...others] = sharesOfHold(id, amounts);
   const request = holdFingerprint(operation);
   const parts = others.map((part) => ({
     key: part.key,
     places: part.places,
     counters: part.amounts.map(({ key }) => key),
   }));
-  const spread = { type: "part", anchor: id, request } as const;
+  const spread = { type: "part", primary: id, request } as const;
   return {
     operations: [
       {
         ...operation,
-        amounts: anchor.amounts,
+        amounts: primary.amounts,
         spread: {
-          type: "anchor",
+          type: "primary",
           request,
-          places: anchor.places,
+          places: primary.places,
           parts,
         },
       },
@@ -76,7 +76,7 @@ export function shareHold(operation: Variant<"hold">): Shares {
         spread,
       })),
     ],
-    reply: { type: "hold", places: [anchor.places, ...parts.map(({ places }) => places)] },
+    reply: { type: "hold", places: [primary.places, ...parts.map(({ places }) => places)] },
   };
 }
 
@@ -89,7 +89,7 @@ export function shareRelease(operation: Variant<"release">, known: KnownHold | n
   };
 }
 
-/** Only the anchor says when the hold ends. The parts learn of it so that Q.HOLDS and errors give the right time. */
+/** Only the primary says when the hold ends. The parts learn of it so that Q.HOLDS and errors give the right time. */
 export function shareExtend(operation: Variant<"extend">, known: KnownHold | null): Shares {
   const parts = known?.parts ?? [];
   return { operations: [operation, ...parts.map(({ key }) => ({ ...operation, key }))], reply: { type: "same" } };

@@ -23,7 +23,7 @@ export async function replyToImpossible(
 ): Promise<Extract<StepAnswer, { readonly type: "replied" | "pending" }> | QuipuError> {
   // A reply that is stored already stays.
   const reply = { type: "error", code: refusal.code } as const;
-  const result = await steps.insist(transaction.anchorSlot, { type: "refuse", transaction, once, reply }, untilMs);
+  const result = await steps.insist(transaction.primarySlot, { type: "refuse", transaction, once, reply }, untilMs);
   if (result.type === "pending") return result;
   if (result.type !== "replied") return unknownReply(refusal);
   return result.reply.type === "error" && result.reply.code === refusal.code ? refusal : result;

@@ -17,13 +17,13 @@ export interface ListedTransaction {
 
 export interface ListedParticipant {
   readonly shard: number;
-  readonly isAnchor: boolean;
+  readonly isPrimary: boolean;
   /** Null: this shard does not know the transaction, not yet or not any more. */
   readonly state: TransactionInProgress["state"] | null;
 }
 
-export function transactionText({ anchorSlot, node, incarnation, number }: TransactionId): string {
-  return `${anchorSlot}-${node}-${incarnation}-${number}`;
+export function transactionText({ primarySlot, node, incarnation, number }: TransactionId): string {
+  return `${primarySlot}-${node}-${incarnation}-${number}`;
 }
 
 /** Finds a transaction by its id as text. */
@@ -55,8 +55,8 @@ export function listInProgress(steps: Steps, countMax: number): readonly ListedT
     .slice(0, countMax)
     .map(([id, { first, states }]) => {
       const { protocol, startedAtMs, deadlineMs, transaction, participants } = first;
-      const nowMs = steps.stampNowMs([transaction.anchorSlot]);
-      const anchor = steps.shardOf(transaction.anchorSlot);
+      const nowMs = steps.stampNowMs([transaction.primarySlot]);
+      const primary = steps.shardOf(transaction.primarySlot);
       return {
         id,
         protocol,
@@ -65,7 +65,7 @@ export function listInProgress(steps: Steps, countMax: number): readonly ListedT
         remainingMs: deadlineMs - nowMs,
         participants: steps.byShard(participants).map(([slot]) => {
           const shard = steps.shardOf(slot);
-          return { shard, isAnchor: shard === anchor, state: states.get(shard) ?? null };
+          return { shard, isPrimary: shard === primary, state: states.get(shard) ?? null };
         }),
       };
     });

@@ -111,8 +111,8 @@ export class Recovery {
     const untilMs = clock.monotonicMs() + patienceMs;
     const options: CarryOnOptions = { steps, clock, random, untilMs, isPreparedHere: entry.state === "prepared" };
     const { transaction, protocol, slot: here } = entry;
-    const isAnchor = steps.shardOf(transaction.anchorSlot) === shard;
-    if (isAnchor && entry.state !== "prepared") await carryOn(entry, options);
+    const isPrimary = steps.shardOf(transaction.primarySlot) === shard;
+    if (isPrimary && entry.state !== "prepared") await carryOn(entry, options);
     else if (entry.state === "finished") await forgetIfComplete(entry, here, options);
     else if (protocol === "three") await carryOn(entry, options);
     else await finishHere(entry, here, options);
@@ -126,7 +126,7 @@ async function finishHere(
   { steps, untilMs }: CarryOnOptions,
 ): Promise<void> {
   const { transaction, deadlineMs } = entry;
-  const decision = await steps.insist(transaction.anchorSlot, { type: "resolve", transaction, deadlineMs }, untilMs);
+  const decision = await steps.insist(transaction.primarySlot, { type: "resolve", transaction, deadlineMs }, untilMs);
   const commit = decision.type === "committed";
   // "unknown": if it were committed, it could not be forgotten before this shard has finished.
   if (!commit && decision.type !== "aborted" && decision.type !== "unknown") return;
@@ -135,7 +135,7 @@ async function finishHere(
 }
 
 /**
- * The shard remembers outcomes until the anchor has the reply. If the anchor does not know the transaction any more, it
+ * The shard remembers outcomes until the primary has the reply. If the primary does not know the transaction any more, it
  * has the reply.
  */
 async function forgetIfComplete(
@@ -148,6 +148,6 @@ async function forgetIfComplete(
     protocol === "two"
       ? ({ type: "resolve", transaction, deadlineMs } as const)
       : ({ type: "finish", transaction, commit: true, decidedAtMs, deadlineMs } as const);
-  const answer = await steps.insist(transaction.anchorSlot, question, untilMs);
+  const answer = await steps.insist(transaction.primarySlot, question, untilMs);
   if (answer.type === "unknown") await steps.send(here, { type: "forget", transactions: [transaction] });
 }

@@ -35,7 +35,7 @@ export interface RequestOptions extends Pick<CarryOnOptions, "steps" | "clock" |
   /** The request copies what it keeps. */
   readonly command: Operation | TransactionCommand;
   readonly user: string | undefined;
-  readonly nextId: (anchorSlot: number) => TransactionId;
+  readonly nextId: (primarySlot: number) => TransactionId;
   readonly answer: (outcome: OutcomeValue) => void;
   readonly fail: (error: QuipuError) => void;
 }
@@ -137,7 +137,7 @@ export class Request {
 
   /** Why a shard does not answer. */
   get #unanswered(): "NOQUORUM" | "OVERLOADED" {
-    const slots = this.#attempt?.options.branches.map(({ slot }) => slot) ?? [this.#flat.anchorSlot];
+    const slots = this.#attempt?.options.branches.map(({ slot }) => slot) ?? [this.#flat.primarySlot];
     return this.#options.steps.isLeaderless(slots) ? "NOQUORUM" : "OVERLOADED";
   }
 
@@ -150,7 +150,7 @@ export class Request {
     }
     const flat = this.#flattenAgain();
     const isJoint = (this.#isJoint ||= hasAssumptions(flat));
-    // With two phases, the anchor would show its outcomes only when it decides.
+    // With two phases, the primary would show its outcomes only when it decides.
     const protocol = isJoint ? "three" : this.#options.protocol;
     const branches = branchesOf(isJoint ? { ...flat, atomicity: "each" } : flat, steps.map);
     const beganMs = clock.monotonicMs();
@@ -302,7 +302,7 @@ export class Request {
       return true;
     }
     const result = await steps.insist(
-      transaction.anchorSlot,
+      transaction.primarySlot,
       { type: "refuse", transaction, once, reply },
       this.untilMs,
     );
@@ -338,7 +338,7 @@ export class Request {
     const isDescribed = this.#options.once?.describes === true && reply.type === "array";
     const [stored = reply, ...description] = isDescribed ? reply.items.slice(0, 2) : [];
     const outcomes = storedOutcomes(stored);
-    // The anchor's description counts only if the first request did not ask for one.
+    // The primary's description counts only if the first request did not ask for one.
     return outcomes === undefined ? reply : this.#shape([...outcomes, ...description], true);
   }
 

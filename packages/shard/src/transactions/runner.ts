@@ -8,7 +8,7 @@ export interface TransactionRunner {
    * keys would give; refusals are outcomes of type "error". The command may have views of a buffer: what is kept is
    * copied before the call returns.
    *
-   * The caller's later commands on the same keys have to wait for the answer. The anchor reserves nothing before the
+   * The caller's later commands on the same keys have to wait for the answer. The primary reserves nothing before the
    * decision, so a later command could overtake this one.
    *
    * `user`: who sent the command, for the logs.

@@ -52,7 +52,7 @@ class StepCaller implements Caller {
     this.#failed(error);
   }
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {}
 

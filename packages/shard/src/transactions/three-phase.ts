@@ -1,5 +1,5 @@
 /**
- * Three-phase commit: all participants prepare, the anchor too; a majority pre-commits the decision (`termination.ts`);
+ * Three-phase commit: all participants prepare, the primary too; a majority pre-commits the decision (`termination.ts`);
  * then all finish. Once all are prepared, no single shard can block the transaction.
  */
 import type { Attempt, AttemptResult } from "./attempt.ts";

@@ -1,5 +1,5 @@
 /**
- * The last steps of a transaction that has finished on all shards: the anchor stores the reply and deletes its
+ * The last steps of a transaction that has finished on all shards: the primary stores the reply and deletes its
  * decision, then the others delete what they remember. No client waits for this, so one command has these steps of many
  * transactions. If a step is lost, recovery finds the transaction after its deadline (`recovery.ts`).
  */
@@ -12,7 +12,7 @@ export interface Finished {
   readonly transaction: TransactionId;
   /** To be stored under the idempotency key: outcomes by place. */
   readonly reply: OutcomeValue | null;
-  /** Slots whose shards remember outcomes until the anchor has the reply. */
+  /** Slots whose shards remember outcomes until the primary has the reply. */
   readonly remembering: readonly number[];
 }
 
@@ -50,8 +50,8 @@ export class Tidying {
     const all = this.#finished;
     this.#finished = [];
     this.#outcomes = 0;
-    for (const ofAnchor of groupBy(all, ({ transaction }) => this.#steps.shardOf(transaction.anchorSlot))) {
-      void this.#complete(ofAnchor);
+    for (const ofPrimary of groupBy(all, ({ transaction }) => this.#steps.shardOf(transaction.primarySlot))) {
+      void this.#complete(ofPrimary);
     }
   }
 
@@ -59,7 +59,7 @@ export class Tidying {
     const [first] = all;
     if (first === undefined) return;
     const transactions = all.map(({ transaction, reply }) => ({ transaction, reply }));
-    const result = await this.#steps.send(first.transaction.anchorSlot, { type: "complete", transactions });
+    const result = await this.#steps.send(first.transaction.primarySlot, { type: "complete", transactions });
     if (isTooLong(result)) {
       if (all.length > 1) for (const each of all) void this.#complete([each]);
       else if (first.reply !== replyTooLong) void this.#complete([{ ...first, reply: replyTooLong }]);
@@ -69,10 +69,10 @@ export class Tidying {
     const remembered = all.flatMap(({ transaction, remembering }) =>
       remembering.map((slot) => ({ slot, transaction })),
     );
-    const anchor = this.#steps.shardOf(first.transaction.anchorSlot);
+    const primary = this.#steps.shardOf(first.transaction.primarySlot);
     for (const ofShard of groupBy(remembered, ({ slot }) => this.#steps.shardOf(slot))) {
       const slot = ofShard[0]?.slot;
-      if (slot === undefined || this.#steps.shardOf(slot) === anchor) continue;
+      if (slot === undefined || this.#steps.shardOf(slot) === primary) continue;
       const transactions = [...new Set(ofShard.map(({ transaction }) => transaction))];
       void this.#steps.send(slot, { type: "forget", transactions });
     }

@@ -1,5 +1,5 @@
 /**
- * Two-phase commit. The anchor's vote and the decision are one record: the other participants prepare, the anchor does
+ * Two-phase commit. The primary's vote and the decision are one record: the other participants prepare, the primary does
  * its work and commits, and the others finish.
  */
 import { type Attempt, type AttemptResult, noOf } from "./attempt.ts";
@@ -9,13 +9,13 @@ import type { StepResult } from "./steps.ts";
 export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   const { branches } = attempt.options;
   const no = await attempt.prepare(attempt.isReadOnly ? branches : branches.slice(1));
-  // One machine would report the first refusal in the order of the command, and that may be one of the anchor.
+  // One machine would report the first refusal in the order of the command, and that may be one of the primary.
   if (no?.type === "refused" && !attempt.isReadOnly) return (await attempt.prepare(branches.slice(0, 1), no)) ?? no;
   if (no !== undefined) return no;
   if (attempt.isReadOnly) return attempt.release();
   attempt.isDeciding = true;
-  const anchor = branches[0] as Branch;
-  const decision = await attempt.inTurn(anchor, () => decide(attempt, anchor));
+  const primary = branches[0] as Branch;
+  const decision = await attempt.inTurn(primary, () => decide(attempt, primary));
   if (decision === undefined)
     return attempt.doubt("the shard that decides did not answer in time, so the transaction may be committed");
   if (decision.type === "committed") {
@@ -34,7 +34,7 @@ async function decide(attempt: Attempt, { slot, slots, work }: Branch): Promise<
   const times = { startedAtMs, deadlineMs, preparedAtMs: steps.logTimeMs(participants.slice(1)) };
   const first = await steps.sendWork(slots, { type: "decide", transaction, ...times, work, participants, once }, user);
   if (first.type !== "lost" || first.error.outcome === "definite") return first;
-  // The decide may be in the log, or still arrive. The resolve makes the anchor abort what it has not decided.
+  // The decide may be in the log, or still arrive. The resolve makes the primary abort what it has not decided.
   const settled = await steps.insist(slot, { type: "resolve", transaction, deadlineMs }, untilMs);
   // "unknown": other nodes have completed the transaction, or it was aborted long ago.
   return settled.type === "committed" || settled.type === "aborted" ? settled : undefined;

@@ -120,20 +120,20 @@ describe.each(["two", "three"] as const)("%s phases", (protocol) => {
     }
   }, 60_000);
 
-  test("if the anchor shard is unavailable after the votes, three-phase transactions are decided without it", async () => {
+  test("if the primary shard is unavailable after the votes, three-phase transactions are decided without it", async () => {
     const shards = testShards(3);
     const bank = new Bank(shards, shards.clock, { ...calm, accounts: 3, seed: 1, protocol, clients: 0 });
     const keys = ["b", "c", "a"].map((name) => ({ key: new TextEncoder().encode(name), value: new Uint8Array([49]) }));
-    // All votes are sent: three with three phases, or two of the participants beside the anchor. Then the coordinator dies.
+    // All votes are sent: three with three phases, or two of the participants beside the primary. Then the coordinator dies.
     bank.node(0).shards.commandsLeft = protocol === "three" ? 3 : 2;
     void bank.ask(0, { type: "setMany", database: 0, pairs: keys, ifNoneExists: false });
     await bank.pass(20);
-    const anchor = shards.machines[0];
-    if (anchor !== undefined) anchor.isAway = true;
+    const primary = shards.machines[0];
+    if (primary !== undefined) primary.isAway = true;
     await bank.pass(6_000);
     const held = shards.inProgress().filter(({ state }) => state === "prepared");
     expect(held.length).toBe(protocol === "three" ? 1 : 2);
-    if (anchor !== undefined) anchor.isAway = false;
+    if (primary !== undefined) primary.isAway = false;
     await bank.pass(3_000);
     expect(shards.inProgress()).toEqual([]);
     expect(new Set(["a", "b", "c"].map((name) => shards.read(name))).size).toBe(1);

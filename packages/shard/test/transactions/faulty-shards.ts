@@ -107,10 +107,10 @@ export class FaultyShards implements ShardSet {
       deliverInteger: (tag, value) => later(() => caller.deliverInteger(tag, value)),
       deliver: (tag, outcome) => later(() => caller.deliver(tag, outcome)),
       fail: (tag, error) => later(() => caller.fail(tag, error)),
-      ride: () => {},
+      localReply: () => {},
       flush: () => {},
     };
   }
 }
 
-const ignoringCaller: Caller = { deliverInteger() {}, deliver() {}, fail() {}, ride() {}, flush() {} };
+const ignoringCaller: Caller = { deliverInteger() {}, deliver() {}, fail() {}, localReply() {}, flush() {} };

@@ -8,7 +8,7 @@ import { Copier, flatten } from "../../src/transactions/flat-transaction.ts";
 import { defaultCoordinatorLimits as limits } from "../../src/transactions/limits.ts";
 import { bytes } from "./random-commands.ts";
 
-test("each shard gets its own keys; the anchor has the lowest slot of an operation", () => {
+test("each shard gets its own keys; the primary has the lowest slot of an operation", () => {
   const map = ShardMap.even(3);
   const keys = ["a", "b", "c", "d", "e", "f"].map(bytes);
   const flat = flatten(

@@ -46,9 +46,9 @@ export class MachineHandler {
     let outcome: OutcomeValue | undefined;
     this.#apply(record, (answer) => (outcome = answer instanceof SentBack ? undefined : answer));
     if (outcome?.type !== "ok") throw new SplitRefused();
-    const { division } = machine;
-    while (division?.next(100) === true);
-    return new MachineHandler(this.#clock, division?.child);
+    const { stateSplit } = machine;
+    while (stateSplit?.next(100) === true);
+    return new MachineHandler(this.#clock, stateSplit?.child);
   }
 
   get handler(): ReplicaHandler {

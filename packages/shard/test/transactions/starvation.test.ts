@@ -10,9 +10,9 @@ import { type TestShards, testShards } from "./test-shards.ts";
 /** Several times the number of transactions that are completed at the same time. */
 const abandoned = 2_000;
 
-function prepare(shards: TestShards, shard: number, anchor: number, number: number): void {
+function prepare(shards: TestShards, shard: number, primary: number, number: number): void {
   const slotOf = (of: number): number => shards.map.rangesOf(of)[0]?.first ?? 0;
-  const transaction: TransactionId = { anchorSlot: slotOf(anchor), node: 9, incarnation: 1, number };
+  const transaction: TransactionId = { primarySlot: slotOf(primary), node: 9, incarnation: 1, number };
   const nowMs = shards.clock.wallMs();
   const operation = { type: "add", database: 0, key: bytes(`of${shard}-${number}`), delta: 1 } as const;
   shards.handler(shard).submit(new RecordingCaller(), 0, {
@@ -24,14 +24,14 @@ function prepare(shards: TestShards, shard: number, anchor: number, number: numb
       deadlineMs: nowMs + 1_000,
       work: { watches: [], conditions: [], operations: [operation], places: [0], atomicity: "all" },
       protocol: "two",
-      participants: [slotOf(anchor), slotOf(shard)],
+      participants: [slotOf(primary), slotOf(shard)],
       remembers: false,
       once: null,
     },
   });
 }
 
-test("reservations with a reachable anchor end soon, however many others wait", async () => {
+test("reservations with a reachable primary end soon, however many others wait", async () => {
   const shards = testShards(3);
   const { clock, machines } = shards;
   const options = { shards, clock, random: new SeededRandom(1), identity: { node: 1, incarnation: 1 } };

@@ -59,7 +59,7 @@ export interface Server {
 }
 
 interface Pending {
-  readonly kind: "write" | "ride" | "readInOrder" | "read" | "readAfter";
+  readonly kind: "write" | "localReply" | "readInOrder" | "read" | "readAfter";
   readonly text: string;
   readonly tally: string | undefined;
   readonly repeatable: Repeatable | undefined;
@@ -93,7 +93,7 @@ class Connection implements Caller {
     this.#client.failed(this, tag, error);
   }
 
-  ride(tag: number): void {
+  localReply(tag: number): void {
     this.#client.ridden(this, tag);
   }
 
@@ -196,9 +196,9 @@ export class SimulatedClient {
     }
     const draw = random.below(100);
     if (draw < 6) {
-      const tag = this.#register({ kind: "ride", text: "ride" });
+      const tag = this.#register({ kind: "localReply", text: "localReply" });
       this.#ordered.push(tag);
-      handler.submit(this.#caller, tag, { type: "ride" });
+      handler.submit(this.#caller, tag, { type: "localReply" });
     } else if (draw < 20) {
       const operation = workload.read();
       const tag = this.#register({ kind: "readInOrder", text: commandText(operation), operation });
@@ -332,7 +332,7 @@ export class SimulatedClient {
     if (from !== this.#connection) return;
     this.#options.guard(() => {
       const pending = this.#take(tag);
-      check(pending.kind === "ride", "reply-order", () => `${this.#options.name} #${tag} is no ride`);
+      check(pending.kind === "localReply", "reply-order", () => `${this.#options.name} #${tag} is no ride`);
     });
   }
 

@@ -120,11 +120,11 @@ export class RecordHistory {
       () => `record ${lsn} is stamped ${header.stampMs}, later than any clock: ${this.#latestStampMs()}`,
     );
     this.replay(lsn, bytes, header);
-    const { division } = this.reference;
-    if (division !== undefined) {
-      while (division.next(Infinity));
-      this.#children.push({ child: division.split.child, at: lsn });
-      this.#onSplit?.(division.split.child, division.child);
+    const { stateSplit } = this.reference;
+    if (stateSplit !== undefined) {
+      while (stateSplit.next(Infinity));
+      this.#children.push({ child: stateSplit.split.child, at: lsn });
+      this.#onSplit?.(stateSplit.split.child, stateSplit.child);
     }
     this.#records.set(lsn, { bytes: bytes.slice(), stateHash: this.reference.stateHash() });
   }

@@ -114,8 +114,8 @@ export class ModelNode extends ModelProcess {
 
   #schedule(shard: number): void {
     if (this.#due.has(shard) || this.#gathered.has(shard)) return;
-    const isGuest = !this.#around.replicasOf(shard).includes(this.#node);
-    if (isGuest || this.#underWay < groupCommit.siblingsMin) return void this.#due.add(shard);
+    const isRemote = !this.#around.replicasOf(shard).includes(this.#node);
+    if (isRemote || this.#underWay < groupCommit.siblingsMin) return void this.#due.add(shard);
     if (this.#gathered.size === 0) this.#turnsLeft = groupCommit.delayTurns;
     this.#gathered.add(shard);
   }

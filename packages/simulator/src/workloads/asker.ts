@@ -218,7 +218,7 @@ class OneRequest implements Caller {
     this.#settle(error);
   }
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {}
 }

@@ -174,8 +174,8 @@ export class LockWorkload implements MixedWorkload {
   /** Lock 0 is in the slot that decides its transactions, where nothing stays claimed after the decision. */
   #nameOf(lock: number): ReturnType<typeof named> {
     const [first, second] = this.#registersOf(lock);
-    const anchor = keySlot(bytesOf(first)) < keySlot(bytesOf(second)) ? first : second;
-    return named(lock === 0 ? `lock {${anchor}}` : `lock${lock} ${this.#salt}`);
+    const primary = keySlot(bytesOf(first)) < keySlot(bytesOf(second)) ? first : second;
+    return named(lock === 0 ? `lock {${primary}}` : `lock${lock} ${this.#salt}`);
   }
 }
 

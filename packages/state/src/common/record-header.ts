@@ -17,7 +17,7 @@ const hasClock = 1;
 /** The time comes from the clocks of other nodes, because the writer's clock is wrong or outvoted. */
 const isHeard = 2;
 /** The writer has no replica of the shard, so replicas remember the outcomes for it (decision 0040). */
-const ofGuest = 4;
+const ofForwarder = 4;
 /** Users sent some of the commands (decision 0047). */
 const hasUsers = 8;
 /** An operator has voided commands that this record would apply. */
@@ -41,7 +41,7 @@ export interface RecordId {
   readonly incarnation: number;
   readonly number: number;
   /** The writer has no replica of the shard. */
-  readonly isGuest?: boolean;
+  readonly isRemote?: boolean;
 }
 
 /** What the writer of a record says of it. */
@@ -60,7 +60,7 @@ export class RecordHeader {
   clockMs = 0;
   /** True if this time comes from other nodes. */
   isClockHeard = false;
-  isGuest = false;
+  isRemote = false;
   commandCount = 0;
   /** The shard's slots may have changed since: then the record is void (decision 0041). */
   epoch: number = firstEpoch;
@@ -93,7 +93,7 @@ export class RecordHeader {
     if (!Number.isSafeInteger(this.stampMs) || this.stampMs < 0) return false;
     this.clockMs = 0;
     this.isClockHeard = (flags & isHeard) !== 0;
-    this.isGuest = (flags & ofGuest) !== 0;
+    this.isRemote = (flags & ofForwarder) !== 0;
     this.voided = noneVoided;
     if ((flags & hasVoided) !== 0 && !this.#readVoided(reader)) return false;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
@@ -142,7 +142,7 @@ export class RecordHeader {
 }
 
 function areFlags(flags: number): boolean {
-  const clock = flags & ~(ofGuest | hasUsers | hasVoided | ofExhausted);
+  const clock = flags & ~(ofForwarder | hasUsers | hasVoided | ofExhausted);
   return clock === 0 || clock === hasClock || clock === (hasClock | isHeard);
 }
 
@@ -151,7 +151,7 @@ export function readRecordId(
   record: Uint8Array,
   levelMax: number = featureLevelMax,
 ):
-  | (RecordId & Pick<RecordHeader, "stampMs" | "clockMs" | "isClockHeard" | "isGuest" | "commandCount" | "epoch">)
+  | (RecordId & Pick<RecordHeader, "stampMs" | "clockMs" | "isClockHeard" | "isRemote" | "commandCount" | "epoch">)
   | undefined {
   const header = new RecordHeader();
   const reader = new ByteReader();
@@ -165,7 +165,7 @@ export function readRecordId(
  */
 export function withoutCommands(record: Uint8Array): Uint8Array {
   const empty = record.slice(0, recordHeaderBytes);
-  empty[flagsOffset] = (record[flagsOffset] as number) & ofGuest;
+  empty[flagsOffset] = (record[flagsOffset] as number) & ofForwarder;
   new DataView(empty.buffer).setUint32(commandCountOffset, 0, true);
   return empty;
 }
@@ -193,13 +193,13 @@ export function recordFeatureLevel(record: Uint8Array): number | undefined {
 
 /** Writes the header of a record whose other bytes are complete. */
 export function writeHeader(record: Uint8Array, header: Readonly<Omit<RecordHeader, "read" | "voided">>): void {
-  const { clockMs, isClockHeard, isGuest, featureLevel, node, incarnation, number, stampMs, commandCount, epoch } =
+  const { clockMs, isClockHeard, isRemote, featureLevel, node, incarnation, number, stampMs, commandCount, epoch } =
     header;
   const view = new DataView(record.buffer, record.byteOffset);
   view.setUint8(0, recordFormat);
   const clock = clockMs === 0 ? 0 : isClockHeard ? hasClock | isHeard : hasClock;
   const users = (header.usersBytes > 0 ? hasUsers : 0) | (header.hasExhausted ? ofExhausted : 0);
-  view.setUint8(flagsOffset, clock | (isGuest ? ofGuest : 0) | users);
+  view.setUint8(flagsOffset, clock | (isRemote ? ofForwarder : 0) | users);
   view.setUint16(featureLevelOffset, featureLevel, true);
   view.setUint32(4, node, true);
   view.setUint32(8, incarnation, true);

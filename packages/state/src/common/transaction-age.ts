@@ -27,8 +27,8 @@ export function oldestOf(left: Age | null, right: Age | null): Age | null {
 }
 
 /** The transaction id as a key for maps. */
-export function transactionText({ anchorSlot, node, incarnation, number }: TransactionId): string {
-  return `${anchorSlot}.${node}.${incarnation}.${number}`;
+export function transactionText({ primarySlot, node, incarnation, number }: TransactionId): string {
+  return `${primarySlot}.${node}.${incarnation}.${number}`;
 }
 
 export function writeOptionalAge(writer: ByteWriter, age: Age | null): void {

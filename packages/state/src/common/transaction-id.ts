@@ -7,10 +7,10 @@ import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
 
 /**
  * Unique for ever: the node and incarnation that began the transaction, and a number. It also has the lowest slot among
- * the keys, by which the anchor is found.
+ * the keys, by which the primary is found.
  */
 export interface TransactionId {
-  readonly anchorSlot: number;
+  readonly primarySlot: number;
   readonly node: number;
   readonly incarnation: number;
   readonly number: number;
@@ -19,7 +19,7 @@ export interface TransactionId {
 /** `two`: prepare, decide. `three`: prepare, pre-commit at a majority of the participants (quorum-terminated). */
 export type CommitProtocol = "two" | "three";
 
-/** The idempotency key of the whole transaction, which the anchor stores. */
+/** The idempotency key of the whole transaction, which the primary stores. */
 export interface TransactionOnce {
   readonly id: Uint8Array;
   readonly retentionMs: number;
@@ -27,7 +27,7 @@ export interface TransactionOnce {
   /** As in a once command, like the next one. */
   readonly forgetsRefusals?: true;
   readonly describes?: true;
-  /** The first key in the anchor's slot, whose rule decides how long the reply is remembered. */
+  /** The first key in the primary's slot, whose rule decides how long the reply is remembered. */
   readonly first: KeyName;
   /** Fingerprint of the whole request. */
   readonly fingerprint: { readonly low: number; readonly high: number };
@@ -43,17 +43,17 @@ export function readProtocol(reader: ByteReader): "two" | "three" {
 }
 
 export function writeTransactionId(writer: ByteWriter, id: TransactionId): void {
-  writer.u16(id.anchorSlot);
+  writer.u16(id.primarySlot);
   writer.varint(id.node);
   writer.varint(id.incarnation);
   writer.varint(id.number);
 }
 
 export function readTransactionId(reader: ByteReader): TransactionId {
-  const anchorSlot = readSlot(reader);
+  const primarySlot = readSlot(reader);
   const node = reader.varint();
   const incarnation = reader.varint();
-  return { anchorSlot, node, incarnation, number: reader.varint() };
+  return { primarySlot, node, incarnation, number: reader.varint() };
 }
 
 function readSlot(reader: ByteReader): number {

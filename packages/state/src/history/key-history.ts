@@ -23,7 +23,7 @@ import { relationTo } from "./relation.ts";
 /** Open holds that are looked at, to see whether one takes from counters in several slots. */
 const holdsLookedAtMax = 1_000;
 /** Entries moved at a time when a shard is split. */
-const divisionStep = 100_000;
+const splitStep = 100_000;
 
 export interface KeyHistoryOptions {
   readonly name: KeyName;
@@ -120,12 +120,12 @@ export class KeyHistory {
 
   /** After a record that has split the shard. Returns the new shard if the key is there now. */
   followSplit(): number | undefined {
-    const { division } = this.#machine;
-    if (division === undefined) return undefined;
-    while (division.next(divisionStep));
-    if (!division.split.leaving.has(this.#slot)) return undefined;
-    this.#machine = division.child;
-    return division.split.child;
+    const { stateSplit } = this.#machine;
+    if (stateSplit === undefined) return undefined;
+    while (stateSplit.next(splitStep));
+    if (!stateSplit.split.leaving.has(this.#slot)) return undefined;
+    this.#machine = stateSplit.child;
+    return stateSplit.split.child;
   }
 
   /** False: the record cannot be read from here on, which the machine answers for. */

@@ -101,11 +101,11 @@ function isValid({ limits }: State, { key: name, owner, lifetimeMs, amounts, spr
   return (
     name.length > 0 &&
     (name[0] === partMark) === isPart &&
-    (isPart ? spread.anchor : name).length <= limits.holdNameBytesMax &&
+    (isPart ? spread.primary : name).length <= limits.holdNameBytesMax &&
     (owner?.length ?? 0) <= limits.holdNameBytesMax &&
     lifetimeMs > 0 &&
     lifetimeMs <= limits.holdLifetimeMaxMs &&
-    (amounts.length > 0 || spread?.type === "anchor") &&
+    (amounts.length > 0 || spread?.type === "primary") &&
     amounts.length <= limits.holdCountersMax &&
     amounts.every(({ delta }) => delta !== 0) &&
     areDistinct(amounts)

@@ -135,7 +135,7 @@ function plan(
     // The counters that a hold has named can be created also by a user that has reached its limits.
     const exempted = own === undefined ? 0 : state.exhausted;
     const refusal =
-      refusalOfClaim(state, amount, database) ??
+      refusalOfIntent(state, amount, database) ??
       (isPromised ? null : state.exempt(exempted, () => refusalOfAdd(state, counter, { database, key, delta })));
     if (refusal !== null && !mayOverdraw(state, database, counter, amount, refusal))
       return refusalOfAmount(state, counter, amount, refusal);
@@ -172,8 +172,8 @@ function isWithin(delta: Int64, held: Int64): boolean {
  * A transaction over shards has prepared a new value for the counter, and would overwrite this addition. The command has waited for such
  * transactions ({@link Needs.implied}), unless the hold itself came while it waited.
  */
-function refusalOfClaim({ claims }: State, { key }: Amount, database: number): "CONFLICT" | null {
-  return claims.find(database, key)?.admits("add") === false ? "CONFLICT" : null;
+function refusalOfIntent({ intents }: State, { key }: Amount, database: number): "CONFLICT" | null {
+  return intents.find(database, key)?.admits("add") === false ? "CONFLICT" : null;
 }
 
 function book(state: State, database: number, { key, delta, next }: Booking): void {

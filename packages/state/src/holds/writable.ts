@@ -25,7 +25,7 @@ export function readWritable(reader: ByteReader): LimitedToWritable {
 export function mayChangeAll({ holds }: State, id: number, { writable }: LimitedToWritable): boolean {
   if (writable === undefined) return true;
   const { amounts, spread } = holds.content(id);
-  const elsewhere = spread?.type === "anchor" ? spread.parts.flatMap(({ counters }) => counters) : [];
+  const elsewhere = spread?.type === "primary" ? spread.parts.flatMap(({ counters }) => counters) : [];
   return [...amounts.map(({ key }) => key), ...elsewhere].every((key) =>
     writable.some((prefix) => beginsWith(key, prefix)),
   );

@@ -29,7 +29,7 @@ export function timeBroughtBy(reader: ByteReader): number {
 /** What a restore needs to know of a record behind the cut. */
 export interface BehindCut {
   /**
-   * Commands that finish transactions whose decision is within the cut. The anchor may have forgotten the decision by the
+   * Commands that finish transactions whose decision is within the cut. The primary may have forgotten the decision by the
    * cut, so without them half of the transaction would be missing.
    */
   readonly finishes: readonly FinishCommand[];

@@ -82,18 +82,18 @@ export abstract class MachineView {
   }
 
   /** 0 if this incarnation of the node has written no record, or is not the present one. */
-  lastNumber(node: number, incarnation: number, isGuest: boolean = false): number {
-    return this.state.writers.lastNumber(node, incarnation, isGuest);
+  lastNumber(node: number, incarnation: number, isRemote: boolean = false): number {
+    return this.state.writers.lastNumber(node, incarnation, isRemote);
   }
 
   /** The present incarnation of the node. Records of lower incarnations are void. 0: it has written no record. */
-  currentIncarnation(node: number, isGuest: boolean = false): number {
-    return this.state.writers.currentIncarnation(node, isGuest);
+  currentIncarnation(node: number, isRemote: boolean = false): number {
+    return this.state.writers.currentIncarnation(node, isRemote);
   }
 
   /** The last waiting command for each key that the read names. A caller that has commands there reads after them. */
   lineBefore(operation: ReadOperation): readonly LinePlace[] {
-    return lineBefore(this.state.claims, operation);
+    return lineBefore(this.state.intents, operation);
   }
 
   /** The number of transactions over shards that this replica has prepared. It only grows, and is not a part of the state. */
@@ -151,8 +151,8 @@ export abstract class MachineView {
     return id < 0 || counters.expiresAt(id) < 0 ? Infinity : counters.expiresAt(id);
   }
 
-  /** Parts of holds over several shards whose anchors have to be asked whether they have ended. */
-  get overdueHoldParts(): Iterable<{ readonly name: KeyName; readonly anchor: KeyName }> {
+  /** Parts of holds over several shards whose primaries have to be asked whether they have ended. */
+  get overdueHoldParts(): Iterable<{ readonly name: KeyName; readonly primary: KeyName }> {
     return this.state.holds.overdueParts();
   }
 
@@ -188,7 +188,7 @@ export abstract class MachineView {
 
   /** Keys that transactions claim, or that commands wait for. */
   get claimedKeys(): number {
-    return this.state.claims.size;
+    return this.state.intents.size;
   }
 
   /** True if {@link CounterMachine.transactions} has any. */

@@ -36,8 +36,8 @@ import { commandOf, readSent } from "../record/sent-commands.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import { StateScriptRunner } from "../scripts/script-runner.ts";
 import { applySplit } from "../split/apply-split.ts";
-import { Division, SplitPreparation } from "../split/division.ts";
-import type { Waiting } from "../storage/claims.ts";
+import { StateSplit, SplitPreparation } from "../split/state-split.ts";
+import type { Waiting } from "../storage/intents.ts";
 import { Lookahead } from "../tables/counters/lookahead.ts";
 import type { Admission } from "../tables/sessions/writers.ts";
 import { State } from "../tables/state.ts";
@@ -114,7 +114,7 @@ export class CounterMachine extends MachineView {
   /** The answer to a step. It becomes an outcome only when asked for, because most replicas do not need it. */
   #answer: StepAnswer | undefined;
   #preparation: SplitPreparation<CounterMachine> | undefined;
-  #division: Division<CounterMachine> | undefined;
+  #stateSplit: StateSplit<CounterMachine> | undefined;
   readonly #scriptRunner: StateScriptRunner;
   /** Undefined while no key is watched. */
   #watch: KeyWatch | undefined;
@@ -314,8 +314,8 @@ export class CounterMachine extends MachineView {
     // If no transaction claims the key, commands have no other cost for transactions than this line.
     // The hash is that of a field; its hash may be claimed too.
     const isContended =
-      state.claims.size > 0 &&
-      (state.claims.mayConcern(hash) || (reader.source[start + 1] as number) >= firstFieldDatabase) &&
+      state.intents.size > 0 &&
+      (state.intents.mayConcern(hash) || (reader.source[start + 1] as number) >= firstFieldDatabase) &&
       state.line.running === undefined;
     if (opcode === opcodeRun) {
       const stall = isContended ? stallOfRun(state, reader, hash) : undefined;
@@ -465,18 +465,18 @@ export class CounterMachine extends MachineView {
    * After a record that has split the shard: divides the state, and makes that of the new shard. No record can be applied
    * before it is complete.
    */
-  get division(): Division<CounterMachine> | undefined {
+  get stateSplit(): StateSplit<CounterMachine> | undefined {
     const { split } = this.state;
-    if (this.#division?.split !== split) this.#division = undefined;
-    if (split !== undefined && !this.#inRecord && this.#division === undefined) {
+    if (this.#stateSplit?.split !== split) this.#stateSplit = undefined;
+    if (split !== undefined && !this.#inRecord && this.#stateSplit === undefined) {
       try {
-        this.#division = new Division(this.state, split, this.#preparationOf(split.leaving));
+        this.#stateSplit = new StateSplit(this.state, split, this.#preparationOf(split.leaving));
       } catch (error) {
         throw this.failed("the split of the shard", error);
       }
       this.#preparation = undefined;
     }
-    return this.#division;
+    return this.#stateSplit;
   }
 
   /** Applies a whole record, without outcomes. */

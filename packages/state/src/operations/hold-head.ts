@@ -1,5 +1,5 @@
 /**
- * What other shards ask the anchor of a hold: nil if it is forgotten, or array [1 if it is open, else 0; the log time
+ * What other shards ask the primary of a hold: nil if it is forgotten, or array [1 if it is open, else 0; the log time
  * before which it does not end; its counters; their places in the request, if it has parts; array of its parts, each [name, counters, places]].
  */
 import type { KeyName } from "../common/keys.ts";
@@ -33,7 +33,7 @@ export const holdHead: ReadKind<HoldHead> = {
     const id = holds.find(database, key);
     if (id < 0) return nil;
     const { amounts, spread } = holds.hasContent(id) ? holds.content(id) : { amounts: [], spread: null };
-    const { places, parts } = spread?.type === "anchor" ? spread : { places: [], parts: [] };
+    const { places, parts } = spread?.type === "primary" ? spread : { places: [], parts: [] };
     return array([
       holds.state(id) === holdOpen ? one : zero,
       integer(holds.dueAtMs(id)),

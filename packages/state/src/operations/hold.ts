@@ -53,8 +53,8 @@ export const hold: WriteKind<Hold> = {
 
 /** Spelled out, because V8 takes microseconds to add a property to a copy. */
 function withRequest(spread: Spread, request: SharedRequest): Hold["spread"] {
-  if (spread.type === "part") return { type: "part", anchor: spread.anchor, request };
-  return { type: "anchor", places: spread.places, parts: spread.parts, request };
+  if (spread.type === "part") return { type: "part", primary: spread.primary, request };
+  return { type: "primary", places: spread.places, parts: spread.parts, request };
 }
 
 /** Holds only add to their counters, so they wait for no other additions. */

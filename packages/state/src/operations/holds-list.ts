@@ -130,7 +130,7 @@ export function describeHold({ holds }: State, id: number, counter: Uint8Array |
     .filter(({ key }) => counter === null || compareBytes(key, counter) === 0)
     .sort((left, right) => compareBytes(left.key, right.key));
   const items = [
-    bytes(spread?.type === "part" ? spread.anchor.slice() : holds.name(id)),
+    bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
     owner === null ? nil : bytes(owner.slice()),
     integer(holds.openedAtMs(id)),
     integer(holds.endsAtMs(id)),

@@ -6,11 +6,11 @@ import type { ByteReader, ByteWriter } from "@quipu/core";
 import { readDatabase, readKeys, writeDatabase, writeKeys } from "../common/codec-fields.ts";
 import type { Database, KeyName } from "../common/keys.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
-import type { ClaimMode } from "../storage/claims.ts";
+import type { IntentMode } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
 
 /** `mode`: how the operation uses this key, if not as its kind says. */
-export type TakeKey = (key: Uint8Array, mode?: ClaimMode) => void;
+export type TakeKey = (key: Uint8Array, mode?: IntentMode) => void;
 
 interface Kind<Operation extends { readonly type: string }> {
   readonly type: Operation["type"];

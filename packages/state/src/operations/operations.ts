@@ -16,7 +16,7 @@ import { failure, isEncodable } from "../common/outcomes.ts";
 import { overUserLimit } from "../common/resources.ts";
 import { compareBytes } from "../common/store-key.ts";
 import type { Hold, Settle } from "../holds/commands.ts";
-import type { ClaimMode } from "../storage/claims.ts";
+import type { IntentMode } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
 import { type AddDecimal, addDecimal } from "./add-decimal.ts";
 import { type AddWithin, addWithin } from "./add-within.ts";
@@ -41,7 +41,7 @@ import { type Expire, expire } from "./expire.ts";
 import { type Extend, extend } from "./extend.ts";
 import { type Fields, fields } from "./fields.ts";
 import { type Flush, flush } from "./flush.ts";
-import { type FollowAnchor, followAnchor } from "./follow-anchor.ts";
+import { type FollowPrimary, followPrimary } from "./follow-primary.ts";
 import { type GetAndDelete, getAndDelete } from "./get-and-delete.ts";
 import { type GetAndExpire, getAndExpire } from "./get-and-expire.ts";
 import { type GetMany, getMany } from "./get-many.ts";
@@ -98,7 +98,7 @@ export type WriteOperation =
   | Expire
   | Extend
   | Flush
-  | FollowAnchor
+  | FollowPrimary
   | GetAndDelete
   | GetAndExpire
   | Hold
@@ -174,7 +174,7 @@ const table: Table = {
   extend,
   fields,
   flush,
-  followAnchor,
+  followPrimary,
   get,
   getAndDelete,
   getAndExpire,
@@ -269,7 +269,7 @@ export function levelOf(operation: Operation): number {
  */
 export function eachKey(
   operation: Operation,
-  take: (database: Database, key: Uint8Array, mode?: ClaimMode) => void,
+  take: (database: Database, key: Uint8Array, mode?: IntentMode) => void,
 ): boolean {
   const { keys: each, mode: usual } = kinds[operation.type];
   const { database } = operation;

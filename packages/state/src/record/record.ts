@@ -134,7 +134,7 @@ export class RecordBuilder {
    * commands; it raises the one in force. `clockMs`, `isClockHeard`: see {@link RecordHeader}.
    */
   finish(
-    { node, incarnation, number, epoch = firstEpoch, isGuest = false }: RecordOrigin,
+    { node, incarnation, number, epoch = firstEpoch, isRemote = false }: RecordOrigin,
     stampMs: number,
     level: number = firstFeatureLevel,
     clockMs: number = 0,
@@ -155,7 +155,7 @@ export class RecordBuilder {
       incarnation,
       number,
       epoch,
-      isGuest,
+      isRemote,
       featureLevel,
       stampMs,
       clockMs,

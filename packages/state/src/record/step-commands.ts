@@ -4,11 +4,11 @@
  * work twice. What each answers is in `answers.ts`.
  *
  *   two-phase      participants   prepare ───────────── finish ── forget
- *                  anchor                    decide ───────────── complete
+ *                  primary                    decide ───────────── complete
  *                                            resolve, by whoever finds that a deadline has passed
  *
  *   three-phase    participants   prepare ── preCommit ── finish ── forget
- *                  (the anchor is one)  attempt, preCommit: by whoever takes over
+ *                  (the primary is one)  attempt, preCommit: by whoever takes over
  */
 import type { Int64 } from "@quipu/core";
 import type { KeyName, Position } from "../common/keys.ts";
@@ -70,18 +70,18 @@ export interface PrepareCommand extends Timed {
   readonly type: "prepare";
   readonly work: BranchWork;
   readonly protocol: CommitProtocol;
-  /** A slot of each participant, the anchor's first. Other nodes need them if the coordinator dies. */
+  /** A slot of each participant, the primary's first. Other nodes need them if the coordinator dies. */
   readonly participants: readonly number[];
   /**
    * True: the branch keeps its outcomes after the finish, until `forget`, because another node may need them for the
    * reply.
    */
   readonly remembers: boolean;
-  /** Only for the anchor of a three-phase transaction, which gets no `decide`. */
+  /** Only for the primary of a three-phase transaction, which gets no `decide`. */
   readonly once: TransactionOnce | null;
 }
 
-/** Two-phase: the anchor does its work and decides, in one record. */
+/** Two-phase: the primary does its work and decides, in one record. */
 export interface DecideCommand extends Timed {
   readonly type: "decide";
   readonly work: BranchWork;
@@ -89,14 +89,14 @@ export interface DecideCommand extends Timed {
   readonly participants: readonly number[];
   readonly once: TransactionOnce | null;
   /**
-   * Log time at which all others had prepared. The anchor's log time moves at least to it. So if all logs are cut at
+   * Log time at which all others had prepared. The primary's log time moves at least to it. So if all logs are cut at
    * one moment, each decision in them has its votes there too. 0: there are no others.
    */
   readonly preparedAtMs: number;
 }
 
 /**
- * A participant has said no to a transaction under an idempotency key. That is a reply like any other: the anchor remembers it,
+ * A participant has said no to a transaction under an idempotency key. That is a reply like any other: the primary remembers it,
  * unless there is one already, and answers `replied` with what it remembers (or `pending`). So a repeated request hears what the
  * first one did, also where its watches or conditions do not hold any more because that one was done.
  */
@@ -108,7 +108,7 @@ export interface RefuseCommand extends OfTransaction {
 }
 
 /**
- * Asks the anchor for its decision. If there is none, the anchor aborts the transaction now, and so rejects a late
+ * Asks the primary for its decision. If there is none, the primary aborts the transaction now, and so rejects a late
  * `decide`.
  */
 export interface ResolveCommand extends OfTransaction {
@@ -150,14 +150,14 @@ export interface FinishCommand extends OfTransaction {
   readonly deadlineMs: number;
 }
 
-/** Every finish is durable: the anchor keeps the reply under the idempotency key, and nothing else of the transaction. */
+/** Every finish is durable: the primary keeps the reply under the idempotency key, and nothing else of the transaction. */
 export interface CompleteCommand {
   readonly type: "complete";
   /** `reply`: of the whole transaction, an array of outcomes by place; null where there is no idempotency key. */
   readonly transactions: readonly (OfTransaction & { readonly reply: OutcomeValue | null })[];
 }
 
-/** The anchor has completed them: a participant need not remember the outcomes any more. */
+/** The primary has completed them: a participant need not remember the outcomes any more. */
 export interface ForgetCommand {
   readonly type: "forget";
   readonly transactions: readonly TransactionId[];

@@ -56,5 +56,5 @@ export class OldestHoldsSearch {
 
 function keysOf({ holds }: State, id: number): readonly Uint8Array[] {
   const { spread, amounts } = holds.content(id);
-  return [spread?.type === "part" ? spread.anchor : holds.name(id), ...amounts.map(({ key }) => key)];
+  return [spread?.type === "part" ? spread.primary : holds.name(id), ...amounts.map(({ key }) => key)];
 }

@@ -1,13 +1,13 @@
 /**
  * Splits the shard (decision 0041). From this command on it has fewer slots, and records that were sent to it before are
- * void. Its state still has to be divided: see {@link Division}.
+ * void. Its state still has to be divided: see {@link StateSplit}.
  */
 import type { OutcomeValue } from "../common/outcome.ts";
 import { failure, ok } from "../common/outcomes.ts";
 import type { SplitCommand } from "../common/split-command.ts";
 import type { State } from "../tables/state.ts";
-import { contentToCut, isReplacedPart } from "./dividers.ts";
-import { Half } from "./half.ts";
+import { contentToCut, isReplacedPart } from "./table-splitters.ts";
+import { SplitRange } from "./split-range.ts";
 
 /** ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would get parts. */
 export function applySplit(state: State, command: SplitCommand, isAlone: boolean): OutcomeValue {
@@ -21,7 +21,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
     leaving.size + staying.size === leaving.with(staying).size;
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
-  if (!isPresent || isHoldInTransaction(state, new Half(leaving))) return failure("CONFLICT");
+  if (!isPresent || isHoldInTransaction(state, new SplitRange(leaving))) return failure("CONFLICT");
   state.line.returnAll();
   state.locks.answerAll();
   state.epoch = epoch;
@@ -34,7 +34,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
  * A transaction over shards has prepared a new entry for a hold that would get parts. It would finish without the parts.
  * It soon ends, and then the shard can be split.
  */
-function isHoldInTransaction({ branches, holds }: State, half: Half): boolean {
+function isHoldInTransaction({ branches, holds }: State, half: SplitRange): boolean {
   for (const { slots } of branches.all()) {
     for (const { mode, database, key } of slots.flatMap(({ reservations }) => reservations)) {
       const id = mode === "write" ? holds.find(database, key) : -1;

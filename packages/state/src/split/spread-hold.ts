@@ -9,19 +9,19 @@ export interface SpreadEntry {
   readonly content: HoldContent;
 }
 
-/** The anchor first. */
+/** The primary first. */
 export function spreadHold(name: Uint8Array, { owner, amounts }: HoldContent): readonly SpreadEntry[] {
-  const [anchor, ...others] = sharesOfHold(name, amounts);
+  const [primary, ...others] = sharesOfHold(name, amounts);
   const parts = others.map(({ key, places, amounts: own }) => ({
     key,
     places,
     counters: own.map((amount) => amount.key),
   }));
   return [
-    { name, content: { owner, amounts: anchor.amounts, spread: { type: "anchor", places: anchor.places, parts } } },
+    { name, content: { owner, amounts: primary.amounts, spread: { type: "primary", places: primary.places, parts } } },
     ...others.map(({ key, amounts: own }): SpreadEntry => ({
       name: key,
-      content: { owner, amounts: own, spread: { type: "part", anchor: name } },
+      content: { owner, amounts: own, spread: { type: "part", primary: name } },
     })),
   ];
 }

@@ -4,7 +4,7 @@
  */
 import type { ByteReader, Lsn } from "@quipu/core";
 import type { ChangeTracker, TrackedEntries } from "./change-tracker.ts";
-import type { Needs } from "./claims.ts";
+import type { Needs } from "./intents.ts";
 import type { ExpiryHeap } from "./expiry-heap.ts";
 
 export interface StateTable {

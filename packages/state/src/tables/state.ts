@@ -12,7 +12,7 @@ import { resourceBits, type StateResource } from "../common/resources.ts";
 import type { Resumed } from "../common/resumed.ts";
 import type { SplitCommand } from "../common/split-command.ts";
 import { tableKeyBytesMax } from "../storage/byte-table.ts";
-import { ClaimTable } from "../storage/claims.ts";
+import { IntentTable } from "../storage/intents.ts";
 import { type EndContext, type Ending, endingsOf, type StateTable } from "../storage/state-table.ts";
 import { CounterStore } from "./counters/counter-store.ts";
 import { HoldStore } from "./holds/hold-store.ts";
@@ -26,7 +26,7 @@ import { Writers } from "./sessions/writers.ts";
 import { BranchStore } from "./transactions/branch-store.ts";
 import { DecisionStore } from "./transactions/decisions.ts";
 import { PendingReplies } from "./transactions/pending-replies.ts";
-import { WaitingLine } from "./transactions/waiting-line.ts";
+import { WaitQueue } from "./transactions/wait-queue.ts";
 import { UndoJournal } from "./undo-journal.ts";
 import { WarningStore } from "./warnings/warning-store.ts";
 
@@ -53,11 +53,11 @@ export class State implements EndContext, Meta {
   readonly warnings: WarningStore;
   readonly writers: Writers;
   /** Keys that transactions over shards claim. */
-  readonly claims: ClaimTable;
+  readonly intents: IntentTable;
   readonly branches: BranchStore;
   readonly decisions: DecisionStore;
   readonly pendingReplies: PendingReplies;
-  readonly line: WaitingLine;
+  readonly line: WaitQueue;
   /** Everything that is stored, except log time and position. */
   readonly tables: readonly StateTable[];
   readonly endings: readonly Ending[];
@@ -81,7 +81,7 @@ export class State implements EndContext, Meta {
   featureLevel: number = firstFeatureLevel;
   epoch: number = firstEpoch;
   slots: SlotSet | undefined;
-  /** A split of this shard that was applied, but the state is not divided yet: see {@link Division}. */
+  /** A split of this shard that was applied, but the state is not divided yet: see {@link StateSplit}. */
   split: SplitCommand | undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;
@@ -109,7 +109,7 @@ export class State implements EndContext, Meta {
       tables.push(table);
       return table;
     };
-    this.claims = new ClaimTable(seed);
+    this.intents = new IntentTable(seed);
     this.pendingReplies = new PendingReplies(seed);
     this.counters = store(new CounterStore(seed, writer, this.sum, mutation));
     this.counters.fields.leftoverCame = () => this.noteOverdue();
@@ -127,21 +127,21 @@ export class State implements EndContext, Meta {
     this.warnings = store(new WarningStore(writer, this.sum));
     this.writers = store(new Writers(limits.writersMax, mutation, writer, this.sum));
     this.scripts = store(new ScriptStore(writer, this.sum));
-    this.branches = store(new BranchStore(this.claims, this.counters, this.pendingReplies, writer, this.sum));
+    this.branches = store(new BranchStore(this.intents, this.counters, this.pendingReplies, writer, this.sum));
     this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));
-    this.line = store(new WaitingLine(this.claims, writer, this.sum));
+    this.line = store(new WaitQueue(this.intents, writer, this.sum));
     this.tables = tables;
     this.endings = endingsOf(tables.filter((table) => !this.expiresLazily || table !== this.counters));
   }
 
   isClaimed(key: number): boolean {
-    const { claims, counters, mutation } = this;
-    if (claims.size === 0 || mutation === "reserved-key-expires") return false;
-    return claims.find(counters.database(key), counters.key(key))?.isOwned === true;
+    const { intents, counters, mutation } = this;
+    if (intents.size === 0 || mutation === "reserved-key-expires") return false;
+    return intents.find(counters.database(key), counters.key(key))?.isOwned === true;
   }
 
   isNameClaimed(database: number, name: Uint8Array): boolean {
-    return this.claims.size > 0 && this.claims.find(database, name)?.isOwned === true;
+    return this.intents.size > 0 && this.intents.find(database, name)?.isOwned === true;
   }
 
   /** Call this after log time has moved and a record has ended what is due, and after a change of rules. */

@@ -72,7 +72,7 @@ export function partsOf(hold: ModelHold): readonly ModelHold[] {
   const placesIn = (slot: number): number[] => amountsIn(slot).map((amount) => hold.amounts.indexOf(amount));
   const parts = [...slots].map((slot) => ({ slot, id: `\0{${tagOfSlot(slot as Slot)}}${hold.id}` }));
   const spread = {
-    type: "anchor",
+    type: "primary",
     request: { low: 0, high: 0 },
     places: placesIn(slotOf(hold.id)),
     parts: parts.map(({ slot, id }) => ({
@@ -87,7 +87,7 @@ export function partsOf(hold: ModelHold): readonly ModelHold[] {
       ...hold,
       id,
       amounts: amountsIn(slot),
-      spread: { type: "part", anchor: bytesOf(hold.id), request: { low: 0, high: 0 } } as const,
+      spread: { type: "part", primary: bytesOf(hold.id), request: { low: 0, high: 0 } } as const,
     })),
   ];
 }

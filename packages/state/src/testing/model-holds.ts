@@ -64,7 +64,7 @@ function isGone(state: ModelState, database: number, { key, born }: ModelHold["a
 }
 
 function partCount({ spread }: ModelHold): number {
-  return spread?.type === "anchor" ? spread.parts.length : 0;
+  return spread?.type === "primary" ? spread.parts.length : 0;
 }
 
 function hasSeveralSlots(hold: ModelHold): boolean {
@@ -94,7 +94,7 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     Math.max(id.length, owner?.length ?? 0) <= nameBytesMax &&
     lifetimeMs > 0 &&
     lifetimeMs <= lifetimeMaxMs &&
-    (amounts.length > 0 || spread?.type === "anchor") &&
+    (amounts.length > 0 || spread?.type === "primary") &&
     amounts.every(({ delta }) => BigInt(delta) !== 0n) &&
     isDistinct(amounts);
   if (!isValid) return error("INVALID_ARGUMENT");
@@ -219,7 +219,7 @@ function mayOverdraw(state: ModelState, database: number, key: string, delta: bi
 
 /** A user who may not change all keys may only change holds whose counters it may change. */
 function isForbidden(hold: ModelHold, { writable }: Pick<Variant<"settle">, "writable">): boolean {
-  const elsewhere = hold.spread?.type === "anchor" ? hold.spread.parts.flatMap(({ counters }) => counters) : [];
+  const elsewhere = hold.spread?.type === "primary" ? hold.spread.parts.flatMap(({ counters }) => counters) : [];
   const keys = [...hold.amounts.map(({ key }) => key), ...elsewhere.map(textOf)];
   return writable !== undefined && !keys.every((key) => writable.some((prefix) => key.startsWith(textOf(prefix))));
 }
@@ -258,9 +258,9 @@ export function extend(state: ModelState, operation: Variant<"extend">): Expecte
   return integer(longer.endsAtMs);
 }
 
-export function followAnchor(
+export function followPrimary(
   state: ModelState,
-  { database, key, isOpen, endsAtMs }: Variant<"followAnchor">,
+  { database, key, isOpen, endsAtMs }: Variant<"followPrimary">,
 ): Expected {
   const name = `${database}/${textOf(key)}`;
   const known = openHold(state, name);
@@ -271,13 +271,13 @@ export function followAnchor(
   return ok;
 }
 
-/** What an anchor says of itself. */
+/** What a primary says of itself. */
 export function headOf(state: ModelState, { database, key }: Variant<"holdHead">): Expected {
   const known = state.holds.get(`${database}/${textOf(key)}`);
   if (known === undefined) return nil;
   const isKept = known.state === "open" || known.state === "expired";
   const { spread } = known;
-  const { places, parts } = isKept && spread?.type === "anchor" ? spread : { places: [], parts: [] };
+  const { places, parts } = isKept && spread?.type === "primary" ? spread : { places: [], parts: [] };
   return array(
     integer(known.state === "open" ? 1 : 0),
     integer(dueAtMs(known)),
@@ -301,7 +301,7 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
     (each) =>
       each.database === database &&
       each.state === "open" &&
-      // A part may still wait for its anchor.
+      // A part may still wait for its primary.
       each.endsAtMs > state.logTimeMs &&
       state.logTimeMs - each.openedAtMs >= olderMs &&
       (owner === null || each.owner === textOf(owner)) &&
@@ -319,7 +319,7 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
       .filter((each) => listed.includes(idOf(each)))
       .map((each) =>
         array(
-          text(each.spread?.type === "part" ? textOf(each.spread.anchor) : each.id),
+          text(each.spread?.type === "part" ? textOf(each.spread.primary) : each.id),
           each.owner === undefined ? nil : text(each.owner),
           integer(each.openedAtMs),
           integer(each.endsAtMs),

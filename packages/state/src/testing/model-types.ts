@@ -12,7 +12,7 @@ const onAnything: readonly string[] = [
     "settle",
     "release",
     "extend",
-    "followAnchor",
+    "followPrimary",
     "book",
     "holdHead",
     "lock",

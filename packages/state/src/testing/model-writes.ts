@@ -13,7 +13,7 @@ import {
 } from "./decimals.ts";
 import { adoptRules } from "./model-adopt-rules.ts";
 import { heldOf } from "./model-held.ts";
-import { book, extend, followAnchor, hold, release, settle } from "./model-holds.ts";
+import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
 import { answerRead } from "./model-reads.ts";
 import { boundsOf, isOutside, isUsable, ruled, type Exceptions } from "./model-rules.ts";
@@ -29,7 +29,7 @@ type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { re
 const freeTypes: readonly string[] = [
   ...["add", "addDecimal", "bound", "persist", "enterWindows", "runScript", "loadScript"],
   // They check the additions that they make.
-  ...["hold", "settle", "release", "extend", "followAnchor", "book"],
+  ...["hold", "settle", "release", "extend", "followPrimary", "book"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
 ];
 
@@ -120,8 +120,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return extend(state, operation);
     case "book":
       return book(state, operation);
-    case "followAnchor":
-      return followAnchor(state, operation);
+    case "followPrimary":
+      return followPrimary(state, operation);
     case "lock":
       return lock(state, operation);
     case "unlock":

@@ -1,5 +1,5 @@
 /**
- * The anchor's work and the decision, in one record (the last participant's vote is the decision: Gray, 1978); and what the anchor
+ * The primary's work and the decision, in one record (the last participant's vote is the decision: Gray, 1978); and what the primary
  * says to whoever asks afterwards.
  */
 import { removeOverdueOfAll, runOrUndo } from "../apply/apply-transaction.ts";

@@ -58,10 +58,10 @@ function settle(state: State, branch: Branch, commit: boolean): void {
   else state.index += reservations.length;
   // Only now, because a hash must not expire before its fields have changed.
   for (const reservation of reservations) {
-    const claim = state.branches.release(branch, reservation);
+    const intent = state.branches.release(branch, reservation);
     // Other transactions that claim the key rely on it until they are complete; no new one joins them (`isOverdue`).
-    if (!claim.isOwned) expireIfDue(state, reservation);
-    state.line.changed(claim);
+    if (!intent.isOwned) expireIfDue(state, reservation);
+    state.line.changed(intent);
   }
   for (const slot of branch.slots) slot.reservations = [];
   state.branches.settled(branch);

@@ -8,7 +8,7 @@ import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "..
 import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import type { BranchWork } from "../record/step-commands.ts";
-import type { ClaimMode, ClaimTable, Need, Needs } from "../storage/claims.ts";
+import type { IntentMode, IntentTable, Need, Needs } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
 
 /** The needs of a command that reserves nothing. A read in the log waits like a write, so that it misses no part of a transaction. */
@@ -22,7 +22,7 @@ export function needsOf(command: Command): Needs {
   for (const operation of operationsOf(inner)) {
     const mode = modeOf(operation);
     const delta = deltaOf(operation);
-    const take = (database: Database, key: Uint8Array, own: ClaimMode = mode): void =>
+    const take = (database: Database, key: Uint8Array, own: IntentMode = mode): void =>
       void keys.push({ database, key, mode: own, delta });
     // A new script concerns no command that waits.
     const isLoad = operation.type === "loadScript" && operation.script !== null;
@@ -71,7 +71,7 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
   const add = onlyAddOf(work);
   if (add !== undefined) return [{ database: add.database, key: add.key, mode: "add", delta: add.delta }];
   const needs = new Map<string, Need>();
-  const take = (database: Database, key: Uint8Array, mode: ClaimMode, delta?: Int64): Need => {
+  const take = (database: Database, key: Uint8Array, mode: IntentMode, delta?: Int64): Need => {
     const text = keyText(database, key);
     const present = needs.get(text);
     const need = present ?? { database, key, mode, delta };
@@ -80,7 +80,7 @@ export function needsOfWork(work: BranchWork): readonly Need[] | undefined {
     return need;
   };
   const fields: { readonly field: Need; readonly hash: Need }[] = [];
-  const takeEntry = (database: Database, key: Uint8Array, mode: ClaimMode, delta?: Int64): void => {
+  const takeEntry = (database: Database, key: Uint8Array, mode: IntentMode, delta?: Int64): void => {
     if (database < firstFieldDatabase) return void take(database, key, mode, delta);
     const name = hashNameOf({ database, key });
     const hash = take(name.database, name.key, mode === "add" ? "fields" : mode);
@@ -115,9 +115,9 @@ export function onlyAddOf({
 }
 
 /** The last waiting command for each key of the operation, and for everything. */
-export function lineBefore(claims: ClaimTable, operation: Operation): readonly LinePlace[] {
-  if (claims.size === 0) return [];
-  const last = new Set([claims.everything.last?.waiting]);
-  eachKey(operation, (database, key) => void last.add(claims.find(database, key)?.last?.waiting));
+export function lineBefore(intents: IntentTable, operation: Operation): readonly LinePlace[] {
+  if (intents.size === 0) return [];
+  const last = new Set([intents.everything.last?.waiting]);
+  eachKey(operation, (database, key) => void last.add(intents.find(database, key)?.last?.waiting));
   return [...last].flatMap((waiting) => (waiting === undefined ? [] : [waiting.fields]));
 }

@@ -18,7 +18,7 @@ import type { OutcomeValue } from "../common/outcome.ts";
 import type { Add } from "../operations/add.ts";
 import { eachImpliedKey, eachKey, type Operation } from "../operations/operations.ts";
 import type { BranchWork, PrepareCommand } from "../record/step-commands.ts";
-import type { Need } from "../storage/claims.ts";
+import type { Need } from "../storage/intents.ts";
 import { entriesOfNew, type State } from "../tables/state.ts";
 import type { PlacedOutcome, StepAnswer } from "../tables/transactions/answers.ts";
 import { Branch, type ReservedRoom } from "../tables/transactions/branch.ts";
@@ -132,7 +132,7 @@ function reserve(state: State, step: PrepareCommand, needs: readonly Need[]): St
     // An addition stays a delta, because others go on meanwhile. So its outcome is known only at the finish.
     const isDelta = operation.type === "add" && added.has(keyText(operation.database, operation.key));
     if (isDelta && outcome.type === "integer") addDelta(state, branch, operation, place);
-    else branch.in(slotOf(operation) ?? step.transaction.anchorSlot).outcomes.push({ place, outcome });
+    else branch.in(slotOf(operation) ?? step.transaction.primarySlot).outcomes.push({ place, outcome });
   }
   state.branches.add(branch);
   return { type: "prepared", outcomes: branch.outcomes };
@@ -176,7 +176,7 @@ const noRoom: ReservedRoom = { keys: 0, bytes: 0 };
 /** A key that the transaction claims exclusively, and does not change. */
 const same = { entries: [], hold: null, room: noRoom } as const;
 
-/** The slot under which the outcome is stored. Undefined: a script without keys, which runs on the anchor. */
+/** The slot under which the outcome is stored. Undefined: a script without keys, which runs on the primary. */
 function slotOf(operation: Operation): number | undefined {
   let first: number | undefined;
   eachKey(operation, (_, key) => void (first ??= keySlot(key)));

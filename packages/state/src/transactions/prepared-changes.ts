@@ -7,14 +7,14 @@ import type { State } from "../tables/state.ts";
  * True if one of the first `count` transactions that this replica has prepared is not finished, and reserves a change of a key of the read, or of
  * a field of such a key. A read of single fields ignores additions to other fields. Reads of whole databases name no keys.
  */
-export function hasPreparedChange({ claims }: State, operation: ReadOperation, count: number): boolean {
-  if (claims.size === 0) return false;
+export function hasPreparedChange({ intents }: State, operation: ReadOperation, count: number): boolean {
+  if (intents.size === 0) return false;
   const isOfFields = (operation.database ?? 0) >= firstFieldDatabase;
   let isFound = false;
   eachKey(operation, (database, key) => {
-    const claim = claims.find(database, key);
-    if (claim === undefined || claim.mode === "read" || (claim.mode === "fields" && isOfFields)) return;
-    isFound ||= claim.firstOwner !== undefined && claim.firstOwner.ordinal <= count;
+    const intent = intents.find(database, key);
+    if (intent === undefined || intent.mode === "read" || (intent.mode === "fields" && isOfFields)) return;
+    isFound ||= intent.firstOwner !== undefined && intent.firstOwner.ordinal <= count;
   });
   return isFound;
 }

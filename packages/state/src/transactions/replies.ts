@@ -1,4 +1,4 @@
-/** The idempotency key of a whole transaction. The anchor stores its reply with those of other commands. */
+/** The idempotency key of a whole transaction. The primary stores its reply with those of other commands. */
 import { answerOnce, storeOnce } from "../apply/apply-once.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { failure } from "../common/outcomes.ts";
@@ -8,8 +8,8 @@ import type { State } from "../tables/state.ts";
 import type { StepAnswer } from "../tables/transactions/answers.ts";
 
 /** The answer to a request with a known idempotency key. Null: the key is new. */
-export function replyKnown(state: State, { anchorSlot }: TransactionId, once: TransactionOnce): StepAnswer | null {
-  const pending = state.pendingReplies.get(anchorSlot, once.id);
+export function replyKnown(state: State, { primarySlot }: TransactionId, once: TransactionOnce): StepAnswer | null {
+  const pending = state.pendingReplies.get(primarySlot, once.id);
   if (pending !== undefined) {
     const { fingerprint } = pending.once;
     const isSame = fingerprint.low === once.fingerprint.low && fingerprint.high === once.fingerprint.high;
@@ -17,22 +17,22 @@ export function replyKnown(state: State, { anchorSlot }: TransactionId, once: Tr
     const { transaction, protocol, deadlineMs, participants } = pending;
     return { type: "pending", transaction, protocol, deadlineMs, participants };
   }
-  const reply = answerOnce(state, anchorSlot, once);
+  const reply = answerOnce(state, primarySlot, once);
   return reply === null ? null : { type: "replied", reply };
 }
 
 export function storeReply(
   state: State,
-  { anchorSlot }: TransactionId,
+  { primarySlot }: TransactionId,
   once: TransactionOnce,
   reply: OutcomeValue,
 ): void {
-  storeOnce(state, anchorSlot, once, reply);
+  storeOnce(state, primarySlot, once, reply);
 }
 
 export function applyRefuse(state: State, { transaction, once, reply }: RefuseCommand): StepAnswer {
   const known = replyKnown(state, transaction, once);
   if (known !== null) return known;
-  storeOnce(state, transaction.anchorSlot, once, reply, true);
+  storeOnce(state, transaction.primarySlot, once, reply, true);
   return { type: "replied", reply };
 }

@@ -7,7 +7,7 @@ import { readTerms } from "../common/once-terms.ts";
 import { opcodeRun, readRun } from "../common/run-layout.ts";
 import { type Age, isOlder, oldestOf } from "../common/transaction-age.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
-import type { ClaimMode, KeyClaim, Need, Needs, Waiting } from "../storage/claims.ts";
+import type { IntentMode, KeyIntents, Need, Needs, Waiting } from "../storage/intents.ts";
 import type { State } from "../tables/state.ts";
 import { needsOfBytes, needsOfRun } from "./needs.ts";
 
@@ -30,19 +30,19 @@ export class Stall {
 
 /** Undefined: all keys are free. Does not check commands that are in line already. */
 export function stallOf(state: State, needs: Needs): Stall | undefined {
-  const { claims, line, mutation } = state;
-  if (claims.size === 0 || line.running !== undefined) return undefined;
-  const { everything } = claims;
+  const { intents, line, mutation } = state;
+  if (intents.size === 0 || line.running !== undefined) return undefined;
+  const { everything } = intents;
   let isStalled = everything.first !== undefined || needs.everything;
   let oldest = everything.first === undefined ? null : everything.oldest;
-  if (needs.everything) for (const claim of claims.all()) oldest = oldestOf(oldest, claim.oldest);
-  const check = ({ database, key }: KeyName, mode: ClaimMode): void => {
-    const claim = claims.find(database, key);
-    if (claim === undefined) return;
-    const isBehind = claim.first !== undefined && mutation !== "line-overtaken";
-    isStalled ||= isBehind || !claim.admits(mode) || isOverdue(state, claim);
+  if (needs.everything) for (const intent of intents.all()) oldest = oldestOf(oldest, intent.oldest);
+  const check = ({ database, key }: KeyName, mode: IntentMode): void => {
+    const intent = intents.find(database, key);
+    if (intent === undefined) return;
+    const isBehind = intent.first !== undefined && mutation !== "line-overtaken";
+    isStalled ||= isBehind || !intent.admits(mode) || isOverdue(state, intent);
     // Also if this key is free for it now: when its turn comes, an addition may have to wait for these owners.
-    oldest = oldestOf(oldest, claim.oldest);
+    oldest = oldestOf(oldest, intent.oldest);
   };
   for (const need of needs.keys) check(need, need.mode);
   for (const name of needs.implied ?? []) check(name, "add");
@@ -51,9 +51,9 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
 
 /** True if a command that is the first in all its lines, and whose claims allow it, has to wait all the same. */
 export function mustStillWait(state: State, { places, fields }: Waiting): boolean {
-  if (!places.some(({ claim }) => claim.isOwned)) return false;
+  if (!places.some(({ intent }) => intent.isOwned)) return false;
   return (
-    places.some(({ claim }) => isOverdue(state, claim)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
+    places.some(({ intent }) => isOverdue(state, intent)) || dependsOnOutcomes(state, needsOfBytes(fields.bytes).keys)
   );
 }
 
@@ -63,21 +63,21 @@ export function mustStillWait(state: State, { places, fields }: Waiting): boolea
  */
 function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
   if (state.mutation === "reservation-refuses-addition") return false;
-  const sums = new Map<KeyClaim, { up: bigint; down: bigint }>();
+  const sums = new Map<KeyIntents, { up: bigint; down: bigint }>();
   return needs.some(({ database, key, mode, delta, count = 1 }) => {
     if (mode !== "add" || delta === undefined) return false;
-    const claim = state.claims.find(database, key);
-    if (claim?.isOwned !== true) return false;
-    const sum = sums.get(claim) ?? { up: 0n, down: 0n };
-    sums.set(claim, sum);
+    const intent = state.intents.find(database, key);
+    if (intent?.isOwned !== true) return false;
+    const sum = sums.get(intent) ?? { up: 0n, down: 0n };
+    sums.set(intent, sum);
     const direction = delta > 0 ? "up" : "down";
     sum[direction] += BigInt(delta) * BigInt(count);
     // The first addition to a new counter can be too small.
-    return !fits(state, claim, delta) || !fits(state, claim, int64Saturate(sum[direction]));
+    return !fits(state, intent, delta) || !fits(state, intent, int64Saturate(sum[direction]));
   });
 }
 
-function fits(state: State, { database, key }: KeyClaim, delta: Int64): boolean {
+function fits(state: State, { database, key }: KeyIntents, delta: Int64): boolean {
   const refusal = refusalOfAdd(state, state.counters.lookup(database, key, 0, key.length), { database, key, delta });
   return refusal !== "OUT_OF_BOUNDS" && refusal !== "OVERFLOW";
 }
@@ -86,7 +86,7 @@ function fits(state: State, { database, key }: KeyClaim, delta: Int64): boolean 
  * The key has expired, and stays only because transactions claim it. If others could still join them, a busy key would
  * never end, and their reservations might not fit the new counter.
  */
-function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: KeyClaim): boolean {
+function isOverdue({ counters, logTimeMs }: State, { isOwned, database, key }: KeyIntents): boolean {
   if (!isOwned || counters.expiry.size === 0) return false;
   const id = counters.find(database, key);
   const expiresAtMs = id < 0 ? -1 : counters.expiresAt(id);
@@ -98,9 +98,9 @@ export function stallOfRun(state: State, reader: ByteReader, hash: number | unde
   const start = reader.position;
   const run = readRun(reader);
   const { source } = reader;
-  const { claims } = state;
-  const claim = claims.find(run.database, source, run.start, run.end, hash);
-  if (claim !== undefined || run.database >= firstFieldDatabase || claims.everything.first !== undefined) {
+  const { intents } = state;
+  const intent = intents.find(run.database, source, run.start, run.end, hash);
+  if (intent !== undefined || run.database >= firstFieldDatabase || intents.everything.first !== undefined) {
     const key = source.subarray(run.start, run.end);
     const stall = stallOf(state, needsOfRun(run.database, key, run.delta, run.count));
     if (stall !== undefined) return stall;

@@ -1,6 +1,6 @@
 /**
  * The participant's side of three-phase commit (E3PC: Keidar and Dolev, 1995): what it has promised and accepted. With
- * that, a majority can decide a transaction whose coordinator or anchor has failed.
+ * that, a majority can decide a transaction whose coordinator or primary has failed.
  */
 import type { TransactionId } from "../common/transaction-id.ts";
 import type { AttemptCommand, PreCommitCommand } from "../record/step-commands.ts";

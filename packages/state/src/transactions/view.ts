@@ -4,10 +4,10 @@ import type { State } from "../tables/state.ts";
 
 export interface TransactionInProgress {
   readonly transaction: TransactionId;
-  /** The anchor of a three-phase transaction is listed as a participant. */
-  readonly role: "anchor" | "participant";
+  /** The primary of a three-phase transaction is listed as a participant. */
+  readonly role: "primary" | "participant";
   /**
-   * Participants: "prepared" until the finish, then "finished" until `forget`. The anchor: "committed" until
+   * Participants: "prepared" until the finish, then "finished" until `forget`. The primary: "committed" until
    * `complete`. Aborted transactions are not listed.
    */
   readonly state: "prepared" | "committed" | "finished";
@@ -26,7 +26,7 @@ export function* transactionsInProgress({ branches, decisions }: State): Generat
   for (const { head, state, slots, decidedAtMs } of branches.all()) {
     const { transaction, protocol, startedAtMs, deadlineMs, participants } = head;
     const shown = state === "prepared" ? "prepared" : "finished";
-    const slot = slots[0]?.slot ?? transaction.anchorSlot;
+    const slot = slots[0]?.slot ?? transaction.primarySlot;
     yield {
       transaction,
       role: "participant",
@@ -41,10 +41,10 @@ export function* transactionsInProgress({ branches, decisions }: State): Generat
   }
   for (const commitment of decisions.commitments.values()) {
     const { transaction, protocol, startedAtMs, deadlineMs, decidedAtMs, participants } = commitment;
-    const slot = transaction.anchorSlot;
+    const slot = transaction.primarySlot;
     yield {
       transaction,
-      role: "anchor",
+      role: "primary",
       state: "committed",
       protocol,
       startedAtMs,

@@ -99,9 +99,9 @@ const anyWord = fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 });
 const request = fc.record({ low: anyWord, high: anyWord });
 const anySpread: fc.Arbitrary<Extract<Operation, { readonly type: "hold" }>["spread"]> = orNull(
   fc.oneof(
-    fc.record({ type: fc.constant("part" as const), anchor: anyBytes, request }),
+    fc.record({ type: fc.constant("part" as const), primary: anyBytes, request }),
     fc.record({
-      type: fc.constant("anchor" as const),
+      type: fc.constant("primary" as const),
       request,
       places: anyPlaces,
       parts: fc.array(fc.record({ key: anyBytes, places: anyPlaces, counters: fc.array(anyBytes, { maxLength: 2 }) }), {
@@ -170,7 +170,7 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
     {
       weight: 1,
       arbitrary: fc.record({
-        type: fc.constant("followAnchor" as const),
+        type: fc.constant("followPrimary" as const),
         ...on,
         isOpen: fc.boolean(),
         endsAtMs: fields.timeMs.map((ms) => Math.max(0, ms)),
@@ -356,7 +356,7 @@ function once(
 export const anyOperation: fc.Arbitrary<Operation> = operation(wildFields);
 
 const anyTransaction = fc.record({
-  anchorSlot: fc.nat(16_383),
+  primarySlot: fc.nat(16_383),
   node: anyCount,
   incarnation: anyCount,
   number: anyCount,

@@ -8,13 +8,13 @@ import { add, finish, id, prepare, ShardBench } from "./shard-bench.ts";
 
 const branchPrefix = 0x70;
 
-const { anchorSlot } = id(1);
+const { primarySlot } = id(1);
 const transactions: readonly TransactionId[] = [
   // The first two have keys with the same tie, the last two the same hash.
-  { anchorSlot, node: 1, incarnation: 1, number: 40 },
-  { anchorSlot, node: 1, incarnation: 2, number: 9 },
-  { anchorSlot, node: 3, incarnation: 1, number: 7 },
-  { anchorSlot, node: 3, incarnation: 1, number: 7 + 2 ** 32 },
+  { primarySlot, node: 1, incarnation: 1, number: 40 },
+  { primarySlot, node: 1, incarnation: 2, number: 9 },
+  { primarySlot, node: 3, incarnation: 1, number: 7 },
+  { primarySlot, node: 3, incarnation: 1, number: 7 + 2 ** 32 },
 ];
 
 test("a part that comes again while the store still holds the last one is one entry, whatever its neighbours", () => {
@@ -47,7 +47,7 @@ test("a part that comes again while the store still holds the last one is one en
 test("the tie of a transaction's key is that of its bytes: by it, entries that are due together have their order", () => {
   const numbers = [0, 1, 127, 128, 16_384, 2 ** 31, 2 ** 35 + 5, Number.MAX_SAFE_INTEGER];
   for (const number of numbers) {
-    const transaction = { anchorSlot: 16_383, node: number % 70_000, incarnation: 3, number };
+    const transaction = { primarySlot: 16_383, node: number % 70_000, incarnation: 3, number };
     const tie = transactionStoreKeyTie(0x64, 300, transaction);
     expect(tie).toBe(bytesTie(transactionStoreKey(0x64, 300, transaction)));
   }

@@ -41,7 +41,7 @@ export const bound = (key: string, minimum: Int64, maximum: Int64): Operation =>
 
 /** Transaction `number`, which is the older the lower its number. */
 export const id = (number: number): TransactionId => ({
-  anchorSlot: keySlot(bytes("a")),
+  primarySlot: keySlot(bytes("a")),
   node: 1,
   incarnation: 1,
   number,

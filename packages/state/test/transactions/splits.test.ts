@@ -19,9 +19,9 @@ function splitOf(keys: readonly string[], epoch = 2): SplitCommand {
 /** Splits the shard. The slots of `keys` go to the one that is returned. */
 function split(shard: ShardBench, ...keys: string[]): ShardBench {
   expect(shard.run(splitOf(keys))).toBe("OK");
-  const { division } = shard.machine;
-  while (division?.next(2) === true);
-  const child = new ShardBench({}, division?.child);
+  const { stateSplit } = shard.machine;
+  while (stateSplit?.next(2) === true);
+  const child = new ShardBench({}, stateSplit?.child);
   child.lsn = base;
   child.timeMs = shard.timeMs;
   for (const each of [shard, child]) {
@@ -55,7 +55,7 @@ test("a branch whose first slot leaves still has its deadline", () => {
   expect([shard.machine.nextDueMs, child.machine.nextDueMs]).toEqual([due, due]);
 });
 
-test("a commitment is with its anchor; an abort is known to both halves", () => {
+test("a commitment is with its primary; an abort is known to both halves", () => {
   const shard = new ShardBench();
   const once = {
     id: bytes("once"),
@@ -71,7 +71,7 @@ test("a commitment is with its anchor; an abort is known to both halves", () => 
   const committed = (each: ShardBench): number => [...each.machine.transactions].length;
   expect([committed(shard), committed(child)]).toEqual([0, 1]);
   for (const each of [shard, child]) expect(each.step(prepare(2, [add("b", 1)]))).toEqual({ type: "aborted" });
-  // The idempotency key is taken where the anchor is.
+  // The idempotency key is taken where the primary is.
   expect(child.step(prepare(3, [add("a", 1)], { once }))).toMatchObject({ type: "pending", transaction: id(1) });
   child.step({ type: "complete", transactions: [{ transaction: id(1), reply: { type: "ok" } }] });
   expect(child.step(prepare(3, [add("a", 1)], { once }))).toEqual({ type: "replied", reply: { type: "ok" } });
@@ -119,7 +119,7 @@ test("a shard is not split while a transaction changes a hold that would get par
   shard.step(prepare(1, [settle("cart", ["a", "b"])]));
   expect(shard.run(splitOf(["b"]))).toBe("CONFLICT");
   expect(shard.run(splitOf(["z"]))).toBe("OK"); // This one leaves the hold whole.
-  while (shard.machine.division?.next(9) === true);
+  while (shard.machine.stateSplit?.next(9) === true);
   shard.step(finish(1, true));
   expect([shard.get("a"), shard.get("b")]).toEqual(["3", "4"]);
   expect(shard.machine.appliedLsn).toBe(shard.lsn as Lsn);

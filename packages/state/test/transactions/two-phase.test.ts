@@ -1,4 +1,4 @@
-/** A participant and an anchor, step by step: all or nothing, and no step twice. */
+/** A participant and a primary, step by step: all or nothing, and no step twice. */
 import { describe, expect, test } from "vitest";
 import { bytes } from "../bench.ts";
 import {
@@ -104,7 +104,7 @@ describe("a participant", () => {
   });
 });
 
-describe("the anchor", () => {
+describe("the primary", () => {
   test("does its part and decides in one record, once", () => {
     const shard = new ShardBench();
     const committed = shard.step(decide(1, [add("a", 5), get("a")]));
@@ -120,7 +120,7 @@ describe("the anchor", () => {
     const resolve = { type: "resolve", transaction: id(1), deadlineMs } as const;
     expect(shard.restored().step(resolve)).toEqual(committed);
     expect([...shard.machine.transactions]).toMatchObject([
-      { role: "anchor", state: "committed", participants: [1, 2] },
+      { role: "primary", state: "committed", participants: [1, 2] },
     ]);
     expect(shard.step({ type: "complete", transactions: [{ transaction: id(1), reply: null }] })).toEqual({
       type: "done",

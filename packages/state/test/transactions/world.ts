@@ -18,7 +18,7 @@ const shardCount = 2;
 const lifetimeMs = 2_000;
 
 export interface Plan {
-  /** On the anchor and on the other shard. */
+  /** On the primary and on the other shard. */
   readonly branches: readonly [readonly Planned[], readonly Planned[]];
 }
 
@@ -101,7 +101,7 @@ export class World {
   }
 
   #begin(number: number, plan: Plan): void {
-    const id = { anchorSlot: 1, node: 1, incarnation: 1, number };
+    const id = { primarySlot: 1, node: 1, incarnation: 1, number };
     const times = { startedAtMs: this.#nowMs, deadlineMs: this.#nowMs + lifetimeMs };
     const running: Running = {
       plan,

@@ -39,7 +39,7 @@ export class ChaosCluster {
   }
 
   /** Address of the guest's proxy, for the other nodes. */
-  guestAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
+  forwarderAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
 
   /** `settings`: additional flags for every node. */
   static async start(directory: string, nodes: number, settings: readonly string[] = []): Promise<ChaosCluster> {
@@ -64,7 +64,7 @@ export class ChaosCluster {
       proxies.set(name, await PeerProxy.start(ports.get(name) as number, port));
     }
     const chaos = new ChaosCluster(cluster, directory, proxies);
-    await chaos.#prepareGuest(`n${nodes + 1}`, ports, peerPorts, settings);
+    await chaos.#prepareForwarder(`n${nodes + 1}`, ports, peerPorts, settings);
     try {
       await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
     } catch (error) {
@@ -211,14 +211,14 @@ export class ChaosCluster {
     });
   }
 
-  async #prepareGuest(
+  async #prepareForwarder(
     name: string,
     ports: ReadonlyMap<string, number>,
     peerPorts: ReadonlyMap<string, number>,
     settings: readonly string[],
   ): Promise<void> {
     const dataDirectory = path.join(this.#directory, name);
-    this.guestAddress = { host: "127.0.0.1", port: ports.get(name) as number };
+    this.forwarderAddress = { host: "127.0.0.1", port: ports.get(name) as number };
     const peerPort = peerPorts.get(name) as number;
     const server = await ChildServer.prepare({
       dataDirectory,

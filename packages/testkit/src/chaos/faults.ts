@@ -264,7 +264,7 @@ async function wipe(context: FaultContext): Promise<void> {
 }
 
 async function guest({ cluster, note }: FaultContext): Promise<void> {
-  const { guest: node, guestAddress: address } = cluster;
+  const { guest: node, forwarderAddress: address } = cluster;
   note(await cluster.ask({ type: "add", name: node.name, address }));
   await cluster.restart(node);
   await cluster.until(`${node.name} to follow the cluster`, async () => {

@@ -107,7 +107,7 @@ export class ConnectionScripts {
       deliver: (_, outcome) => end(outcome.type === "ok"),
       fail: () => end(false),
       deliverInteger() {},
-      ride() {},
+      localReply() {},
       flush() {},
     };
     const { hash, source } = script;

@@ -33,8 +33,8 @@ export class Replies {
   /** For replies that are not sent, or not yet: replies after pending ones, and those under CLIENT REPLY OFF. */
   readonly #scratch: RespWriter = new RespWriter(2);
   readonly #contexts = new Fifo<ReplyContext>();
-  readonly #rides = new Fifo<Uint8Array>();
-  #rideBytes = 0;
+  readonly #localReplies = new Fifo<Uint8Array>();
+  #localReplyBytes = 0;
 
   constructor(
     socket: ClientStream,
@@ -66,26 +66,26 @@ export class Replies {
     this.#scratch.truncate(0);
   }
 
-  /** Keeps the reply until {@link writeRide}. */
+  /** Keeps the reply until {@link writeLocalReply}. */
   writeLater(write: (reply: RespWriter) => void): void {
     writeWhole(this.#scratch, write);
     const bytes = this.#scratch.take();
-    this.#rides.push(bytes);
-    this.#rideBytes += bytes.length;
+    this.#localReplies.push(bytes);
+    this.#localReplyBytes += bytes.length;
     this.#memory.grew(bytes.length);
   }
 
   /** Writes the oldest kept reply, whose turn has come. */
-  writeRide(): void {
-    const bytes = this.#rides.shift();
+  writeLocalReply(): void {
+    const bytes = this.#localReplies.shift();
     if (bytes === undefined) return;
-    this.#rideBytes -= bytes.length;
+    this.#localReplyBytes -= bytes.length;
     this.writer.raw(bytes);
   }
 
   /** True if too many kept replies wait for the log. Then the connection accepts no command. */
   get isWaitingFull(): boolean {
-    return this.#rideBytes > this.#limits.outputPauseBytes;
+    return this.#localReplyBytes > this.#limits.outputPauseBytes;
   }
 
   /** Sets the context for the reply to the next command. */
@@ -134,7 +134,7 @@ export class Replies {
 
   /** Approximate memory of unsent replies. A large buffer is handed over with its unused end. */
   get heldBytes(): number {
-    return 2 * (this.#socket.writableLength + this.writer.length) + this.#rideBytes;
+    return 2 * (this.#socket.writableLength + this.writer.length) + this.#localReplyBytes;
   }
 
   /**

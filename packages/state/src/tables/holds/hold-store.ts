@@ -78,7 +78,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #ends: HoldEnds;
   readonly expiry: ExpiryHeap;
   readonly tracker: ChangeTracker;
-  /** Parts whose time has come. Their shard has to ask the anchor. */
+  /** Parts whose time has come. Their shard has to ask the primary. */
   readonly #overdueParts = new Set<number>();
   #size = 0;
   #open = 0;
@@ -143,13 +143,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return (this.#words.word(id, fieldState) & partFlag) !== 0;
   }
 
-  /** The open parts that need an answer of their anchor. */
-  *overdueParts(): Generator<{ readonly name: KeyName; readonly anchor: KeyName }, void> {
+  /** The open parts that need an answer of their primary. */
+  *overdueParts(): Generator<{ readonly name: KeyName; readonly primary: KeyName }, void> {
     for (const id of this.#overdueParts) {
       const { spread } = this.content(id);
       if (spread?.type !== "part") continue;
       const database = this.database(id);
-      yield { name: { database, key: this.name(id) }, anchor: { database, key: spread.anchor } };
+      yield { name: { database, key: this.name(id) }, primary: { database, key: spread.primary } };
     }
   }
 

@@ -25,18 +25,18 @@ export interface HeldAmount extends Amount {
 }
 
 /**
- * A hold whose counters are on several shards consists of one entry under its id, the anchor, and parts: one for each
- * other slot that has counters of it. Parts do not end by themselves; their shards ask the anchor.
+ * A hold whose counters are on several shards consists of one entry under its id, the primary, and parts: one for each
+ * other slot that has counters of it. Parts do not end by themselves; their shards ask the primary.
  */
 export type Spread =
   | {
-      readonly type: "anchor";
+      readonly type: "primary";
       /** The places of its own amounts in the request. */
       readonly places: readonly number[];
       readonly parts: readonly HoldPart[];
     }
-  /** `anchor`: the id of the hold. */
-  | { readonly type: "part"; readonly anchor: Uint8Array };
+  /** `primary`: the id of the hold. */
+  | { readonly type: "part"; readonly primary: Uint8Array };
 
 export interface HoldPart {
   /** The name of the part's own entry. */
@@ -68,13 +68,13 @@ export interface HoldShare<Each extends Amount> {
   readonly places: number[];
 }
 
-/** Divides amounts by slot. The share of the anchor comes first, also if it is empty; then the parts, in the order of their first counters. */
+/** Divides amounts by slot. The share of the primary comes first, also if it is empty; then the parts, in the order of their first counters. */
 export function sharesOfHold<Each extends Amount>(
   id: Uint8Array,
   amounts: readonly Each[],
 ): readonly [HoldShare<Each>, ...HoldShare<Each>[]] {
-  const anchor: HoldShare<Each> = { key: id, amounts: [], places: [] };
-  const bySlot = new Map<number, HoldShare<Each>>([[keySlot(id), anchor]]);
+  const primary: HoldShare<Each> = { key: id, amounts: [], places: [] };
+  const bySlot = new Map<number, HoldShare<Each>>([[keySlot(id), primary]]);
   for (const [place, amount] of amounts.entries()) {
     const of = keySlot(amount.key);
     const share = bySlot.get(of) ?? { key: partName(of, id), amounts: [], places: [] };
@@ -82,7 +82,7 @@ export function sharesOfHold<Each extends Amount>(
     share.amounts.push(amount);
     share.places.push(place);
   }
-  return [anchor, ...[...bySlot.values()].slice(1)];
+  return [primary, ...[...bySlot.values()].slice(1)];
 }
 
 /** The id in the name of a part; undefined: it is no such name. */
@@ -110,7 +110,7 @@ export interface HoldContent {
 
 /** Number of parts besides the entry itself. Whoever settles or releases a hold must reach all of them. */
 export function partsOf(spread: Spread | null): number {
-  return spread?.type === "anchor" ? spread.parts.length : 0;
+  return spread?.type === "primary" ? spread.parts.length : 0;
 }
 
 export const holdOpen = 1;
@@ -154,12 +154,12 @@ export function readHoldContent(reader: ByteReader): HoldContent {
   return { owner: readOptionalBytes(reader), amounts, spread: readSpread(reader) };
 }
 
-const spreadTypes: readonly (Spread["type"] | null)[] = [null, "anchor", "part"];
+const spreadTypes: readonly (Spread["type"] | null)[] = [null, "primary", "part"];
 
 export function writeSpread(writer: ByteWriter, spread: Spread | null): void {
   writer.u8(spreadTypes.indexOf(spread?.type ?? null));
-  if (spread?.type === "part") writer.bytesWithLength(spread.anchor);
-  if (spread?.type !== "anchor") return;
+  if (spread?.type === "part") writer.bytesWithLength(spread.primary);
+  if (spread?.type !== "primary") return;
   writePlaces(writer, spread.places);
   writer.varint(spread.parts.length);
   for (const { key, places, counters } of spread.parts) {
@@ -173,7 +173,7 @@ export function readSpread(reader: ByteReader): Spread | null {
   const type = spreadTypes[reader.u8()];
   if (type === undefined) throw new DecodeError("unknown spread of a hold");
   if (type === null) return null;
-  if (type === "part") return { type, anchor: reader.bytes() };
+  if (type === "part") return { type, primary: reader.bytes() };
   const places = readPlaces(reader);
   const count = reader.itemCount(itemsMax, 3);
   const parts: HoldPart[] = [];

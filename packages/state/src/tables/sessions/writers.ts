@@ -20,26 +20,26 @@ const prefix = 0x77; // w
 
 interface Writer {
   readonly node: number;
-  readonly isGuest: boolean;
+  readonly isRemote: boolean;
   incarnation: number;
   lastNumber: number;
 }
 
 /** Behind the node in the store key of a guest. */
-const guestMark = 1;
+const forwarderMark = 1;
 
 /** Nodes have 32 bits. */
-function numberOf(node: number, isGuest: boolean): number {
-  return isGuest ? node + 2 ** 32 : node;
+function numberOf(node: number, isRemote: boolean): number {
+  return isRemote ? node + 2 ** 32 : node;
 }
 
 export type Admission = "apply" | "duplicate" | "void";
 
 const kind: EntryKind<Writer> = {
-  storeKey({ node, isGuest }) {
-    const key = makeStoreKey(prefix, 0, 0, isGuest ? 5 : 4);
+  storeKey({ node, isRemote }) {
+    const key = makeStoreKey(prefix, 0, 0, isRemote ? 5 : 4);
     new DataView(key.buffer).setUint32(storeKeyHeadBytes, node);
-    if (isGuest) key[storeKeyHeadBytes + 4] = guestMark;
+    if (isRemote) key[storeKeyHeadBytes + 4] = forwarderMark;
     return key;
   },
   storeKeyTie: (writer) => bytesTie(kind.storeKey(writer)),
@@ -67,33 +67,33 @@ export class Writers implements StateTable {
     return this.#ids.size;
   }
 
-  #get(node: number, isGuest: boolean): Writer | undefined {
-    const id = this.#ids.get(numberOf(node, isGuest));
+  #get(node: number, isRemote: boolean): Writer | undefined {
+    const id = this.#ids.get(numberOf(node, isRemote));
     return id === undefined ? undefined : this.entries.item(id);
   }
 
   /** 0 if this incarnation of the node has written no record, or is not the present one. */
-  lastNumber(node: number, incarnation: number, isGuest: boolean): number {
-    const writer = this.#get(node, isGuest);
+  lastNumber(node: number, incarnation: number, isRemote: boolean): number {
+    const writer = this.#get(node, isRemote);
     return writer?.incarnation === incarnation ? writer.lastNumber : 0;
   }
 
   /** The present incarnation of the node; 0 if it has written no record. */
-  currentIncarnation(node: number, isGuest: boolean): number {
-    return this.#get(node, isGuest)?.incarnation ?? 0;
+  currentIncarnation(node: number, isRemote: boolean): number {
+    return this.#get(node, isRemote)?.incarnation ?? 0;
   }
 
   /** True if {@link Writers.admit} would apply the record. */
-  expects({ node, incarnation, number, isGuest = false }: RecordId): boolean {
-    const writer = this.#get(node, isGuest);
+  expects({ node, incarnation, number, isRemote = false }: RecordId): boolean {
+    const writer = this.#get(node, isRemote);
     if (writer === undefined) return number === 1 && this.size < this.#writersMax;
     if (incarnation !== writer.incarnation) return incarnation > writer.incarnation && number === 1;
     return number === writer.lastNumber + 1;
   }
 
   /** Decides whether to apply the record. If so, it becomes the last one of its incarnation. */
-  admit({ node, incarnation, number, isGuest = false }: RecordId): Admission {
-    const id = this.#ids.get(numberOf(node, isGuest));
+  admit({ node, incarnation, number, isRemote = false }: RecordId): Admission {
+    const id = this.#ids.get(numberOf(node, isRemote));
     const writer = id === undefined ? undefined : this.entries.item(id);
     const allowsGap = this.#mutation === "writer-gap-accepted";
     if (id === undefined || writer === undefined || incarnation > writer.incarnation) {
@@ -104,7 +104,7 @@ export class Writers implements StateTable {
       if (number <= writer.lastNumber) return this.#mutation === "duplicate-record-applied" ? "apply" : "duplicate";
       if (number !== writer.lastNumber + 1 && !allowsGap) return "void";
     }
-    if (id === undefined || writer === undefined) this.#add({ node, isGuest, incarnation, lastNumber: number });
+    if (id === undefined || writer === undefined) this.#add({ node, isRemote, incarnation, lastNumber: number });
     else {
       this.entries.beforeChange(id);
       writer.incarnation = incarnation;
@@ -114,14 +114,14 @@ export class Writers implements StateTable {
   }
 
   #add(writer: Writer): void {
-    this.#ids.set(numberOf(writer.node, writer.isGuest), this.entries.add(writer));
+    this.#ids.set(numberOf(writer.node, writer.isRemote), this.entries.add(writer));
   }
 
   load(_: number, storeKey: Uint8Array, reader: ByteReader): void {
-    const isGuest = storeKey.length === storeKeyHeadBytes + 5 && storeKey.at(-1) === guestMark;
-    if (!isGuest && storeKey.length !== storeKeyHeadBytes + 4) throw new DecodeError("not the key of a writer");
+    const isRemote = storeKey.length === storeKeyHeadBytes + 5 && storeKey.at(-1) === forwarderMark;
+    if (!isRemote && storeKey.length !== storeKeyHeadBytes + 4) throw new DecodeError("not the key of a writer");
     const node = new DataView(storeKey.buffer, storeKey.byteOffset).getUint32(storeKeyHeadBytes);
-    if (this.#ids.has(numberOf(node, isGuest))) throw new DecodeError("key twice");
-    this.#add({ node, isGuest, incarnation: reader.u32(), lastNumber: reader.varint() });
+    if (this.#ids.has(numberOf(node, isRemote))) throw new DecodeError("key twice");
+    this.#add({ node, isRemote, incarnation: reader.u32(), lastNumber: reader.varint() });
   }
 }

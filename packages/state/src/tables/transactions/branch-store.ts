@@ -3,7 +3,7 @@ import { type ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu
 import type { HashSum } from "../../common/hash.ts";
 import { outcomeBytes } from "../../common/outcomes.ts";
 import type { TransactionId } from "../../common/transaction-id.ts";
-import type { ClaimTable, KeyClaim } from "../../storage/claims.ts";
+import type { IntentTable, KeyIntents } from "../../storage/intents.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { EndContext, EndingTable } from "../../storage/state-table.ts";
@@ -26,7 +26,7 @@ const kind: EntryKind<BranchSlot> = {
 
 export class BranchStore implements EndingTable {
   readonly prefix: number = prefix;
-  readonly #claims: ClaimTable;
+  readonly #intents: IntentTable;
   readonly #counters: CounterStore;
   readonly #replies: PendingReplies;
   readonly entries: KeptEntries<BranchSlot>;
@@ -40,9 +40,9 @@ export class BranchStore implements EndingTable {
   /** Approximate size of the outcomes. */
   #byteLength = 0;
 
-  constructor(claims: ClaimTable, counters: CounterStore, replies: PendingReplies, writer: ByteWriter, sum: HashSum) {
+  constructor(intents: IntentTable, counters: CounterStore, replies: PendingReplies, writer: ByteWriter, sum: HashSum) {
     this.#replies = replies;
-    this.#claims = claims;
+    this.#intents = intents;
     this.#counters = counters;
     this.entries = new KeptEntries(kind, writer, sum);
   }
@@ -78,34 +78,34 @@ export class BranchStore implements EndingTable {
     if (first !== undefined && branch.state === "prepared")
       this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
     for (const { reservations, outcomes } of branch.slots) {
-      for (const reservation of reservations) this.#claim(branch, reservation);
+      for (const reservation of reservations) this.#intent(branch, reservation);
       for (const { outcome } of outcomes) this.#byteLength += outcomeBytes(outcome);
     }
   }
 
-  #claim(branch: Branch, reservation: Reservation): void {
+  #intent(branch: Branch, reservation: Reservation): void {
     const { database, key, room, mode } = reservation;
-    const claim = this.#claims.ensure(database, key);
-    invariant(claim.admits(mode), "reserved what another transaction claims");
-    claim.mode = mode;
-    claim.claim(branch);
+    const intent = this.#intents.ensure(database, key);
+    invariant(intent.admits(mode), "reserved what another transaction claims");
+    intent.mode = mode;
+    intent.intent(branch);
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, 1);
     this.reservedKeys += room.keys;
     this.reservedBytes += room.bytes;
   }
 
   /**
-   * Ends the branch's claim on a key. Pass the claim to {@link WaitingLine.changed}, because a waiting command may now
+   * Ends the branch's claim on a key. Pass the claim to {@link WaitQueue.changed}, because a waiting command may now
    * run.
    */
-  release(branch: Branch, reservation: Reservation): KeyClaim {
+  release(branch: Branch, reservation: Reservation): KeyIntents {
     const { database, key, room, mode } = reservation;
-    const claim = this.#claims.ensure(database, key);
-    invariant(claim.release(branch), "released what was not reserved");
+    const intent = this.#intents.ensure(database, key);
+    invariant(intent.release(branch), "released what was not reserved");
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, -1);
     this.reservedKeys -= room.keys;
     this.reservedBytes -= room.bytes;
-    return claim;
+    return intent;
   }
 
   addOutcome(slot: BranchSlot, outcome: PlacedOutcome): void {
@@ -135,9 +135,9 @@ export class BranchStore implements EndingTable {
   }
 
   /** Removes the part of a branch that is in one slot, which goes to another shard. Returns the claims that it had. */
-  cut(id: number): readonly KeyClaim[] {
+  cut(id: number): readonly KeyIntents[] {
     const { branch, slot, reservations, outcomes } = this.entries.item(id);
-    const claims = reservations.map((reservation) => this.release(branch, reservation));
+    const intents = reservations.map((reservation) => this.release(branch, reservation));
     for (const { outcome } of outcomes) this.#byteLength -= outcomeBytes(outcome);
     this.entries.remove(id);
     // The next slot gets the participants.
@@ -149,7 +149,7 @@ export class BranchStore implements EndingTable {
       this.#branches.delete(branch);
       if (branch.state !== "aborted" && isPendingReply(branch.head)) this.#replies.remove(branch.head);
     } else if (branch.state === "prepared") this.entries.expiry.set(first.entry, branch.head.deadlineMs + 1);
-    return claims;
+    return intents;
   }
 
   /** The deadlines of the branches. */
@@ -175,7 +175,8 @@ export class BranchStore implements EndingTable {
   finishLoad(): void {
     for (const branch of this.#branches.values()) {
       for (const { database, key, mode } of branch.slots.flatMap(({ reservations }) => reservations)) {
-        if (this.#claims.find(database, key)?.admits(mode) === false) throw new DecodeError("reserved against another");
+        if (this.#intents.find(database, key)?.admits(mode) === false)
+          throw new DecodeError("reserved against another");
       }
       this.#reserve(branch);
     }

@@ -34,9 +34,9 @@ export function encodeStepAnswer(answer: StepAnswer): OutcomeValue {
     case "replied":
       return array([kind, answer.reply]);
     case "pending": {
-      const { anchorSlot, node, incarnation, number } = answer.transaction;
+      const { primarySlot, node, incarnation, number } = answer.transaction;
       const phases = answer.protocol === "two" ? 2 : 3;
-      const numbers = [anchorSlot, node, incarnation, number, phases, answer.deadlineMs, ...answer.participants];
+      const numbers = [primarySlot, node, incarnation, number, phases, answer.deadlineMs, ...answer.participants];
       return array([kind, ...numbers.map(integer)]);
     }
     case "promised": {
@@ -110,8 +110,8 @@ function placedOf(items: readonly OutcomeValue[], first: number): readonly Place
 }
 
 function pendingOf(numbers: readonly number[]): StepAnswer {
-  const [anchorSlot = 0, node = 0, incarnation = 0, number = 0, phases, deadlineMs = 0, ...participants] = numbers;
-  const transaction = { anchorSlot, node, incarnation, number };
+  const [primarySlot = 0, node = 0, incarnation = 0, number = 0, phases, deadlineMs = 0, ...participants] = numbers;
+  const transaction = { primarySlot, node, incarnation, number };
   return { type: "pending", transaction, protocol: phases === 2 ? "two" : "three", deadlineMs, participants };
 }
 

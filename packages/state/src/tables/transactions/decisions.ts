@@ -1,9 +1,9 @@
 /**
- * What was decided here about transactions, and must not be decided otherwise: by this shard as the anchor, or as a participant that
+ * What was decided here about transactions, and must not be decided otherwise: by this shard as the primary, or as a participant that
  * heard of an abort before it was asked to prepare.
  *
  * Aborts, and what of a commitment is complete, are remembered until the deadline has passed: nothing can be prepared or decided
- * then. They concern no key, so they lie under the anchor's slot, and a split has to copy them, as it does sessions.
+ * then. They concern no key, so they lie under the primary's slot, and a split has to copy them, as it does sessions.
  */
 import { type ByteReader, type ByteWriter, DecodeError, invariant, NumberMap } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
@@ -57,8 +57,8 @@ export class Decision implements OfTransaction<Decision> {
 }
 
 const kind: EntryKind<Decision> = {
-  storeKey: ({ transaction }) => transactionStoreKey(prefix, transaction.anchorSlot, transaction),
-  storeKeyTie: ({ transaction }) => transactionStoreKeyTie(prefix, transaction.anchorSlot, transaction),
+  storeKey: ({ transaction }) => transactionStoreKey(prefix, transaction.primarySlot, transaction),
+  storeKeyTie: ({ transaction }) => transactionStoreKeyTie(prefix, transaction.primarySlot, transaction),
   encode,
 };
 
@@ -120,7 +120,7 @@ export class DecisionStore implements EndingTable {
     this.#rememberUntilDeadline(decision);
   }
 
-  /** Removes a commitment whose anchor goes to another shard. */
+  /** Removes a commitment whose primary goes to another shard. */
   cut(id: number): void {
     const commitment = this.commitments.get(id);
     invariant(commitment !== undefined, "cut what is not committed");
@@ -146,7 +146,7 @@ export class DecisionStore implements EndingTable {
 
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
     const transaction = transactionOfKey(storeKey, prefix, slot);
-    if (slot !== transaction.anchorSlot) throw new DecodeError("a decision outside of its anchor's slot");
+    if (slot !== transaction.primarySlot) throw new DecodeError("a decision outside of its primary's slot");
     if (this.get(transaction) !== undefined) throw new DecodeError("key twice");
     const state = states[reader.u8()];
     if (state === undefined) throw new DecodeError("unknown decision");

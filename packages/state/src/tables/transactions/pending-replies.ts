@@ -1,5 +1,5 @@
 /**
- * Idempotency keys of transactions that this shard has as anchor and that are not complete. Their replies will come.
+ * Idempotency keys of transactions that this shard has as primary and that are not complete. Their replies will come.
  */
 import type { CommitProtocol, TransactionId, TransactionOnce } from "../../common/transaction-id.ts";
 import { ByteTable } from "../../storage/byte-table.ts";
@@ -44,14 +44,14 @@ export class PendingReplies {
   add(reply: PendingReply): void {
     this.#table ??= new ByteTable(this.#seed, 0, inlineKeyWords);
     const { id: key } = reply.once;
-    const { anchorSlot } = reply.transaction;
-    const found = this.#table.find(anchorSlot, key, 0, key.length);
-    const id = found >= 0 ? found : this.#table.insert(anchorSlot, key, 0, key.length);
+    const { primarySlot } = reply.transaction;
+    const found = this.#table.find(primarySlot, key, 0, key.length);
+    const id = found >= 0 ? found : this.#table.insert(primarySlot, key, 0, key.length);
     this.#replies[id] = reply;
   }
 
   remove({ transaction, once }: PendingReply): void {
-    const id = this.#table?.find(transaction.anchorSlot, once.id, 0, once.id.length) ?? -1;
+    const id = this.#table?.find(transaction.primarySlot, once.id, 0, once.id.length) ?? -1;
     if (id < 0) return;
     this.#table?.remove(id);
     this.#replies[id] = undefined;

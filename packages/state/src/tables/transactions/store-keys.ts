@@ -17,9 +17,9 @@ export function transactionStoreKey(prefix: number, slot: number, transaction: T
 
 /** The tie of {@link transactionStoreKey}, without making the key. Every entry needs a tie, few need the key. */
 export function transactionStoreKeyTie(prefix: number, slot: number, transaction: TransactionId): number {
-  const { anchorSlot, node, incarnation, number } = transaction;
+  const { primarySlot, node, incarnation, number } = transaction;
   const head = tieWith(tieWith(tieWith(prefix, slot >>> 8), slot & 0xff), 0);
-  const anchored = tieWith(tieWith(head, anchorSlot & 0xff), anchorSlot >>> 8);
+  const anchored = tieWith(tieWith(head, primarySlot & 0xff), primarySlot >>> 8);
   return tieWithVarint(tieWithVarint(tieWithVarint(anchored, node), incarnation), number);
 }
 

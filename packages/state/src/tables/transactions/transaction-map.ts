@@ -58,8 +58,8 @@ export class TransactionMap<Item extends OfTransaction<Item>> {
 }
 
 /** Consecutive numbers of one node have different hashes; those of several nodes are seldom equal. */
-function hashOf({ anchorSlot, node, incarnation, number }: TransactionId): number {
-  return (number | 0) ^ Math.imul(node, 0x9e3779b1) ^ Math.imul(incarnation, 0x85ebca77) ^ (anchorSlot << 16);
+function hashOf({ primarySlot, node, incarnation, number }: TransactionId): number {
+  return (number | 0) ^ Math.imul(node, 0x9e3779b1) ^ Math.imul(incarnation, 0x85ebca77) ^ (primarySlot << 16);
 }
 
 function isSame(left: TransactionId, right: TransactionId): boolean {
@@ -67,6 +67,6 @@ function isSame(left: TransactionId, right: TransactionId): boolean {
     left.number === right.number &&
     left.node === right.node &&
     left.incarnation === right.incarnation &&
-    left.anchorSlot === right.anchorSlot
+    left.primarySlot === right.primarySlot
   );
 }

@@ -1,5 +1,5 @@
 /**
- * What the anchor of a hold has answered to the shard of a part: the hold has ended, or will end later. ok, also if the
+ * What the primary of a hold has answered to the shard of a part: the hold has ended, or will end later. ok, also if the
  * part has ended meanwhile.
  */
 import { readFlag, writeFlag } from "../common/codec-fields.ts";
@@ -10,15 +10,15 @@ import { holdExpired, holdOpen } from "../tables/holds/hold.ts";
 import { oneKey, readName, writeName, type WriteKind } from "./kind.ts";
 
 /** `key`: the name of the part. */
-export interface FollowAnchor extends KeyName {
-  readonly type: "followAnchor";
+export interface FollowPrimary extends KeyName {
+  readonly type: "followPrimary";
   readonly isOpen: boolean;
-  /** When to ask again, or when the hold has ended: the part is forgotten together with its anchor. 0: that is forgotten already. */
+  /** When to ask again, or when the hold has ended: the part is forgotten together with its primary. 0: that is forgotten already. */
   readonly endsAtMs: number;
 }
 
-export const followAnchor: WriteKind<FollowAnchor> = {
-  type: "followAnchor",
+export const followPrimary: WriteKind<FollowPrimary> = {
+  type: "followPrimary",
   opcode: 44,
   level: 1,
   mode: "write",
@@ -32,7 +32,7 @@ export const followAnchor: WriteKind<FollowAnchor> = {
   },
   read(reader) {
     const { database, key } = readName(reader);
-    return { type: "followAnchor", database, key, isOpen: readFlag(reader), endsAtMs: reader.varint() };
+    return { type: "followPrimary", database, key, isOpen: readFlag(reader), endsAtMs: reader.varint() };
   },
   apply(state, { database, key, isOpen, endsAtMs }) {
     const { holds } = state;

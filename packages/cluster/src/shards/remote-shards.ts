@@ -1,6 +1,13 @@
 /** The doors of a node to the shards of which it has no replica. Each is opened when it is first needed, and stays for the life of the process. */
 import { firstEpoch, type ShardMap } from "@quipu/routing";
-import { drainInTime, Guest, type ReplicaLimits, type Shard, type ShardOptions, type TakenBack } from "@quipu/shard";
+import {
+  drainInTime,
+  RemoteShard,
+  type ReplicaLimits,
+  type Shard,
+  type ShardOptions,
+  type TakenBack,
+} from "@quipu/shard";
 import type { LogBackend } from "../backends/log-backend.ts";
 
 /** What guests need to know of the node's shards. */
@@ -12,37 +19,37 @@ interface ShardsOfNode {
   returned(shard: number, epoch: number, takenBack: readonly TakenBack[]): void;
 }
 
-export interface GuestsOptions {
+export interface RemoteShardsOptions {
   readonly backend: Pick<LogBackend, "linkOf" | "nextIdentity">;
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
-    readonly settings?: { readonly guest?: Partial<ReplicaLimits> };
+    readonly settings?: { readonly remoteShard?: Partial<ReplicaLimits> };
   };
   /** Of this node; undefined while it starts. */
   readonly shards: () => ShardsOfNode | undefined;
 }
 
-export class Guests {
-  readonly #options: GuestsOptions;
-  readonly #guests = new Map<number, Guest>();
+export class RemoteShards {
+  readonly #options: RemoteShardsOptions;
+  readonly #remoteShards = new Map<number, RemoteShard>();
 
-  constructor(options: GuestsOptions) {
+  constructor(options: RemoteShardsOptions) {
     this.#options = options;
   }
 
-  of(shard: number): Guest {
-    const known = this.#guests.get(shard);
+  of(shard: number): RemoteShard {
+    const known = this.#remoteShards.get(shard);
     if (known !== undefined) return known;
     const { backend, node, shards } = this.#options;
     const { clock, random, settings, writeTimes, gate } = node;
     const link = backend.linkOf(shard);
-    const guest = new Guest({
+    const remoteShard = new RemoteShard({
       shard,
       link,
       clock,
       random,
       writeTimes,
       gate,
-      limits: settings?.guest,
+      limits: settings?.remoteShard,
       identity: () => backend.nextIdentity(),
       hosts: () => {
         const others = link.peers();
@@ -57,31 +64,31 @@ export class Guests {
         return first?.isServing === true ? first.parts.replica?.logClock : undefined;
       },
       onReplaced: () => {
-        this.#guests.delete(shard);
+        this.#remoteShards.delete(shard);
         shards()?.handlersChanged();
       },
     });
-    this.#guests.set(shard, guest);
-    return guest;
+    this.#remoteShards.set(shard, remoteShard);
+    return remoteShard;
   }
 
   /** Undefined: no client of this node has used its door. */
-  find(shard: number): Guest | undefined {
-    return this.#guests.get(shard);
+  find(shard: number): RemoteShard | undefined {
+    return this.#remoteShards.get(shard);
   }
 
   /** Of a shard, so far; 0 if no client of this node has used its door. */
   commandsAnswered(shard: number): number {
-    return this.#guests.get(shard)?.commandsAnswered ?? 0;
+    return this.#remoteShards.get(shard)?.commandsAnswered ?? 0;
   }
 
   /** Answers what is in progress, as far as hosts reply in time. */
   async close(): Promise<void> {
     const { clock } = this.#options.node;
-    const close = async (guest: Guest): Promise<void> => {
-      await drainInTime(guest, clock, false);
-      guest.close();
+    const close = async (remoteShard: RemoteShard): Promise<void> => {
+      await drainInTime(remoteShard, clock, false);
+      remoteShard.close();
     };
-    await Promise.all([...this.#guests.values()].map(close));
+    await Promise.all([...this.#remoteShards.values()].map(close));
   }
 }

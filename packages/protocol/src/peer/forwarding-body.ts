@@ -10,17 +10,17 @@ import {
   writeRandomId,
   writeU32,
 } from "./fields.ts";
-import { hostBytesMax } from "./peer-limits.ts";
-import type { HostReply, HostRequest } from "./peer-message.ts";
+import { forwardedBytesMax } from "./peer-limits.ts";
+import type { ShardReply, ShardRequest } from "./peer-message.ts";
 
-type HostMessage = HostRequest | HostReply;
+type ForwardingMessage = ShardRequest | ShardReply;
 
-export function writeHostMessage(writer: ByteWriter, message: HostMessage): void {
-  const bytes = message.type === "hostRequest" ? message.body : message.data;
-  if (bytes.length > hostBytesMax) outOfBounds("body", bytes.length);
+export function writeForwardingMessage(writer: ByteWriter, message: ForwardingMessage): void {
+  const bytes = message.type === "shardRequest" ? message.body : message.data;
+  if (bytes.length > forwardedBytesMax) outOfBounds("body", bytes.length);
   writeU32(writer, message.shard);
   writePositive(writer, message.request);
-  if (message.type === "hostRequest") writeRandomId(writer, message.ticket);
+  if (message.type === "shardRequest") writeRandomId(writer, message.ticket);
   else {
     if (message.offset + bytes.length > message.totalBytes) outOfBounds("offset", message.offset);
     writer.varint(message.totalBytes);
@@ -30,15 +30,15 @@ export function writeHostMessage(writer: ByteWriter, message: HostMessage): void
 }
 
 // The fields of an object literal are evaluated in order, which must be that of the bytes.
-export function readHostMessage(reader: ByteReader, type: HostMessage["type"]): HostMessage {
+export function readForwardingMessage(reader: ByteReader, type: ForwardingMessage["type"]): ForwardingMessage {
   const shard = reader.u32();
   const request = readPositive(reader);
-  if (type === "hostRequest") {
-    return { type, shard, request, ticket: readRandomId(reader), body: readBytes(reader, hostBytesMax) };
+  if (type === "shardRequest") {
+    return { type, shard, request, ticket: readRandomId(reader), body: readBytes(reader, forwardedBytesMax) };
   }
   const totalBytes = reader.varint();
   const offset = reader.varint();
-  const data = readBytes(reader, hostBytesMax);
+  const data = readBytes(reader, forwardedBytesMax);
   if (offset + data.length > totalBytes) refuse("data beyond the end of the reply");
   return { type, shard, request, totalBytes, offset, data };
 }

@@ -9,7 +9,7 @@ import { randomIdEnd } from "@quipu/protocol";
 /** Requests may overtake each other by so many. One that is later than that is taken for a repetition. */
 const windowMax = 4096;
 
-interface KnownGuest {
+interface KnownForwarder {
   readonly ticket: number;
   /** The request with which the guest asked for the ticket. */
   readonly openedBy: number;
@@ -19,11 +19,11 @@ interface KnownGuest {
   readonly handled: Set<number>;
 }
 
-export class KnownGuests {
+export class KnownForwarders {
   readonly #max: number;
   #lastTicket: number;
   /** The one that was heard from last is at the end. */
-  readonly #guests = new Map<MemberId, KnownGuest>();
+  readonly #forwarders = new Map<MemberId, KnownForwarder>();
 
   constructor(random: Random, max: number) {
     this.#max = max;
@@ -32,7 +32,7 @@ export class KnownGuests {
   }
 
   open(member: MemberId, request: number): number {
-    const known = this.#guests.get(member);
+    const known = this.#forwarders.get(member);
     if (known?.openedBy === request) return known.ticket;
     this.#lastTicket = (this.#lastTicket % (randomIdEnd - 1)) + 1;
     this.#keep(member, { ticket: this.#lastTicket, openedBy: request, floor: request, handled: new Set() });
@@ -41,24 +41,24 @@ export class KnownGuests {
 
   /** "unknown": this process has not given the ticket, or has forgotten it. */
   admit(member: MemberId, ticket: number, request: number): "new" | "repeated" | "unknown" {
-    const guest = this.#guests.get(member);
-    if (guest === undefined || guest.ticket !== ticket) return "unknown";
-    if (request <= guest.floor || guest.handled.has(request)) return "repeated";
-    guest.handled.add(request);
-    if (guest.handled.size > windowMax) {
+    const forwarder = this.#forwarders.get(member);
+    if (forwarder === undefined || forwarder.ticket !== ticket) return "unknown";
+    if (request <= forwarder.floor || forwarder.handled.has(request)) return "repeated";
+    forwarder.handled.add(request);
+    if (forwarder.handled.size > windowMax) {
       // Sets keep the order of insertion, which is nearly that of the numbers.
-      const [oldest] = guest.handled;
-      guest.handled.delete(oldest as number);
-      guest.floor = Math.max(guest.floor, oldest as number);
+      const [oldest] = forwarder.handled;
+      forwarder.handled.delete(oldest as number);
+      forwarder.floor = Math.max(forwarder.floor, oldest as number);
     }
-    this.#keep(member, guest);
+    this.#keep(member, forwarder);
     return "new";
   }
 
-  #keep(member: MemberId, guest: KnownGuest): void {
-    this.#guests.delete(member);
-    this.#guests.set(member, guest);
-    const [oldest] = this.#guests.keys();
-    if (this.#guests.size > this.#max && oldest !== undefined) this.#guests.delete(oldest);
+  #keep(member: MemberId, forwarder: KnownForwarder): void {
+    this.#forwarders.delete(member);
+    this.#forwarders.set(member, forwarder);
+    const [oldest] = this.#forwarders.keys();
+    if (this.#forwarders.size > this.#max && oldest !== undefined) this.#forwarders.delete(oldest);
   }
 }

@@ -12,9 +12,9 @@ import type { SplitCommand } from "../common/split-command.ts";
 import { storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
 import { metaEntry } from "../tables/meta-entry.ts";
 import type { State } from "../tables/state.ts";
-import { type Divider, dividersOf, type Put } from "./dividers.ts";
+import { type TableSplitter, splittersOf, type Put } from "./table-splitters.ts";
 import { EarlyCopy, lookCost } from "./early-copy.ts";
-import { Half } from "./half.ts";
+import { SplitRange } from "./split-range.ts";
 
 /** What a machine needs to get the state of the new shard. */
 interface NewShard {
@@ -34,7 +34,7 @@ export class SplitPreparation<Child extends NewShard> {
   /** `childState`: that of `child`, which is empty. */
   constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
     const { counters, idempotency, mutation } = state;
-    const half = new Half(leaving);
+    const half = new SplitRange(leaving);
     this.#state = state;
     this.leaving = leaving;
     this.child = child;
@@ -78,9 +78,9 @@ export class SplitPreparation<Child extends NewShard> {
   }
 }
 
-export class Division<Child extends NewShard> {
+export class StateSplit<Child extends NewShard> {
   readonly split: SplitCommand;
-  /** The new shard at position `base`. Complete when {@link Division.next} has returned false. */
+  /** The new shard at position `base`. Complete when {@link StateSplit.next} has returned false. */
   readonly child: Child;
   readonly #state: State;
   readonly #prepared: SplitPreparation<Child>;
@@ -109,14 +109,14 @@ export class Division<Child extends NewShard> {
     const { logTimeMs, keyLagMs, featureLevel, epoch, counters } = state;
     const meta = metaEntry({ logTimeMs, keyLagMs, featureLevel, epoch, expiredKeys: 0, slots: leaving }, base);
     prepared.put(meta.key, meta.value);
-    const dividers = dividersOf(state, new Half(leaving), prepared.counters.late);
+    const splitters = splittersOf(state, new SplitRange(leaving), prepared.counters.late);
     invariant(
-      state.tables.every((table) => dividers.some((divider) => divider.table === table)),
+      state.tables.every((table) => splitters.some((splitter) => splitter.table === table)),
       "a table of the state is not divided",
     );
-    for (const divider of dividers) yield* this.#walk(divider, (id) => divider.copy(id, prepared.put));
+    for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.copy(id, prepared.put));
     this.child.finishLoad("snapshot");
-    for (const divider of dividers) yield* this.#walk(divider, (id) => divider.cut(id));
+    for (const splitter of splitters) yield* this.#walk(splitter, (id) => splitter.cut(id));
     for (let database = 0; database < systemDatabase; database++) counters.slotLists(database)?.clear(leaving);
     prepared.counters.copied.depart();
     prepared.requests.copied.depart();
@@ -125,7 +125,7 @@ export class Division<Child extends NewShard> {
   }
 
   /** `visit` returns whether it has moved anything. Entries that come during the walk stay. */
-  *#walk({ table: { entries }, ids }: Divider, visit: (id: number) => boolean): Generator<void> {
+  *#walk({ table: { entries }, ids }: TableSplitter, visit: (id: number) => boolean): Generator<void> {
     const count = ids?.length ?? entries.idLimit;
     for (let at = 0; at < count; at++) {
       if (this.#left <= 0) yield;

@@ -3,17 +3,17 @@ import { ByteReader, lsn } from "@quipu/core";
 import { slotCount, SlotSet } from "@quipu/routing";
 import { type Command, type OutcomeValue, ownedId, resourceBits } from "@quipu/state";
 import { afterEach, expect, test } from "vitest";
-import type { Guest } from "../../src/forwarding/guest.ts";
+import type { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { decodeAnswer } from "../../src/forwarding/requests.ts";
 import type { TakenBack } from "../../src/replica/taken-back.ts";
 import { RecordingCaller } from "../../src/testing/recording-caller.ts";
 import { get, text } from "../replica-world.ts";
-import { GuestWorld, type GuestWorldOptions } from "./guest-world.ts";
+import { ForwardingWorld, type ForwardingWorldOptions } from "./forwarding-world.ts";
 
-let world: GuestWorld;
+let world: ForwardingWorld;
 
-async function open(options: GuestWorldOptions = {}): Promise<GuestWorld> {
-  world = await GuestWorld.open(options);
+async function open(options: ForwardingWorldOptions = {}): Promise<ForwardingWorld> {
+  world = await ForwardingWorld.open(options);
   return world;
 }
 
@@ -21,34 +21,34 @@ afterEach(() => {
   expect(world.fatal).toEqual([]);
 });
 
-export function add(guest: Guest, caller: RecordingCaller, tag: number, key: string, delta = 1): void {
+export function add(remoteShard: RemoteShard, caller: RecordingCaller, tag: number, key: string, delta = 1): void {
   const bytes = text(key);
-  guest.submit(caller, tag, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta });
+  remoteShard.submit(caller, tag, { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta });
 }
 
 test("commands, reads and replies of the caller's own keep their order", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
-  add(guest, caller, 1, "a");
-  add(guest, caller, 2, "a");
-  guest.submit(caller, 3, { type: "readInOrder", operation: get("a") });
-  guest.submit(caller, 4, { type: "ride" });
-  add(guest, caller, 5, "a", 5);
-  guest.submit(caller, 6, { type: "write", command: { type: "delete", database: 0, keys: [text("a")] } });
+  add(remoteShard, caller, 1, "a");
+  add(remoteShard, caller, 2, "a");
+  remoteShard.submit(caller, 3, { type: "readInOrder", operation: get("a") });
+  remoteShard.submit(caller, 4, { type: "localReply" });
+  add(remoteShard, caller, 5, "a", 5);
+  remoteShard.submit(caller, 6, { type: "write", command: { type: "delete", database: 0, keys: [text("a")] } });
   await world.pass(100, () => caller.replies.length === 6);
   expect(caller.replies).toEqual(["1:1", "2:2", "3:2", "4:ride", "5:7", "6:1"]);
-  guest.submit(caller, 7, { type: "read", operation: get("a") });
+  remoteShard.submit(caller, 7, { type: "read", operation: get("a") });
   await world.pass(100, () => caller.replies.length === 7);
   expect(caller.replies.at(-1)).toBe("7:nil");
 });
 
 test("additions of one delta to one key are one run in the log, and its outcome travels once", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const callers = Array.from({ length: 100 }, () => new RecordingCaller());
   const before = world.common.entries.length;
-  for (const [tag, caller] of callers.entries()) add(guest, caller, tag, "a");
+  for (const [tag, caller] of callers.entries()) add(remoteShard, caller, tag, "a");
   await world.pass(100, () => callers.every(({ replies }) => replies.length === 1));
   expect(callers.map(({ replies }) => replies[0])).toEqual(callers.map((_, tag) => `${tag}:${tag + 1}`));
   expect(world.common.entries.length).toBe(before + 1);
@@ -56,15 +56,15 @@ test("additions of one delta to one key are one run in the log, and its outcome 
 
 test("a host dies after it has appended a record: another one has the outcomes, and the caller sees no error", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
-  add(guest, caller, 1, "a");
+  add(remoteShard, caller, 1, "a");
   await world.pass(100, () => caller.replies.length === 1);
-  const used = world.sent.findLast((message) => message.endsWith("hostReply"))?.split(" ")[0];
+  const used = world.sent.findLast((message) => message.endsWith("shardReply"))?.split(" ")[0];
   const host = world.hosts.find(({ member }) => String(member) === used);
-  world.filter = (from, _to, message) => !(from === host?.member && message.type === "hostReply");
+  world.filter = (from, _to, message) => !(from === host?.member && message.type === "shardReply");
   const before = world.common.entries.length;
-  add(guest, caller, 2, "a");
+  add(remoteShard, caller, 2, "a");
   await world.pass(100, () => world.common.entries.length > before);
   expect(caller.replies).toHaveLength(1);
   if (host !== undefined) world.kill(host);
@@ -73,40 +73,40 @@ test("a host dies after it has appended a record: another one has the outcomes, 
 });
 
 test("if no replica remembers an outcome, its caller hears INDOUBT, and others go on", async () => {
-  await open({ hostLimits: { rememberedMax: 0 } });
-  const guest = world.guest();
+  await open({ forwardingLimits: { rememberedMax: 0 } });
+  const remoteShard = world.remoteShard();
   const [first, second] = [new RecordingCaller(), new RecordingCaller()];
   // The hosts' replies with outcomes are lost.
   const reader = new ByteReader();
   world.filter = (_from, _to, message) => {
-    if (message.type !== "hostReply") return true;
+    if (message.type !== "shardReply") return true;
     reader.reset(message.data);
     return decodeAnswer(reader).answer.type !== "applied";
   };
-  add(guest, first, 1, "a");
-  guest.submit(first, 2, { type: "readInOrder", operation: get("a") });
+  add(remoteShard, first, 1, "a");
+  remoteShard.submit(first, 2, { type: "readInOrder", operation: get("a") });
   await world.pass(3_000, () => first.replies.length === 2);
   expect(first.replies).toEqual(["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"]);
   world.filter = () => true;
-  add(guest, second, 1, "a");
+  add(remoteShard, second, 1, "a");
   await world.pass(3_000, () => second.replies.length === 1);
   expect(second.replies).toEqual(["1:2"]);
 });
 
 test("without any host, callers hear that nothing was changed", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
   for (const host of world.hosts) world.kill(host);
-  add(guest, caller, 1, "a");
-  guest.submit(new RecordingCaller(), 1, { type: "read", operation: get("a") });
+  add(remoteShard, caller, 1, "a");
+  remoteShard.submit(new RecordingCaller(), 1, { type: "read", operation: get("a") });
   await world.pass(8_000, () => caller.replies.length === 1);
   expect(caller.replies).toEqual(["1:!NOQUORUM/definite"]);
 });
 
 test("a reply that takes several messages arrives whole", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
   const value = new Uint8Array(1_000_000).fill(120);
   const set = {
@@ -117,12 +117,12 @@ test("a reply that takes several messages arrives whole", async () => {
     returnPrevious: false,
     expiry: { type: "clear" },
   } as const;
-  guest.submit(caller, 1, { type: "write", command: { ...set, key: text("a") } });
+  remoteShard.submit(caller, 1, { type: "write", command: { ...set, key: text("a") } });
   await world.pass(100, () => caller.replies.length === 1);
   const keys = new Array<Uint8Array>(20).fill(text("a"));
   const outcomes: OutcomeValue[] = [];
   const taker = Object.assign(new RecordingCaller(), { deliver: (_: number, of: OutcomeValue) => outcomes.push(of) });
-  guest.submit(taker, 2, { type: "read", operation: { type: "getMany", database: 0, keys } });
+  remoteShard.submit(taker, 2, { type: "read", operation: { type: "getMany", database: 0, keys } });
   await world.pass(1_000, () => outcomes.length === 1);
   const [outcome] = outcomes;
   const lengths =
@@ -132,30 +132,30 @@ test("a reply that takes several messages arrives whole", async () => {
 
 test("a session read waits until the host has its position", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
-  add(guest, caller, 1, "a");
+  add(remoteShard, caller, 1, "a");
   await world.pass(100, () => caller.replies.length === 1);
-  const position = guest.deliveringLsn;
+  const position = remoteShard.deliveringLsn;
   expect(position).toBe(world.common.entries.length);
-  guest.submit(caller, 2, { type: "readAfter", operation: get("a"), position });
+  remoteShard.submit(caller, 2, { type: "readAfter", operation: get("a"), position });
   await world.pass(100, () => caller.replies.length === 2);
   expect(caller.replies[1]).toBe("2:1");
 });
 
 test("session reads never go back, also if the next host is behind", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
   const [late, ...others] = world.hosts;
   if (late === undefined) throw new Error("a world without hosts");
-  add(guest, caller, 1, "a");
+  add(remoteShard, caller, 1, "a");
   await world.pass(100, () => caller.replies.length === 1);
   late.log.connected = false;
-  add(guest, caller, 2, "a");
+  add(remoteShard, caller, 2, "a");
   await world.pass(5_000, () => caller.replies.length === 2);
   for (const host of others) world.kill(host);
-  guest.submit(caller, 3, { type: "readAfter", operation: get("a"), position: lsn(0) });
+  remoteShard.submit(caller, 3, { type: "readAfter", operation: get("a"), position: lsn(0) });
   await world.pass(3_000);
   expect(caller.replies).toEqual(["1:1", "2:2"]);
   late.log.connected = true;
@@ -166,14 +166,14 @@ test("session reads never go back, also if the next host is behind", async () =>
 
 test("the leader of the shard becomes the host", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
   const hostOf = (): string | undefined =>
-    world.sent.findLast((message) => message.endsWith("hostReply"))?.split(" ")[0];
+    world.sent.findLast((message) => message.endsWith("shardReply"))?.split(" ")[0];
   for (const { member } of world.hosts) {
     world.leader = member;
     for (let tag = 0; tag < 3; tag++) {
-      add(guest, caller, tag, "a");
+      add(remoteShard, caller, tag, "a");
       await world.pass(3_000);
     }
     expect(hostOf()).toBe(String(member));
@@ -182,45 +182,46 @@ test("the leader of the shard becomes the host", async () => {
 
 test("after a split of the shard, commands that were routed before come back once the node has the new map", async () => {
   await open();
-  const guest = world.guest();
+  const remoteShard = world.remoteShard();
   const caller = new RecordingCaller();
-  add(guest, caller, 1, "a");
+  add(remoteShard, caller, 1, "a");
   await world.pass(100, () => caller.replies.length === 1);
   const staying = SlotSet.of([[0, slotCount - 1]]).without(SlotSet.of([[0, 0]]));
   const split = { type: "split", child: 9, epoch: 2, base: 2 ** 36, leaving: SlotSet.of([[0, 0]]), staying } as const;
   world.hosts[0]?.replica?.submit(new RecordingCaller(), 1, { type: "write", command: split });
   await world.pass(100, () => world.hosts.every(({ replica }) => replica?.machine.epoch === 2));
-  add(guest, caller, 2, "a");
+  add(remoteShard, caller, 2, "a");
   await world.pass(3_000, () => world.epochsRefused.length > 0);
-  expect(guest.hostEpoch).toBe(2);
+  expect(remoteShard.serviceEpoch).toBe(2);
   const takenBack: TakenBack[] = [];
-  guest.changeOver((commands) => {
+  remoteShard.changeOver((commands) => {
     takenBack.push(...commands);
     world.epoch = 2;
   });
   await world.pass(3_000, () => takenBack.length > 0);
   expect(takenBack.map(({ tag, request }) => [tag, request.type])).toEqual([[2, "write"]]);
-  add(guest, caller, 3, "a");
+  add(remoteShard, caller, 3, "a");
   await world.pass(3_000, () => caller.replies.length === 2);
   expect(caller.replies).toEqual(["1:1", "3:2"]);
 });
 
 test("a host counts what users have, and finds their holds, for a guest", async () => {
   await open();
-  const [guest, caller] = [world.guest(), new RecordingCaller()];
+  const [remoteShard, caller] = [world.remoteShard(), new RecordingCaller()];
   const hold = (id: string): Command => {
     const terms = { lifetimeMs: 60_000, owner: null, upTo: false, spread: null };
     return { type: "hold", database: 2, key: text(id), amounts: [{ key: text(`${id}n`), delta: 1 }], ...terms };
   };
   const command = { type: "add", database: 0, key: text("a:2"), delta: 1 } as const;
   const once = { type: "once", id: ownedId("b", text("k")), retentionMs: 60_000, bornAtMs: null, command } as const;
-  for (const each of [hold("a:{1}"), hold("b:{1}"), once]) guest.submit(caller, 0, { type: "write", command: each });
+  for (const each of [hold("a:{1}"), hold("b:{1}"), once])
+    remoteShard.submit(caller, 0, { type: "write", command: each });
   await world.pass(100, () => caller.replies.length === 3);
   const users = ["a", "b"].map((name) => ({ name, prefixes: [text("none"), text(`${name}:`)] }));
   const searches = Promise.all([
-    guest.search({ type: "usage", users, resources: resourceBits.keys | resourceBits.holds }),
-    guest.search({ type: "holds", prefixes: [text("none"), text("a:")], untilMs: guest.stampNowMs() }),
-    guest.search({ type: "holds", prefixes: [text("a:")], untilMs: 0 }),
+    remoteShard.search({ type: "usage", users, resources: resourceBits.keys | resourceBits.holds }),
+    remoteShard.search({ type: "holds", prefixes: [text("none"), text("a:")], untilMs: remoteShard.stampNowMs() }),
+    remoteShard.search({ type: "holds", prefixes: [text("a:")], untilMs: 0 }),
   ]);
   await world.pass(20);
   const [{ usage }, { holds }, earlier] = await searches;

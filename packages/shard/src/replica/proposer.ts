@@ -16,9 +16,9 @@ import type { LogClock } from "./log-clock.ts";
 import type { ReplicaOptions, WriterIdentity } from "./replica-options.ts";
 
 /** Where records go. */
-export type SubmitterLog = Pick<VirtualLog, "append" | "chain">;
+export type ProposerLog = Pick<VirtualLog, "append" | "chain">;
 
-export interface SubmitterHooks {
+export interface ProposerHooks {
   /** Surely not in the log, now or later: the callers may be told so. */
   refused(batch: Batch, error: QuipuError): void;
   /** Room for another record. `outage`: the log has had no leader for long, so what waits would wait in vain. */
@@ -30,15 +30,15 @@ export interface SubmitterHooks {
 /** Share of a record's usual duration to wait for more commands. Timers are exact to a millisecond, so below 4 ms there is no wait. */
 const gatherRatio = 0.25;
 
-export class Submitter {
-  readonly #log: SubmitterLog;
+export class Proposer {
+  readonly #log: ProposerLog;
   readonly #clock: Clock;
   /** Never changes once a record was submitted. */
   #identity: WriterIdentity;
   readonly #limits: ReplicaLimits;
   /** Lower once other nodes write to the log too. */
   recordsInFlightMax: number;
-  readonly #hooks: SubmitterHooks;
+  readonly #hooks: ProposerHooks;
   readonly #mutation: ReplicaMutation | undefined;
   /** Unresolved records in the order of their numbers, which are consecutive. */
   readonly #unresolved: Batch[] = [];
@@ -57,11 +57,11 @@ export class Submitter {
   #gathering: (() => void) | undefined;
 
   constructor(
-    log: SubmitterLog,
+    log: ProposerLog,
     clock: Clock,
     identity: WriterIdentity,
     limits: ReplicaLimits,
-    hooks: SubmitterHooks,
+    hooks: ProposerHooks,
     mutation?: ReplicaMutation,
   ) {
     this.#log = log;
@@ -103,9 +103,9 @@ export class Submitter {
   }
 
   /** The number of a record that this life has written; undefined: another one has. */
-  ownNumber({ node, incarnation, number, isGuest }: RecordId): number | undefined {
+  ownNumber({ node, incarnation, number, isRemote }: RecordId): number | undefined {
     const isOwn = this.#hasBegun && node === this.#identity.node && incarnation === this.#identity.incarnation;
-    return isOwn && isGuest !== true ? number : undefined;
+    return isOwn && isRemote !== true ? number : undefined;
   }
 
   /** While the log is replayed nothing in it can be its own. */

@@ -1,15 +1,15 @@
 /** Exactly once, order and linearizable reads through guests, while everything around them fails. */
 import { expect, test } from "vitest";
-import { runGuests } from "./run-guests.ts";
+import { runForwarding } from "./run-forwarding.ts";
 
 test.each([1, 2, 3])("every addition counts once, whatever fails (seed %i)", async (seed) => {
-  const { problems, answered } = await runGuests(seed);
+  const { problems, answered } = await runForwarding(seed);
   expect(problems).toEqual([]);
   expect(answered).toBeGreaterThan(200);
 });
 
 test("if only hosts die, one at a time, no client sees an error", async () => {
-  const { problems, inDoubt, refused, answered } = await runGuests(7, { guestsEnd: 0, cuts: 0 });
+  const { problems, inDoubt, refused, answered } = await runForwarding(7, { forwardersEnd: 0, cuts: 0 });
   expect({ problems, inDoubt, refused }).toEqual({ problems: [], inDoubt: 0, refused: 0 });
   expect(answered).toBeGreaterThan(200);
 });

@@ -22,10 +22,10 @@ import { ByteTable } from "./byte-table.ts";
  *
  * With `read` and `write`, the claim on a hash stands for all its fields.
  */
-export type ClaimMode = "add" | "fields" | "read" | "write";
+export type IntentMode = "add" | "fields" | "read" | "write";
 
 export interface Need extends KeyName {
-  mode: ClaimMode;
+  mode: IntentMode;
   /** With the mode `add`: the amount, if it is known. */
   readonly delta?: Int64 | undefined;
   /** How often `delta` is added. Default 1. */
@@ -44,9 +44,9 @@ export interface Needs {
 
 /** The place of a command in the line of one key. */
 export interface Place {
-  readonly claim: KeyClaim;
+  readonly intent: KeyIntents;
   readonly waiting: Waiting;
-  mode: ClaimMode;
+  mode: IntentMode;
   next: Place | undefined;
   previous: Place | undefined;
 }
@@ -98,13 +98,13 @@ interface Owner extends Age {
   readonly ordinal: number;
 }
 
-export class KeyClaim {
+export class KeyIntents {
   /** Id in the table; -1 for the claim on everything. */
   readonly id: number;
   readonly database: Database;
   readonly key: Uint8Array;
   /** The mode of all owners. Valid while there is one. */
-  mode: ClaimMode = "read";
+  mode: IntentMode = "read";
   /** The earliest of the owners. Most claims have only one. */
   #owner: Owner | undefined;
   #others: Set<Owner> | undefined;
@@ -127,7 +127,7 @@ export class KeyClaim {
     return this.#owner;
   }
 
-  claim(owner: Owner): void {
+  intent(owner: Owner): void {
     if (this.#owner === undefined) this.#owner = owner;
     else (this.#others ??= new Set()).add(owner);
   }
@@ -144,7 +144,7 @@ export class KeyClaim {
   }
 
   /** True if the owners allow another one with this mode. Does not look at the line. */
-  admits(mode: ClaimMode): boolean {
+  admits(mode: IntentMode): boolean {
     return !this.isOwned || (mode === this.mode && mode !== "write");
   }
 
@@ -158,14 +158,14 @@ export class KeyClaim {
   }
 }
 
-export class ClaimTable {
+export class IntentTable {
   readonly #seed: number;
   #table: ByteTable | undefined;
-  readonly #claims: (KeyClaim | undefined)[] = [];
+  readonly #intents: (KeyIntents | undefined)[] = [];
   /** Keys that are claimed or waited for. */
   size = 0;
   /** Commands on whole databases wait for this claim, and later commands wait behind them. It has no owner. */
-  readonly everything: KeyClaim = new KeyClaim(-1, 0, new Uint8Array(0));
+  readonly everything: KeyIntents = new KeyIntents(-1, 0, new Uint8Array(0));
 
   /** `seed`: that of the counters' table, so that a key has the same hash in both. */
   constructor(seed: number) {
@@ -187,33 +187,33 @@ export class ClaimTable {
     start: number = 0,
     end: number = bytes.length,
     hash?: number,
-  ): KeyClaim | undefined {
+  ): KeyIntents | undefined {
     if (this.size === 0) return undefined;
     const id = (this.#table as ByteTable).find(database, bytes, start, end, hash);
-    return id < 0 ? undefined : this.#claims[id];
+    return id < 0 ? undefined : this.#intents[id];
   }
 
-  /** Returns the claim on a key, and creates it if needed. Use it at once: see {@link ClaimTable.dropIfIdle}. */
-  ensure(database: Database, key: Uint8Array): KeyClaim {
+  /** Returns the claim on a key, and creates it if needed. Use it at once: see {@link IntentTable.dropIfIdle}. */
+  ensure(database: Database, key: Uint8Array): KeyIntents {
     this.#table ??= new ByteTable(this.#seed, 0, 0);
     const found = this.#table.find(database, key, 0, key.length);
-    if (found >= 0) return this.#claims[found] as KeyClaim;
+    if (found >= 0) return this.#intents[found] as KeyIntents;
     const id = this.#table.insert(database, key, 0, key.length);
-    const claim = new KeyClaim(id, database, key.slice());
-    this.#claims[id] = claim;
+    const intent = new KeyIntents(id, database, key.slice());
+    this.#intents[id] = intent;
     this.size++;
-    return claim;
+    return intent;
   }
 
-  dropIfIdle(claim: KeyClaim): void {
-    if (claim.isOwned || claim.first !== undefined || claim.id < 0) return;
-    (this.#table as ByteTable).remove(claim.id);
-    this.#claims[claim.id] = undefined;
+  dropIfIdle(intent: KeyIntents): void {
+    if (intent.isOwned || intent.first !== undefined || intent.id < 0) return;
+    (this.#table as ByteTable).remove(intent.id);
+    this.#intents[intent.id] = undefined;
     this.size--;
   }
 
   /** All there are, in no order. */
-  *all(): Generator<KeyClaim, void> {
-    for (const claim of this.#claims) if (claim !== undefined) yield claim;
+  *all(): Generator<KeyIntents, void> {
+    for (const intent of this.#intents) if (intent !== undefined) yield intent;
   }
 }

@@ -12,12 +12,12 @@ import { type HoldContent, idOfPart } from "../tables/holds/hold.ts";
 import type { State } from "../tables/state.ts";
 import type { BranchSlot } from "../tables/transactions/branch.ts";
 import { writeBranchSlot } from "../tables/transactions/codec-entries.ts";
-import type { Half } from "./half.ts";
+import type { SplitRange } from "./split-range.ts";
 import { spreadHold } from "./spread-hold.ts";
 
 export type Put = (key: Uint8Array, value: Uint8Array) => void;
 
-export interface Divider {
+export interface TableSplitter {
   readonly table: StateTable;
   /** The entries to divide, if the others were copied ahead. Absent: all. */
   readonly ids?: IdList;
@@ -31,23 +31,23 @@ export interface Divider {
  * Holds come first: they take from counters, so they have to be cut while those are still there. `lateCounters`: those that were not copied
  * ahead.
  */
-export function dividersOf(state: State, half: Half, lateCounters: IdList): readonly Divider[] {
+export function splittersOf(state: State, half: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
   const { counters, idempotency, locks, writers, line, mutation } = state;
   const isKey = (id: number): boolean => half.hasKey(counters.database(id), counters.slot(id));
   return [
-    holdDivider(state, half),
-    branchDivider(state, half),
-    decisionDivider(state, half),
+    holdSplitter(state, half),
+    branchSplitter(state, half),
+    decisionSplitter(state, half),
     { ...bySlot(counters, isKey, (id) => counters.drop(id)), ids: lateCounters },
     // All that leave were copied ahead.
     remaining(idempotency),
-    sessionDivider(state, half),
+    sessionSplitter(state, half),
     bySlot(
       locks,
       (id) => half.hasSlot(keySlot(locks.entries.item(id).name.key)),
       (id) => locks.drop(id),
     ),
-    warningDivider(state, half),
+    warningSplitter(state, half),
     copied(state.fencingTokens),
     // Their places do not depend on slots.
     copied(counters.removals),
@@ -59,7 +59,7 @@ export function dividersOf(state: State, half: Half, lateCounters: IdList): read
   ];
 }
 
-function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id: number) => void): Divider {
+function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id: number) => void): TableSplitter {
   const { entries } = table;
   return {
     table,
@@ -77,7 +77,7 @@ function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id:
 }
 
 /** Each slot of a branch has an entry of its own. The lowest one in each half has the participants. */
-function branchDivider({ branches, line, mutation }: State, half: Half): Divider {
+function branchSplitter({ branches, line, mutation }: State, half: SplitRange): TableSplitter {
   const { entries } = branches;
   const leaves = ({ slot }: BranchSlot): boolean => mutation !== "split-keeps-reservations" && half.hasSlot(slot);
   const firsts = new Set([...branches.all()].map(({ slots }) => slots.find(leaves)));
@@ -94,13 +94,13 @@ function branchDivider({ branches, line, mutation }: State, half: Half): Divider
     },
     cut(id) {
       if (!leaves(entries.item(id))) return false;
-      for (const claim of branches.cut(id)) line.changed(claim);
+      for (const intent of branches.cut(id)) line.changed(intent);
       return true;
     },
   };
 }
 
-function copied(table: StateTable): Divider {
+function copied(table: StateTable): TableSplitter {
   const { entries } = table;
   return {
     table,
@@ -112,17 +112,17 @@ function copied(table: StateTable): Divider {
   };
 }
 
-function remaining(table: StateTable): Divider {
+function remaining(table: StateTable): TableSplitter {
   return { table, ids: new IdList(), copy: () => false, cut: () => false };
 }
 
 /**
- * A commitment is where its anchor is. That a transaction was aborted, or is complete, both have to know: a late step may
+ * A commitment is where its primary is. That a transaction was aborted, or is complete, both have to know: a late step may
  * come to either.
  */
-function decisionDivider({ decisions }: State, half: Half): Divider {
+function decisionSplitter({ decisions }: State, half: SplitRange): TableSplitter {
   const { entries, commitments } = decisions;
-  const leaves = (id: number): boolean => half.hasSlot(entries.item(id).transaction.anchorSlot);
+  const leaves = (id: number): boolean => half.hasSlot(entries.item(id).transaction.primarySlot);
   return {
     table: decisions,
     copy(id, put) {
@@ -139,7 +139,7 @@ function decisionDivider({ decisions }: State, half: Half): Divider {
 }
 
 /** Both halves know up to where the shard has delivered: the positions of the new shard are higher. */
-function warningDivider({ warnings }: State, half: Half): Divider {
+function warningSplitter({ warnings }: State, half: SplitRange): TableSplitter {
   const { entries } = warnings;
   return {
     table: warnings,
@@ -159,7 +159,7 @@ function warningDivider({ warnings }: State, half: Half): Divider {
 }
 
 /** Both halves know every session, and have the outcomes of their own slots. */
-function sessionDivider({ sessions }: State, half: Half): Divider {
+function sessionSplitter({ sessions }: State, half: SplitRange): TableSplitter {
   // Outcomes of operations without keys stay.
   const leaving = (reply: Uint8Array): Uint8Array | undefined =>
     cutReply(reply, (slot) => slot !== undefined && half.hasSlot(slot));
@@ -179,7 +179,7 @@ function sessionDivider({ sessions }: State, half: Half): Divider {
 }
 
 /** A hold is in the slot of its id. If its counters are in both halves, it gets parts. */
-function holdDivider({ holds }: State, half: Half): Divider {
+function holdSplitter({ holds }: State, half: SplitRange): TableSplitter {
   const leaves = (id: number): boolean => half.hasSlot(keySlot(holds.name(id)));
   return {
     table: holds,
@@ -212,7 +212,7 @@ function holdDivider({ holds }: State, half: Half): Divider {
 }
 
 /** The content of a hold that has taken from counters in both halves; undefined: it has not, or it has parts already. */
-export function contentToCut(holds: State["holds"], half: Half, id: number): HoldContent | undefined {
+export function contentToCut(holds: State["holds"], half: SplitRange, id: number): HoldContent | undefined {
   if (!holds.hasContent(id)) return undefined;
   const content = holds.content(id);
   if (content.spread !== null) return undefined;
@@ -221,10 +221,10 @@ export function contentToCut(holds: State["holds"], half: Half, id: number): Hol
 }
 
 /**
- * A part ends a little after its anchor, and is remembered longer. So the id can belong to a new hold by now. If that hold gets a part of the
+ * A part ends a little after its primary, and is remembered longer. So the id can belong to a new hold by now. If that hold gets a part of the
  * same name, the old part goes.
  */
-export function isReplacedPart(holds: State["holds"], half: Half, id: number): boolean {
+export function isReplacedPart(holds: State["holds"], half: SplitRange, id: number): boolean {
   const name = holds.name(id);
   const holdName = idOfPart(name);
   if (holdName === undefined) return false;

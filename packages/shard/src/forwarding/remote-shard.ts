@@ -1,11 +1,11 @@
 /**
- * The door of a shard of which this node has no replica ("guest", decision 0040). It builds records of its callers' commands as a replica does,
+ * The door of a shard of which this node has no replica ("remoteShard", decision 0040). It builds records of its callers' commands as a replica does,
  * under its own writer identity, and a node with a replica (its host) appends them and returns the outcomes:
  *
- *   caller → intake → submitter → host-link ──► host → log → its replica
- *   caller ◄ answerer ◄ remote-commands ◄────── outcomes of the whole record
+ *   caller → batcher → proposer → host-link ──► host → log → its replica
+ *   caller ◄ applier ◄ remote-commands ◄────── outcomes of the whole record
  *
- * If the host fails, the submitter sends all records without an outcome to the next host, in order. Record ids make the repetition safe.
+ * If the host fails, the proposer sends all records without an outcome to the next host, in order. Record ids make the repetition safe.
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, DecodeError, invariant, type Lsn, lsn, QuipuError, type Random } from "@quipu/core";
@@ -13,17 +13,17 @@ import type { Appended } from "@quipu/log";
 import { featureLevelOf, readRecordId } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { notInTime } from "../common/log-errors.ts";
-import type { GuestMutation } from "../common/mutation.ts";
-import { Answerer } from "../replica/answerer.ts";
+import type { RemoteShardMutation } from "../common/mutation.ts";
+import { Applier } from "../replica/applier.ts";
 import { BatchQueue } from "../replica/batch-queue.ts";
 import type { Batch } from "../replica/batch.ts";
 import {
-  defaultGuestLimits,
-  type GuestLimits,
-  guestRecordsMax,
-  guestReplicaLimits,
+  defaultRemoteShardLimits,
+  type RemoteShardLimits,
+  forwarderRecordsMax,
+  forwarderReplicaLimits,
 } from "../replica/forwarding-limits.ts";
-import { Intake } from "../replica/intake.ts";
+import { Batcher } from "../replica/batcher.ts";
 import type { StampClock } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { TakenBack } from "../replica/taken-back.ts";
@@ -32,15 +32,15 @@ import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { RecordTimes, WriteTimes } from "../requests/write-times.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import { HostLink } from "./host-link.ts";
-import { HostState } from "./host-state.ts";
+import { ServiceLink } from "./service-link.ts";
+import { RemoteState } from "./remote-state.ts";
 import { RemoteCommands } from "./remote-commands.ts";
 import { RemoteReads } from "./remote-reads.ts";
 import { RemoteSummary } from "./remote-summary.ts";
-import type { HostAnswer } from "./requests.ts";
+import type { ForwardedAnswer } from "./requests.ts";
 import { WaitingCommands } from "./waiting-commands.ts";
 
-export interface GuestOptions {
+export interface RemoteShardOptions {
   readonly shard: number;
   readonly link: SnapshotLink;
   readonly clock: Clock;
@@ -51,17 +51,17 @@ export interface GuestOptions {
   readonly hosts: () => readonly MemberId[];
   /** Under which this node's clients send their commands to the shard. */
   readonly epoch: () => number;
-  /** The shard was split, so the host has refused these, which were sent under `epoch`. Without any: the owner is to call {@link Guest.changeOver}. */
+  /** The shard was split, so the host has refused these, which were sent under `epoch`. Without any: the owner is to call {@link RemoteShard.changeOver}. */
   readonly onSentBack: (epoch: number, takenBack: readonly TakenBack[]) => void;
   /** Another writer of this node has begun, so the records of this one are void. The guest has stopped; the owner opens a new one. */
   readonly onReplaced: () => void;
   /** Stamps the records. Undefined while this node starts. */
   readonly logClock: () => StampClock | undefined;
   readonly limits?: Partial<ReplicaLimits> | undefined;
-  readonly guestLimits?: Partial<GuestLimits> | undefined;
+  readonly remoteShardLimits?: Partial<RemoteShardLimits> | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
-  readonly mutation?: GuestMutation | undefined;
+  readonly mutation?: RemoteShardMutation | undefined;
 }
 
 /** Several million counters, on a busy node. */
@@ -72,16 +72,16 @@ const beginRetryMs = 50;
 /** A record's results, or what takes their place. `lost`: applied, but no host remembers the outcomes. */
 type Results = Uint8Array | "lost";
 
-export class Guest implements ShardHandler {
+export class RemoteShard implements ShardHandler {
   readonly machine = undefined;
   readonly summary: ShardSummary;
-  readonly #options: GuestOptions;
-  readonly #link: HostLink;
-  readonly #host: HostState;
+  readonly #options: RemoteShardOptions;
+  readonly #link: ServiceLink;
+  readonly #host: RemoteState;
   readonly #commands = new RemoteCommands();
-  readonly #answerer: Answerer;
+  readonly #applier: Applier;
   readonly #batches: BatchQueue;
-  readonly #intake: Intake;
+  readonly #batcher: Batcher;
   readonly #reads: RemoteReads;
   readonly #waiting: WaitingCommands;
   /** Of records whose turn has not come, by number. */
@@ -100,42 +100,42 @@ export class Guest implements ShardHandler {
   #lastClock: StampClock = { nowMs: () => 0, clockMs: () => 0, isClockHeard: false };
   #isStopped = false;
 
-  constructor(options: GuestOptions) {
+  constructor(options: RemoteShardOptions) {
     this.#options = options;
     const { shard, link, clock, random, hosts, writeTimes } = options;
-    const limits: ReplicaLimits = { ...guestReplicaLimits, ...options.limits };
+    const limits: ReplicaLimits = { ...forwarderReplicaLimits, ...options.limits };
     invariant(
-      limits.recordsInFlightMax <= guestRecordsMax,
-      `replicas remember only ${guestRecordsMax} records of a guest`,
+      limits.recordsInFlightMax <= forwarderRecordsMax,
+      `replicas remember only ${forwarderRecordsMax} records of a guest`,
     );
-    const guestLimits = { ...defaultGuestLimits, ...options.guestLimits };
-    const host = new HostState(clock);
+    const remoteShardLimits = { ...defaultRemoteShardLimits, ...options.remoteShardLimits };
+    const host = new RemoteState(clock);
     this.#host = host;
-    this.#link = new HostLink({
+    this.#link = new ServiceLink({
       shard,
       link,
       clock,
       random,
       hosts,
-      limits: guestLimits,
+      limits: remoteShardLimits,
       onWord: (word) => host.heard(word),
     });
-    this.summary = new RemoteSummary(this.#link, host, () => this.stampNowMs(), clock, guestLimits.figuresMsMax);
-    this.#answerer = new Answerer(this.#commands, () => clock.monotonicMs(), writeTimes);
+    this.summary = new RemoteSummary(this.#link, host, () => this.stampNowMs(), clock, remoteShardLimits.figuresMsMax);
+    this.#applier = new Applier(this.#commands, () => clock.monotonicMs(), writeTimes);
     this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true });
     const late = (text: string): QuipuError => notInTime({ isLeaderless: () => host.isLeaderless }, text);
-    this.#intake = new Intake({
+    this.#batcher = new Batcher({
       log: { append: (records) => this.#append(records), chain: () => ({ version: 0, segments: [] }) },
       clock,
-      identity: { node: link.member, incarnation: 0, isGuest: true },
+      identity: { node: link.member, incarnation: 0, isRemote: true },
       limits,
       batches: this.#batches,
-      answerer: this.#answerer,
+      applier: this.#applier,
       knownLevel: { knows: (command) => featureLevelOf(command) <= host.featureLevel },
       gate: options.gate,
       logsReads: true,
       write: (batch) =>
-        this.#intake.submitter.submit(
+        this.#batcher.proposer.submit(
           batch,
           this.stampNowMs(),
           { level: host.featureLevel, epoch: options.epoch() },
@@ -147,7 +147,7 @@ export class Guest implements ShardHandler {
     const deadlineMs = limits.requestDeadlineMs;
     const onPosition = (position: Lsn): void => this.#delivers(position);
     const { epoch, onSentBack } = options;
-    const ofReads = { epoch, onSentBack, limits: guestLimits, deadlineMs, late, onPosition };
+    const ofReads = { epoch, onSentBack, limits: remoteShardLimits, deadlineMs, late, onPosition };
     this.#reads = new RemoteReads({ link: this.#link, clock, ...ofReads });
     this.#waiting = new WaitingCommands({
       link: this.#link,
@@ -155,8 +155,8 @@ export class Guest implements ShardHandler {
       deadlineMs,
       onEnded: (ended) => {
         for (const { place, results } of ended) this.#commands.resume(place, results);
-        this.#answerer.endRecord();
-        this.#intake.checkDrained();
+        this.#applier.endRecord();
+        this.#batcher.checkDrained();
         this.#checkChangeOver();
       },
     });
@@ -175,13 +175,13 @@ export class Guest implements ShardHandler {
       this.#reads.add(caller, tag, request.operation, lsn(Math.max(request.position, this.seen)));
     else {
       if (!this.#hasAskedIdentity) void this.#begin();
-      this.#intake.submit(caller, tag, request);
+      this.#batcher.submit(caller, tag, request);
     }
   }
 
   async #begin(): Promise<void> {
     this.#hasAskedIdentity = true;
-    void this.#intake.hold();
+    void this.#batcher.hold();
     const { identity, clock } = this.#options;
     const pause = (): Promise<void> => new Promise((resolve) => void clock.setTimer(beginRetryMs, resolve));
     while (!this.#isStopped) {
@@ -189,8 +189,8 @@ export class Guest implements ShardHandler {
         // Without a clock, the first record of a log would begin its time in the past.
         if (this.#options.logClock() === undefined) await pause();
         else {
-          this.#intake.submitter.beginAs({ ...(await identity()), isGuest: true });
-          return this.#intake.resume();
+          this.#batcher.proposer.beginAs({ ...(await identity()), isRemote: true });
+          return this.#batcher.resume();
         }
       } catch (error) {
         // A full disk, for example. Callers that have waited for too long hear of it.
@@ -219,11 +219,11 @@ export class Guest implements ShardHandler {
   }
 
   get deliveringTimes(): RecordTimes | undefined {
-    return this.#answerer.answering;
+    return this.#applier.answering;
   }
 
   get overloaded(): boolean {
-    return this.#intake.overloaded || this.#host.isOverloaded;
+    return this.#batcher.overloaded || this.#host.isOverloaded;
   }
 
   stampNowMs(): number {
@@ -254,7 +254,7 @@ export class Guest implements ShardHandler {
   // Splits
 
   /** As the host has said last. */
-  get hostEpoch(): number {
+  get serviceEpoch(): number {
     return this.#host.epoch;
   }
 
@@ -263,36 +263,36 @@ export class Guest implements ShardHandler {
    * clients of this node have another map when that returns.
    */
   changeOver(finish: (takenBack: readonly TakenBack[]) => void): void {
-    void this.#intake.hold();
+    void this.#batcher.hold();
     this.#onChangeOver = finish;
     this.#checkChangeOver();
   }
 
   #checkChangeOver(): void {
     const finish = this.#onChangeOver;
-    if (finish === undefined || !this.#answerer.owed.isEmpty) return;
-    if (this.#intake.submitter.unresolved.some(({ number }) => number <= this.#voidAbove)) return;
+    if (finish === undefined || !this.#applier.owed.isEmpty) return;
+    if (this.#batcher.proposer.unresolved.some(({ number }) => number <= this.#voidAbove)) return;
     this.#onChangeOver = undefined;
     this.#voidAbove = Infinity;
-    finish(this.#intake.takeBack(this.#options.epoch()));
-    this.#intake.resume();
+    finish(this.#batcher.takeBack(this.#options.epoch()));
+    this.#batcher.resume();
   }
 
   // Life cycle
 
   /** Resolves once everything submitted so far is answered. */
   drain(): Promise<void> {
-    return this.#intake.drain();
+    return this.#batcher.drain();
   }
 
   /** The node's own replica is about to go: accepts commands, and sends them once `finished` resolves. */
   async followReplica(finished: Promise<void>, appliedLsn: () => Lsn): Promise<void> {
-    void this.#intake.hold();
+    void this.#batcher.hold();
     this.#seenHere = appliedLsn;
     await finished.catch(() => undefined);
     this.#seen = this.seen;
     this.#seenHere = (): number => 0;
-    this.#intake.resume();
+    this.#batcher.resume();
   }
 
   /**
@@ -300,10 +300,10 @@ export class Guest implements ShardHandler {
    * changes. False: it does not take them.
    */
   async handOver(takeOver: (batches: readonly Batch[]) => boolean): Promise<void> {
-    await this.#intake.hold();
-    const batches = this.#intake.handOver();
-    if (!takeOver(batches)) this.#intake.adopt(batches);
-    this.#intake.resume();
+    await this.#batcher.hold();
+    const batches = this.#batcher.handOver();
+    if (!takeOver(batches)) this.#batcher.adopt(batches);
+    this.#batcher.resume();
   }
 
   /** What is unanswered fails: INDOUBT where its record may be in the log, else with `reason`, a definite error. */
@@ -312,7 +312,7 @@ export class Guest implements ShardHandler {
     this.#isStopped = true;
     const changeOver = this.#onChangeOver;
     this.#onChangeOver = undefined;
-    this.#intake.stop(reason);
+    this.#batcher.stop(reason);
     this.#reads.close(reason);
     this.#waiting.close();
     this.#link.close(reason);
@@ -322,12 +322,12 @@ export class Guest implements ShardHandler {
 
   // Records
 
-  /** What the submitter takes for the log. Resolves when the outcomes are there; those of a record are delivered in the order of numbers. */
+  /** What the proposer takes for the log. Resolves when the outcomes are there; those of a record are delivered in the order of numbers. */
   async #append([record]: readonly Uint8Array[]): Promise<Appended> {
     const id = record === undefined ? undefined : readRecordId(record);
     invariant(record !== undefined && id !== undefined, "a guest appends one record at a time");
     const { number } = id;
-    const isNewest = this.#intake.submitter.unresolved.at(-1)?.number === number;
+    const isNewest = this.#batcher.proposer.unresolved.at(-1)?.number === number;
     if (this.#options.mutation === "new-host-gets-newest-record" && !isNewest) return appended(number);
     // It came while an earlier one was repeated.
     if (!this.#results.has(number)) {
@@ -343,10 +343,10 @@ export class Guest implements ShardHandler {
     return appended(number);
   }
 
-  #resultsOf(number: number, answer: HostAnswer, host: MemberId): Results {
+  #resultsOf(number: number, answer: ForwardedAnswer, host: MemberId): Results {
     if (answer.type === "applied") {
       try {
-        const batch = this.#intake.submitter.unresolved.find((other) => other.number === number);
+        const batch = this.#batcher.proposer.unresolved.find((other) => other.number === number);
         if (batch === undefined || hasPlaces(batch, this.#commands.check(answer.results).count)) return answer.results;
       } catch (error) {
         if (!(error instanceof DecodeError)) throw error;
@@ -369,17 +369,17 @@ export class Guest implements ShardHandler {
 
   /** Answers the callers of all records whose turn it is. */
   #applyReady(): void {
-    const { submitter } = this.#intake;
-    for (let next = submitter.unresolved[0]; next !== undefined; next = submitter.unresolved[0]) {
+    const { proposer } = this.#batcher;
+    for (let next = proposer.unresolved[0]; next !== undefined; next = proposer.unresolved[0]) {
       const results = this.#results.get(next.number);
       if (results === undefined || this.#isStopped) return;
       this.#results.delete(next.number);
       this.#forgottenBy.delete(next.number);
-      const batch = submitter.resolve(next.number);
-      this.#intake.finish(batch, () => this.#answer(batch, results));
+      const batch = proposer.resolve(next.number);
+      this.#batcher.finish(batch, () => this.#answer(batch, results));
       this.#waiting.add(this.#commands.takeWaiting());
     }
-    this.#intake.closeLater();
+    this.#batcher.closeLater();
   }
 
   #answer(batch: Batch, results: Results): void {
@@ -387,11 +387,11 @@ export class Guest implements ShardHandler {
     if (batch.isGivenUp) return;
     if (results === "lost") {
       const text = "no replica remembers the outcome: all of them were restarted; the change may have been made";
-      this.#answerer.failAll(batch, new QuipuError("INDOUBT", text), new QuipuError("OVERLOADED", "retry the read"));
+      this.#applier.failAll(batch, new QuipuError("INDOUBT", text), new QuipuError("OVERLOADED", "retry the read"));
       return;
     }
     this.#delivers(this.#commands.begin(results));
-    this.#answerer.applyAndAnswer(batch, this.#deliveringLsn);
+    this.#applier.applyAndAnswer(batch, this.#deliveringLsn);
   }
 }
 

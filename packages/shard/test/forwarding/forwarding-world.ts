@@ -7,16 +7,16 @@ import { type Random, SeededRandom } from "@quipu/core";
 import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/protocol";
 import { CounterMachine } from "@quipu/state";
 import type { ReplicaLimits } from "../../src/common/limits.ts";
-import type { GuestMutation, HostMutation } from "../../src/common/mutation.ts";
-import { Guest } from "../../src/forwarding/guest.ts";
-import { Host } from "../../src/forwarding/host.ts";
+import type { RemoteShardMutation, ForwardingMutation } from "../../src/common/mutation.ts";
+import { RemoteShard } from "../../src/forwarding/remote-shard.ts";
+import { ForwardingService } from "../../src/forwarding/forwarding-service.ts";
 import { Replica, type SnapshotLink } from "../../src/mod.ts";
-import type { GuestLimits, HostLimits } from "../../src/replica/forwarding-limits.ts";
+import type { RemoteShardLimits, ForwardingLimits } from "../../src/replica/forwarding-limits.ts";
 import type { ShardHandler } from "../../src/requests/caller.ts";
 import { ManualClock } from "../../src/testing/manual-clock.ts";
 import { ClusterLog, CommonLog } from "../cluster-log.ts";
 
-export interface GuestWorldOptions {
+export interface ForwardingWorldOptions {
   readonly seed?: number;
   readonly hosts?: number;
   /** Of 100 messages. */
@@ -25,10 +25,10 @@ export interface GuestWorldOptions {
   /** Longest delay of a message: those that take longer are overtaken. */
   readonly delayMsMax?: number;
   readonly limits?: Partial<ReplicaLimits>;
-  readonly guestLimits?: Partial<GuestLimits>;
-  readonly hostLimits?: Partial<HostLimits>;
-  readonly hostMutation?: HostMutation;
-  readonly guestMutation?: GuestMutation;
+  readonly remoteShardLimits?: Partial<RemoteShardLimits>;
+  readonly forwardingLimits?: Partial<ForwardingLimits>;
+  readonly forwardingMutation?: ForwardingMutation;
+  readonly remoteShardMutation?: RemoteShardMutation;
 }
 
 /** A node with a replica. */
@@ -42,9 +42,9 @@ export interface HostNode {
 type Handler = (from: MemberId, message: PeerMessage) => void;
 
 const shard = 3;
-const firstGuest = 101;
+const firstForwarder = 101;
 
-export class GuestWorld {
+export class ForwardingWorld {
   readonly clock = new ManualClock();
   readonly random: Random;
   readonly common = new CommonLog();
@@ -60,17 +60,17 @@ export class GuestWorld {
   readonly sent: string[] = [];
   /** Changes what is lost, by message. */
   filter: (from: MemberId, to: MemberId, message: PeerMessage) => boolean = () => true;
-  readonly #options: GuestWorldOptions;
+  readonly #options: ForwardingWorldOptions;
   readonly #handlers = new Map<string, Handler>();
   readonly #down = new Set<MemberId>();
 
-  private constructor(options: GuestWorldOptions) {
+  private constructor(options: ForwardingWorldOptions) {
     this.#options = options;
     this.random = new SeededRandom(options.seed ?? 1);
   }
 
-  static async open(options: GuestWorldOptions = {}): Promise<GuestWorld> {
-    const world = new GuestWorld(options);
+  static async open(options: ForwardingWorldOptions = {}): Promise<ForwardingWorld> {
+    const world = new ForwardingWorld(options);
     for (let number = 1; number <= (options.hosts ?? 3); number++) {
       const host = { member: memberId(number), log: new ClusterLog(world.common), replica: undefined, incarnation: 0 };
       world.hosts.push(host);
@@ -82,7 +82,7 @@ export class GuestWorld {
 
   /** The node's host, over all lives of its replica. */
   #serve(node: HostNode): void {
-    const { hostLimits, hostMutation } = this.#options;
+    const { forwardingLimits, forwardingMutation } = this.#options;
     const options = {
       shard,
       link: this.link(node.member),
@@ -93,18 +93,18 @@ export class GuestWorld {
         isLeaderless: () => !node.log.connected,
       },
       leaderOf: () => this.leader,
-      ...(hostLimits === undefined ? {} : { host: hostLimits }),
-      ...(hostMutation === undefined ? {} : { hostMutation }),
+      ...(forwardingLimits === undefined ? {} : { host: forwardingLimits }),
+      ...(forwardingMutation === undefined ? {} : { forwardingMutation }),
     };
-    const host = new Host(options, handlerOf(node), () => node.replica?.remembered);
+    const host = new ForwardingService(options, handlerOf(node), () => node.replica?.remembered);
     this.#hosts.set(node.member, host);
   }
 
-  readonly #hosts = new Map<MemberId, Host>();
+  readonly #hosts = new Map<MemberId, ForwardingService>();
 
   /** A new process, which reads the whole log. */
   async start(node: HostNode): Promise<void> {
-    const { hostMutation, hostLimits, limits } = this.#options;
+    const { forwardingMutation, forwardingLimits, limits } = this.#options;
     node.log.connected = true;
     const replica = new Replica({
       log: node.log,
@@ -112,8 +112,8 @@ export class GuestWorld {
       clock: this.clock,
       identity: { node: node.member, incarnation: ++node.incarnation },
       isShared: true,
-      hostLimits,
-      hostMutation,
+      forwardingLimits,
+      forwardingMutation,
       ...(limits === undefined ? {} : { limits }),
       onFatal: (error) => this.fatal.push(error),
     });
@@ -135,14 +135,14 @@ export class GuestWorld {
   }
 
   #serveAnew(node: HostNode): void {
-    this.#handlers.delete(`hostRequest ${node.member}`);
+    this.#handlers.delete(`shardRequest ${node.member}`);
     this.#serve(node);
   }
 
-  guest(number = 0, incarnation = 1): Guest {
-    const member = memberId(firstGuest + number);
-    const { limits, guestLimits, guestMutation } = this.#options;
-    return new Guest({
+  remoteShard(number = 0, incarnation = 1): RemoteShard {
+    const member = memberId(firstForwarder + number);
+    const { limits, remoteShardLimits, remoteShardMutation } = this.#options;
+    return new RemoteShard({
       shard,
       link: this.link(member),
       clock: this.clock,
@@ -154,8 +154,8 @@ export class GuestWorld {
       onSentBack: (epoch) => this.epochsRefused.push(epoch),
       onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
       limits,
-      guestLimits,
-      mutation: guestMutation,
+      remoteShardLimits,
+      mutation: remoteShardMutation,
     });
   }
 

@@ -2,14 +2,14 @@
 import type { Clock } from "@quipu/core";
 import { firstFeatureLevel } from "@quipu/state";
 import { firstEpoch } from "@quipu/routing";
-import type { HostWord } from "./requests.ts";
+import type { ShardReport } from "./requests.ts";
 
 /** A host that was overloaded may have recovered after this time. */
 const overloadMs = 100;
 
-export class HostState {
+export class RemoteState {
   readonly #clock: Pick<Clock, "monotonicMs">;
-  #word: HostWord | undefined;
+  #word: ShardReport | undefined;
   #heardMs = 0;
   #logTimeMs = 0;
 
@@ -17,7 +17,7 @@ export class HostState {
     this.#clock = clock;
   }
 
-  heard(word: HostWord): void {
+  heard(word: ShardReport): void {
     this.#word = word;
     this.#heardMs = this.#clock.monotonicMs();
     this.#logTimeMs = Math.max(this.#logTimeMs, word.logTimeMs);

@@ -15,14 +15,14 @@ import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { readOptionalAge, transactionText, writeOptionalAge } from "../../common/transaction-age.ts";
 import { readTransactionId, type TransactionId, writeTransactionId } from "../../common/transaction-id.ts";
 import {
-  type ClaimMode,
-  type ClaimTable,
-  type KeyClaim,
+  type IntentMode,
+  type IntentTable,
+  type KeyIntents,
   type Needs,
   type Place,
   Waiting,
   type WaitingFields,
-} from "../../storage/claims.ts";
+} from "../../storage/intents.ts";
 import type { ExpiryHeap } from "../../storage/expiry-heap.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
 import type { EndingTable } from "../../storage/state-table.ts";
@@ -40,9 +40,9 @@ const kind: EntryKind<Waiting> = {
   encode,
 };
 
-export class WaitingLine implements EndingTable {
+export class WaitQueue implements EndingTable {
   readonly prefix: number = prefix;
-  readonly #claims: ClaimTable;
+  readonly #intents: IntentTable;
   readonly entries: KeptEntries<Waiting>;
   /** Steps by transaction. A repeated step waits behind the first one. */
   readonly #steps = new Map<string, Set<Waiting>>();
@@ -59,8 +59,8 @@ export class WaitingLine implements EndingTable {
   /** The command that runs now. It finds all its keys free. */
   running: Waiting | undefined;
 
-  constructor(claims: ClaimTable, writer: ByteWriter, sum: HashSum) {
-    this.#claims = claims;
+  constructor(intents: IntentTable, writer: ByteWriter, sum: HashSum) {
+    this.#intents = intents;
     this.entries = new KeptEntries(kind, writer, sum);
   }
 
@@ -129,13 +129,13 @@ export class WaitingLine implements EndingTable {
   }
 
   #lineUp(waiting: Waiting, needs: Needs): void {
-    const { everything } = this.#claims;
+    const { everything } = this.#intents;
     const { dueMs, transaction, implied } = waiting.fields;
-    if (needs.everything) for (const claim of this.#claims.all()) join(waiting, claim, "write");
+    if (needs.everything) for (const intent of this.#intents.all()) join(waiting, intent, "write");
     if (needs.everything) join(waiting, everything, "write");
     else if (everything.first !== undefined) join(waiting, everything, "read");
-    for (const { database, key, mode } of needs.keys) join(waiting, this.#claims.ensure(database, key), mode);
-    for (const { database, key } of implied) join(waiting, this.#claims.ensure(database, key), "add");
+    for (const { database, key, mode } of needs.keys) join(waiting, this.#intents.ensure(database, key), mode);
+    for (const { database, key } of implied) join(waiting, this.#intents.ensure(database, key), "add");
     this.entries.expiry.set(waiting.entry, dueMs);
     this.#bytes += byteLengthOf(waiting.fields);
     if (transaction === null) return;
@@ -151,7 +151,7 @@ export class WaitingLine implements EndingTable {
     this.#bytes -= byteLengthOf(waiting.fields);
     for (const place of waiting.places) {
       unlink(place);
-      this.changed(place.claim);
+      this.changed(place.intent);
     }
     this.#passEverything();
     if (transaction === null) return;
@@ -166,7 +166,7 @@ export class WaitingLine implements EndingTable {
    * commands would wait for them, but not on a replica that was restored in the meantime.
    */
   #passEverything(): void {
-    const { everything } = this.#claims;
+    const { everything } = this.#intents;
     for (let place = everything.first; place?.mode === "read"; place = everything.first) {
       const { places } = place.waiting;
       unlink(place);
@@ -176,13 +176,13 @@ export class WaitingLine implements EndingTable {
   }
 
   /** Call this when a transaction has released a key, or a command has left the line. */
-  changed(claim: KeyClaim): void {
-    if (claim.first === undefined) this.#claims.dropIfIdle(claim);
-    else this.#candidates.add(claim.first.waiting);
+  changed(intent: KeyIntents): void {
+    if (intent.first === undefined) this.#intents.dropIfIdle(intent);
+    else this.#candidates.add(intent.first.waiting);
   }
 
   /**
-   * The next command that may be able to run; {@link WaitingLine.mayRun} decides. In the order of arrival, except that
+   * The next command that may be able to run; {@link WaitQueue.mayRun} decides. In the order of arrival, except that
    * commands which become free meanwhile come later.
    */
   nextCandidate(): Waiting | undefined {
@@ -197,7 +197,7 @@ export class WaitingLine implements EndingTable {
   mayRun(waiting: Waiting): boolean {
     return (
       this.entries.item(waiting.entry) === waiting &&
-      waiting.places.every(({ claim, mode, previous }) => previous === undefined && claim.admits(mode))
+      waiting.places.every(({ intent, mode, previous }) => previous === undefined && intent.admits(mode))
     );
   }
 
@@ -242,23 +242,23 @@ function byteLengthOf({ bytes, implied }: WaitingFields): number {
   return implied.reduce((sum, { key }) => sum + key.length, bytes.length);
 }
 
-function join(waiting: Waiting, claim: KeyClaim, mode: ClaimMode): void {
-  const { last } = claim;
+function join(waiting: Waiting, intent: KeyIntents, mode: IntentMode): void {
+  const { last } = intent;
   if (last?.waiting === waiting) {
     if (last.mode !== mode) last.mode = "write";
     return;
   }
-  const place: Place = { claim, waiting, mode, next: undefined, previous: last };
-  if (last === undefined) claim.first = place;
+  const place: Place = { intent, waiting, mode, next: undefined, previous: last };
+  if (last === undefined) intent.first = place;
   else last.next = place;
-  claim.last = place;
+  intent.last = place;
   waiting.places.push(place);
 }
 
-function unlink({ claim, next, previous }: Place): void {
-  if (previous === undefined) claim.first = next;
+function unlink({ intent, next, previous }: Place): void {
+  if (previous === undefined) intent.first = next;
   else previous.next = next;
-  if (next === undefined) claim.last = previous;
+  if (next === undefined) intent.last = previous;
   else next.previous = previous;
 }
 

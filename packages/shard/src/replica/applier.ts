@@ -8,7 +8,7 @@ import { replicaStopped } from "../common/log-errors.ts";
 import type { Caller, ReadRequest } from "../requests/caller.ts";
 import { refusal, type RunResult, runResult, valueAt } from "../requests/run-result.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
-import { type Batch, placeFailure, placeRead, placeRide } from "./batch.ts";
+import { type Batch, placeFailure, placeRead, placeLocalReply } from "./batch.ts";
 import type { AppliedCommands } from "./forwarded-results.ts";
 import type { HeldReads } from "./held-reads.ts";
 import { OwedReplies, type Reply, replyOfRead, replyOfRun, tell } from "./owed-replies.ts";
@@ -22,7 +22,7 @@ interface Progress {
   failuresAnswered: number;
 }
 
-export class Answerer {
+export class Applier {
   readonly #machine: AppliedCommands;
   /** Of guests; undefined at a guest itself. */
   readonly #remembered: RememberedRecords | undefined;
@@ -98,7 +98,7 @@ export class Answerer {
     this.failAll(batch, new QuipuError("INDOUBT", `${stopped.message}; the change may have been made`), stopped, from);
   }
 
-  /** As {@link Answerer.applyAndAnswer}, of a record whose callers are elsewhere, or were told that nobody knows. */
+  /** As {@link Applier.applyAndAnswer}, of a record whose callers are elsewhere, or were told that nobody knows. */
   applyUnanswered(): void {
     while (this.#machine.remainingCommands > 0) this.#machine.applyNext();
     this.endRecord();
@@ -151,8 +151,8 @@ export class Answerer {
           this.#wait(batch, position, place, caller, tag);
           break;
         }
-      } else if (place === placeRide) {
-        caller.ride(tag);
+      } else if (place === placeLocalReply) {
+        caller.localReply(tag);
       } else if (place === placeRead) {
         this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
         if (!this.owed.isEmpty) break;
@@ -189,7 +189,7 @@ export class Answerer {
         const run = this.#runs[place];
         if (run === undefined) this.#wait(batch, position, place, caller, tag);
         else this.#reply(caller, tag, replyOfRun(run, run.next++), true);
-      } else if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
+      } else if (place === placeLocalReply) this.#reply(caller, tag, { type: "localReply" }, true);
       else if (place === placeRead) {
         this.read(caller, tag, batch.reads[progress.readsAnswered++] as ReadRequest);
       } else this.fail(caller, tag, batch.failures[progress.failuresAnswered++] as QuipuError);
@@ -223,7 +223,7 @@ export class Answerer {
     let readsAnswered = 0;
     let failuresAnswered = 0;
     forEachItem(batch, 0, (caller, tag, place) => {
-      if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
+      if (place === placeLocalReply) this.#reply(caller, tag, { type: "localReply" }, true);
       else if (place === placeRead) this.read(caller, tag, batch.reads[readsAnswered++] as ReadRequest);
       else this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
     });
@@ -238,7 +238,7 @@ export class Answerer {
     let failuresAnswered = 0;
     for (let item = 0; item < from; item++) if (batch.place(item) === placeFailure) failuresAnswered++;
     forEachItem(batch, from, (caller, tag, place) => {
-      if (place === placeRide) this.#reply(caller, tag, { type: "ride" }, true);
+      if (place === placeLocalReply) this.#reply(caller, tag, { type: "localReply" }, true);
       else if (place === placeRead) this.fail(caller, tag, ofReads);
       else if (place === placeFailure) this.fail(caller, tag, batch.failures[failuresAnswered++] as QuipuError);
       else {

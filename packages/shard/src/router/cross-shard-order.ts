@@ -1,5 +1,5 @@
 /**
- * Keeps the order of one caller's commands on the same keys, while commands over several shards ("crossings") are among them. `INCR a,
+ * Keeps the order of one caller's commands on the same keys, while commands over several shards ("crossShard") are among them. `INCR a,
  * MSET a 1 b 2, GET a` gives the replies of a single machine. Commands on different slots do not wait for each other.
  *
  * Each slot has a line. Commands on this slot alone run together, because their shard keeps their order. A crossing begins when it is at the
@@ -52,10 +52,10 @@ interface Parked {
   readonly kind: Kind;
 }
 
-export class Crossings {
+export class CrossShardOrder {
   readonly #lines = new NumberMap<Line>();
   /** Number of crossings that have begun or are in line. */
-  #crossings = 0;
+  #crossShard = 0;
   /** Number of commands on many slots that their shard is executing. */
   #manyUnderWay = 0;
   readonly #parked: Parked[] = [];
@@ -68,7 +68,7 @@ export class Crossings {
 
   /** True: no command waits here, and no new one would have to. */
   get isOver(): boolean {
-    return this.#crossings === 0 && this.#parked.length === 0 && this.#ready.length === 0;
+    return this.#crossShard === 0 && this.#parked.length === 0 && this.#ready.length === 0;
   }
 
   /** Counts a command that its shard was already executing when the first crossing came. */
@@ -82,7 +82,7 @@ export class Crossings {
     if (slot <= slotNone) return true;
     if (this.#parked.length > 0 || this.#ready.length > 0) return false;
     if (slot === slotMany) {
-      if (this.#crossings > 0) return false;
+      if (this.#crossShard > 0) return false;
       this.#manyUnderWay += 1;
       return true;
     }
@@ -135,7 +135,7 @@ export class Crossings {
   }
 
   crossed(slots: readonly number[]): void {
-    this.#crossings -= 1;
+    this.#crossShard -= 1;
     for (const slot of slots) {
       const line = this.#line(slot);
       line.underWay -= 1;
@@ -154,7 +154,7 @@ export class Crossings {
   }
 
   #enter(slots: readonly number[], begin: () => void, kind: Kind): void {
-    this.#crossings += 1;
+    this.#crossShard += 1;
     const waiter: Waiter = { begin, kind, linesLeft: slots.length };
     // A script without keys is in no line.
     if (slots.length === 0) this.#ready.push(begin);
@@ -187,7 +187,7 @@ export class Crossings {
     for (let first = this.#parked[0]; first !== undefined; first = this.#parked[0]) {
       const { slots, begin, kind } = first;
       if (slots === undefined) return;
-      if (slots === slotMany ? this.#crossings > 0 : typeof slots !== "number" && this.#manyUnderWay > 0) return;
+      if (slots === slotMany ? this.#crossShard > 0 : typeof slots !== "number" && this.#manyUnderWay > 0) return;
       this.#parked.shift();
       if (typeof slots !== "number") {
         this.#enter(slots, begin, kind);

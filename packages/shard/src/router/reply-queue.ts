@@ -12,38 +12,38 @@ import type { TakenBack } from "../replica/taken-back.ts";
 import type { Caller, HandlerRequest, ShardHandler } from "../requests/caller.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { hasStoredOutcomes } from "../transactions/reply-plan.ts";
-import { Crossings, slotNone } from "./crossings.ts";
+import { CrossShardOrder, slotNone } from "./cross-shard-order.ts";
 import { OpenReads } from "./open-reads.ts";
 import { isFencedOnce } from "./requests.ts";
 
-export interface LaneOwner {
+export interface ReplyQueueOwner {
   /** The slot of the request whose reply is being delivered. */
   deliveringSlot: number;
   /**
    * Replies were delivered, and more requests are in progress. Flushes at the end of this turn, because other shards
    * may answer until then.
    */
-  flushLater(lane: Lane): void;
+  flushLater(replyQueue: ReplyQueue): void;
   /** See {@link Router.sendAgain}. */
   sendAgain(takenBack: readonly TakenBack[], slots: SlotSet): void;
   /** Gives the request at `place` to the coordinator. */
-  coordinate(lane: Lane, place: number, command: OnceCommand): void;
+  coordinate(replyQueue: ReplyQueue, place: number, command: OnceCommand): void;
 }
 
-const ride = Symbol("ride");
-type Answer = Int64 | OutcomeValue | QuipuError | typeof ride;
+const localReply = Symbol("localReply");
+type Answer = Int64 | OutcomeValue | QuipuError | typeof localReply;
 
-/** Requests for which a new lane has room. Always a power of two. An HTTP request needs one. */
+/** Requests for which a new reply queue has room. Always a power of two. An HTTP request needs one. */
 const firstPlaces = 4;
-/** Places start again after this one, because a tag has 32 bits. A multiple of every possible size of a lane. */
+/** Places start again after this one, because a tag has 32 bits. A multiple of every possible size of a reply queue. */
 const placeMask = 2 ** 30 - 1;
 
 const ignore = (): void => undefined;
 
-export class Lane implements Caller {
-  /** After {@link Lane.abort}, nobody. */
+export class ReplyQueue implements Caller {
+  /** After {@link ReplyQueue.abort}, nobody. */
   #caller: Caller;
-  readonly #owner: LaneOwner;
+  readonly #owner: ReplyQueueOwner;
   // Rings, indexed by `place & #mask`.
   #tags: number[] = new Array<number>(firstPlaces).fill(0);
   #slots: number[] = new Array<number>(firstPlaces).fill(slotNone);
@@ -55,7 +55,7 @@ export class Lane implements Caller {
   #next = 0;
   #owesFlush = false;
   /** Set only while a command over several shards is in progress. */
-  #crossings: Crossings | undefined;
+  #crossShard: CrossShardOrder | undefined;
   /** Set from the first read in order on. */
   #openReads: OpenReads | undefined;
   /** Copies of the requests that a shard may answer with stored outcomes ({@link isFencedOnce}), by place. */
@@ -65,7 +65,7 @@ export class Lane implements Caller {
   /** Those that are sent alone, by place. Undefined: it has been sent. */
   readonly #alone = new Map<number, (() => void) | undefined>();
 
-  constructor(caller: Caller, owner: LaneOwner) {
+  constructor(caller: Caller, owner: ReplyQueueOwner) {
     this.#caller = caller;
     this.#owner = owner;
   }
@@ -74,7 +74,7 @@ export class Lane implements Caller {
     return this.#caller.user;
   }
 
-  get owner(): LaneOwner {
+  get owner(): ReplyQueueOwner {
     return this.#owner;
   }
 
@@ -85,7 +85,7 @@ export class Lane implements Caller {
 
   /**
    * After an exception while a request was routed. It is unknown what was sent, and what waits for it, so every request
-   * without a reply fails as in doubt. Later requests of the caller get a new lane.
+   * without a reply fails as in doubt. Later requests of the caller get a new reply queue.
    */
   abort(cause: unknown): void {
     // Later, because the caller may be submitting a request just now.
@@ -97,11 +97,11 @@ export class Lane implements Caller {
       }
       if (caller.routing === this) caller.routing = undefined;
       const { user } = caller;
-      this.#caller = { user, deliverInteger: ignore, deliver: ignore, fail: ignore, ride: ignore, flush: ignore };
+      this.#caller = { user, deliverInteger: ignore, deliver: ignore, fail: ignore, localReply: ignore, flush: ignore };
       const error = new InternalError(cause, "unknown");
       const answers = tags.map((_, step) => this.#answers[(this.#head + step) & this.#mask]);
       for (const [step, tag] of tags.entries()) {
-        if (answers[step] === ride) caller.ride(tag);
+        if (answers[step] === localReply) caller.localReply(tag);
         else caller.fail(tag, error);
       }
       caller.flush();
@@ -119,10 +119,10 @@ export class Lane implements Caller {
     return place;
   }
 
-  /** True if a request on `slot` may go to its shard at once. If not, call {@link Lane.park}. */
+  /** True if a request on `slot` may go to its shard at once. If not, call {@link ReplyQueue.park}. */
   admits(slot: number): boolean {
-    if (this.#crossings === undefined || slot <= slotNone) return true;
-    return this.#alone.size === 0 && this.#crossings.admits(slot);
+    if (this.#crossShard === undefined || slot <= slotNone) return true;
+    return this.#alone.size === 0 && this.#crossShard.admits(slot);
   }
 
   /** Sends the request at `place` to the only shard that it needs. */
@@ -138,19 +138,19 @@ export class Lane implements Caller {
     handler.submit(this, place, request);
   }
 
-  /** Keeps a write on `slot` from overtaking earlier reads. {@link Lane.send} does this itself. */
+  /** Keeps a write on `slot` from overtaking earlier reads. {@link ReplyQueue.send} does this itself. */
   beforeWrite(slot: number): void {
     this.#openReads?.beforeWrite(slot);
   }
 
   /** True if commands over several shards are in progress or waiting. */
-  get hasCrossings(): boolean {
-    return this.#crossings !== undefined;
+  get hasCrossShard(): boolean {
+    return this.#crossShard !== undefined;
   }
 
   /** Calls `submit` when it is the request's turn. */
   park(slot: number, submit: () => void): void {
-    this.#openCrossings().park(slot, submit);
+    this.#openCrossShard().park(slot, submit);
   }
 
   /**
@@ -158,21 +158,21 @@ export class Lane implements Caller {
    * it. Commands that commute do not wait for each other.
    */
   cross(slots: readonly number[], begin: () => void, commutes = false): void {
-    this.#openCrossings().cross(slots, begin, commutes);
+    this.#openCrossShard().cross(slots, begin, commutes);
   }
 
-  /** See {@link Crossings.crossLater}. */
+  /** See {@link CrossShardOrder.crossLater}. */
   crossLater(): (slots: readonly number[], begin: () => void) => void {
-    return this.#openCrossings().crossLater();
+    return this.#openCrossShard().crossLater();
   }
 
   /** The command over these slots has its answer. */
   crossed(slots: readonly number[]): void {
-    const crossings = this.#crossings;
-    if (crossings === undefined) return;
+    const crossShard = this.#crossShard;
+    if (crossShard === undefined) return;
     try {
-      crossings.crossed(slots);
-      this.#closeCrossings();
+      crossShard.crossed(slots);
+      this.#closeCrossShard();
     } catch (error) {
       this.abort(error);
     }
@@ -199,7 +199,7 @@ export class Lane implements Caller {
    * earlier ones have their answers, and later ones wait until it has its own: they may be on the same keys.
    */
   sendAlone(place: number, send: () => void): void {
-    this.#openCrossings();
+    this.#openCrossShard();
     this.#alone.set(place, send);
     this.#beginAlone();
   }
@@ -229,7 +229,7 @@ export class Lane implements Caller {
   }
 
   deliverInteger(place: number, value: Int64): void {
-    if (place !== this.#head || this.#crossings !== undefined) return this.#answer(place, value);
+    if (place !== this.#head || this.#crossShard !== undefined) return this.#answer(place, value);
     const tag = this.#passHead();
     this.#caller.deliverInteger(tag, value);
     // Without crossings, no request waits to be sent.
@@ -249,8 +249,8 @@ export class Lane implements Caller {
     this.#answer(place, error);
   }
 
-  ride(place: number): void {
-    this.#answer(place, ride);
+  localReply(place: number): void {
+    this.#answer(place, localReply);
   }
 
   flush(): void {
@@ -279,10 +279,10 @@ export class Lane implements Caller {
     this.#answers[at] = answer;
     // Before the reply is delivered: the caller may then submit a command that needs new crossings, which count what is
     // in progress.
-    if (this.#crossings !== undefined) this.#leave(this.#slots[at] as number);
+    if (this.#crossShard !== undefined) this.#leave(this.#slots[at] as number);
     if (this.#alone.size > 0 && this.#alone.delete(place)) {
       this.#sendWaiting();
-      this.#closeCrossings();
+      this.#closeCrossShard();
     }
     if (place === this.#head) this.#handOn();
   }
@@ -296,7 +296,7 @@ export class Lane implements Caller {
       this.#answers[at] = undefined;
       const tag = this.#passHead();
       if (typeof answer === "number" || typeof answer === "bigint") this.#caller.deliverInteger(tag, answer);
-      else if (answer === ride) this.#caller.ride(tag);
+      else if (answer === localReply) this.#caller.localReply(tag);
       else if (answer instanceof QuipuError) this.#caller.fail(tag, answer);
       else this.#caller.deliver(tag, answer);
     }
@@ -329,24 +329,24 @@ export class Lane implements Caller {
 
   // Order of commands on the same keys
 
-  #openCrossings(): Crossings {
-    if (this.#crossings !== undefined) return this.#crossings;
-    const crossings = new Crossings();
+  #openCrossShard(): CrossShardOrder {
+    if (this.#crossShard !== undefined) return this.#crossShard;
+    const crossShard = new CrossShardOrder();
     for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
       const at = place & this.#mask;
-      if (this.#answers[at] === undefined) crossings.foundUnderWay(this.#slots[at] as number);
+      if (this.#answers[at] === undefined) crossShard.foundUnderWay(this.#slots[at] as number);
     }
-    this.#crossings = crossings;
-    return crossings;
+    this.#crossShard = crossShard;
+    return crossShard;
   }
 
   #leave(slot: number): void {
-    const crossings = this.#crossings as Crossings;
-    crossings.left(slot);
-    this.#closeCrossings();
+    const crossShard = this.#crossShard as CrossShardOrder;
+    crossShard.left(slot);
+    this.#closeCrossShard();
   }
 
-  #closeCrossings(): void {
-    if (this.#alone.size === 0 && this.#crossings?.isOver === true) this.#crossings = undefined;
+  #closeCrossShard(): void {
+    if (this.#alone.size === 0 && this.#crossShard?.isOver === true) this.#crossShard = undefined;
   }
 }

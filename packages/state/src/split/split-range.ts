@@ -2,7 +2,7 @@
 import type { SlotSet } from "@quipu/routing";
 import { systemDatabase } from "../common/codec-fields.ts";
 
-export class Half {
+export class SplitRange {
   readonly #leaving: SlotSet;
 
   constructor(leaving: SlotSet) {

@@ -7,30 +7,37 @@ import { type Clock, InternalError, QuipuError } from "@quipu/core";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { unknownToMembers } from "../common/log-errors.ts";
 import type { ReplicaMutation } from "../common/mutation.ts";
-import type { AddRequest, Caller, OnceAddRequest, ReadRequest, RideRequest, WriteRequest } from "../requests/caller.ts";
+import type {
+  AddRequest,
+  Caller,
+  OnceAddRequest,
+  ReadRequest,
+  LocalReplyRequest,
+  WriteRequest,
+} from "../requests/caller.ts";
 import type { Admitted, WriteGate } from "../requests/write-gate.ts";
-import type { Answerer } from "./answerer.ts";
+import type { Applier } from "./applier.ts";
 import type { BatchQueue } from "./batch-queue.ts";
-import { type Batch, placeRide } from "./batch.ts";
+import { type Batch, placeLocalReply } from "./batch.ts";
 import type { GroupCommit } from "./group-commit.ts";
 import type { KnownLevel } from "./known-level.ts";
 import type { WriterIdentity } from "./replica-options.ts";
-import { Submitter, type SubmitterLog } from "./submitter.ts";
+import { Proposer, type ProposerLog } from "./proposer.ts";
 import { requestsOf, type TakenBack } from "./taken-back.ts";
 
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 
-export interface IntakeOptions {
-  readonly log: SubmitterLog;
+export interface BatcherOptions {
+  readonly log: ProposerLog;
   readonly clock: Clock;
   readonly identity: WriterIdentity;
   readonly limits: ReplicaLimits;
   readonly batches: BatchQueue;
-  readonly answerer: Answerer;
+  readonly applier: Applier;
   readonly knownLevel: Pick<KnownLevel, "knows">;
   readonly groupCommit?: GroupCommit | undefined;
   readonly mutation?: ReplicaMutation | undefined;
-  /** Stamps the batch and gives it to the submitter, which has room. */
+  /** Stamps the batch and gives it to the proposer, which has room. */
   readonly write: (batch: Batch) => void;
   /** This node has no state to read from: reads in order are commands of the record. */
   readonly logsReads?: boolean;
@@ -43,13 +50,13 @@ export interface IntakeOptions {
   readonly onRefused?: () => void;
 }
 
-export class Intake implements Admitted {
-  readonly submitter: Submitter;
-  readonly #options: IntakeOptions;
+export class Batcher implements Admitted {
+  readonly proposer: Proposer;
+  readonly #options: BatcherOptions;
   readonly #clock: Clock;
   readonly #limits: ReplicaLimits;
   readonly #batches: BatchQueue;
-  readonly #answerer: Answerer;
+  readonly #applier: Applier;
   readonly #gate: WriteGate | undefined;
   /** The slower reasons to refuse, checked once per batch and not per command. */
   #refusing = false;
@@ -60,12 +67,12 @@ export class Intake implements Admitted {
   #holds = 0;
   #stoppedBecause: QuipuError | undefined;
 
-  constructor(options: IntakeOptions) {
+  constructor(options: BatcherOptions) {
     this.#options = options;
     this.#clock = options.clock;
     this.#limits = options.limits;
     this.#batches = options.batches;
-    this.#answerer = options.answerer;
+    this.#applier = options.applier;
     this.#gate = options.gate;
     const hooks = {
       refused: (batch: Batch, error: QuipuError): void => {
@@ -79,7 +86,7 @@ export class Intake implements Admitted {
       inFlight: (change: number): void => options.groupCommit?.count(change),
     };
     const { log, clock, identity, limits, mutation } = options;
-    this.submitter = new Submitter(log, clock, identity, limits, hooks, mutation);
+    this.proposer = new Proposer(log, clock, identity, limits, hooks, mutation);
   }
 
   get overloaded(): boolean {
@@ -87,8 +94,8 @@ export class Intake implements Admitted {
   }
 
   /** At its place behind the caller's unfinished commands. */
-  submit(caller: Caller, tag: number, request: OrderedRequest | RideRequest): void {
-    if (request.type === "ride") this.#batches.open.push(caller, tag, placeRide);
+  submit(caller: Caller, tag: number, request: OrderedRequest | LocalReplyRequest): void {
+    if (request.type === "localReply") this.#batches.open.push(caller, tag, placeLocalReply);
     else if (this.#gate?.refusal !== undefined && this.#isOutside(caller, tag, request)) return;
     else if (this.overloaded) this.#batches.open.pushFailure(caller, tag, this.#stoppedBecause ?? overloaded());
     else this.#take(caller, tag, request);
@@ -178,12 +185,12 @@ export class Intake implements Admitted {
         this.#refuse(this.#batches.take(), this.#stoppedBecause);
         continue;
       }
-      if (this.#holds > 0 || (batch.logs && !this.submitter.hasRoom)) return;
+      if (this.#holds > 0 || (batch.logs && !this.proposer.hasRoom)) return;
       // A batch that logs nothing still waits behind those in flight: its callers' replies have an order.
-      if (!batch.logs && this.submitter.inFlight > 0) return;
+      if (!batch.logs && this.proposer.inFlight > 0) return;
       this.#batches.take();
       if (batch.logs) this.#options.write(batch);
-      else this.finish(batch, () => this.#answerer.answerWithoutRecord(batch));
+      else this.finish(batch, () => this.#applier.answerWithoutRecord(batch));
     }
   }
 
@@ -191,7 +198,7 @@ export class Intake implements Admitted {
     this.#refusing =
       this.#stoppedBecause !== undefined ||
       this.#batches.hasTooManyBytes ||
-      this.#answerer.owed.size > this.#limits.queuedItemsMax ||
+      this.#applier.owed.size > this.#limits.queuedItemsMax ||
       this.#options.isBehind();
   }
 
@@ -206,16 +213,16 @@ export class Intake implements Admitted {
 
   /** `ofReads`: definite, as a read changes nothing. */
   #refuse(batch: Batch, error: QuipuError, ofReads: QuipuError = error): void {
-    this.finish(batch, () => this.#answerer.failAll(batch, error, ofReads));
+    this.finish(batch, () => this.#applier.failAll(batch, error, ofReads));
   }
 
   // Splits
 
   /** The shard was split. Returns everything that is on its way, in order. */
   takeBack(epoch: number): readonly TakenBack[] {
-    const { node, incarnation } = this.submitter.identity;
-    const taken = [...this.#answerer.owed.takeBack()];
-    for (const batch of this.submitter.takeBack()) {
+    const { node, incarnation } = this.proposer.identity;
+    const taken = [...this.#applier.owed.takeBack()];
+    for (const batch of this.proposer.takeBack()) {
       for (const request of requestsOf(batch, batch.record)) taken.push(request);
       this.#batches.finished(batch);
     }
@@ -233,20 +240,20 @@ export class Intake implements Admitted {
 
   /** No record is in progress, and no command waits for one. */
   get isIdle(): boolean {
-    return this.submitter.inFlight === 0 && this.#batches.isEmpty;
+    return this.proposer.inFlight === 0 && this.#batches.isEmpty;
   }
 
   owesSince(ms: number): boolean {
-    const oldest = this.submitter.unresolved[0] ?? this.#batches.next();
-    return !this.#answerer.owed.isEmpty || (oldest !== undefined && oldest.openedMs <= ms);
+    const oldest = this.proposer.unresolved[0] ?? this.#batches.next();
+    return !this.#applier.owed.isEmpty || (oldest !== undefined && oldest.openedMs <= ms);
   }
 
   /** No caller is owed a reply. */
   get #isDrained(): boolean {
-    return this.isIdle && this.#answerer.owed.isEmpty;
+    return this.isIdle && this.#applier.owed.isEmpty;
   }
 
-  /** After an answer that did not come through {@link Intake.finish}. */
+  /** After an answer that did not come through {@link Batcher.finish}. */
   checkDrained(): void {
     if (this.#waiters.length === 0) return;
     const done = this.#waiters.filter(({ isDone }) => isDone());
@@ -281,10 +288,10 @@ export class Intake implements Admitted {
 
   // Another door takes over, or has to finish first
 
-  /** Accepts commands, but writes none until {@link Intake.resume}. Resolves when no record is in progress. */
+  /** Accepts commands, but writes none until {@link Batcher.resume}. Resolves when no record is in progress. */
   async hold(): Promise<void> {
     this.#holds += 1;
-    if (this.submitter.inFlight > 0) await this.#when(() => this.submitter.inFlight === 0);
+    if (this.proposer.inFlight > 0) await this.#when(() => this.proposer.inFlight === 0);
   }
 
   resume(): void {
@@ -292,12 +299,12 @@ export class Intake implements Admitted {
     this.closeLater();
   }
 
-  /** Commands that were held, in order. Another intake answers them. */
+  /** Commands that were held, in order. Another batcher answers them. */
   handOver(): readonly Batch[] {
     return this.#batches.handOver();
   }
 
-  /** What another intake has handed over. Comes before everything that is submitted from now on. */
+  /** What another batcher has handed over. Comes before everything that is submitted from now on. */
   adopt(batches: readonly Batch[]): void {
     for (const batch of batches) this.#batches.adopt(batch);
     this.#checkLimits();
@@ -312,8 +319,8 @@ export class Intake implements Admitted {
     this.#cancelWatch?.();
     this.#gate?.admitted.delete(this);
     const indoubt = new QuipuError("INDOUBT", `${error.message}; the change may have been made`, { cause: error });
-    this.#answerer.owed.giveUp(Infinity, indoubt, error);
-    for (const batch of this.submitter.close()) this.#refuse(batch, indoubt, error);
+    this.#applier.owed.giveUp(Infinity, indoubt, error);
+    for (const batch of this.proposer.close()) this.#refuse(batch, indoubt, error);
     for (const batch of this.#batches.takeAll()) this.#refuse(batch, error);
     for (const { resolve } of this.#waiters.splice(0)) resolve();
   }
@@ -339,10 +346,10 @@ export class Intake implements Admitted {
     const text = `the log made no progress within ${this.#limits.requestDeadlineMs} ms`;
     const ofReads = this.#options.late(text);
     const ofWrites = new QuipuError("INDOUBT", `${text}; the change may have been made`);
-    this.#answerer.owed.giveUp(openedBeforeMs, ofWrites, ofReads);
-    for (const batch of [...this.submitter.unresolved]) {
+    this.#applier.owed.giveUp(openedBeforeMs, ofWrites, ofReads);
+    for (const batch of [...this.proposer.unresolved]) {
       if (batch.isEmpty || batch.openedMs > openedBeforeMs) continue;
-      this.#answerer.failAll(batch, ofWrites, ofReads);
+      this.#applier.failAll(batch, ofWrites, ofReads);
       this.#batches.giveUp(batch);
     }
     for (let next = this.#batches.next(); next !== undefined; next = this.#batches.next()) {

@@ -7,19 +7,19 @@
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import { type HostRequest, hostBytesMax } from "@quipu/protocol";
+import { type ShardRequest, forwardedBytesMax } from "@quipu/protocol";
 import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
-import type { HostMutation } from "../common/mutation.ts";
-import { defaultHostLimits, type HostLimits } from "../replica/forwarding-limits.ts";
+import type { ForwardingMutation } from "../common/mutation.ts";
+import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
 import { placeText, type RememberedListener, type RememberedRecords } from "../replica/remembered-records.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
 import { searchShard, type ShardSearch } from "../requests/shard-search.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
-import { KnownGuests } from "./known-guests.ts";
-import { decodeRequest, encodeAnswer, type GuestRequest, type HostAnswer } from "./requests.ts";
+import { KnownForwarders } from "./known-forwarders.ts";
+import { decodeRequest, encodeAnswer, type ForwardedRequest, type ForwardedAnswer } from "./requests.ts";
 
 /** What a host needs of its shard. */
-export interface HostOptions {
+export interface ForwardingServiceOptions {
   readonly shard: number;
   readonly link: SnapshotLink;
   readonly log: Pick<VirtualLog, "append" | "isLeaderless">;
@@ -27,22 +27,22 @@ export interface HostOptions {
   readonly random: Random;
   /** Who leads the log of a shard, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
-  readonly host?: Partial<HostLimits>;
-  readonly hostMutation?: HostMutation;
+  readonly host?: Partial<ForwardingLimits>;
+  readonly forwardingMutation?: ForwardingMutation;
 }
 
 /** Who is to be answered. */
 interface Asker {
-  readonly guest: MemberId;
+  readonly forwarder: MemberId;
   readonly request: number;
 }
 
-export class Host implements RememberedListener {
-  readonly #options: HostOptions;
+export class ForwardingService implements RememberedListener {
+  readonly #options: ForwardingServiceOptions;
   readonly #handler: ReplicaHandler;
   readonly #remembered: () => RememberedRecords | undefined;
-  readonly #limits: HostLimits;
-  readonly #guests: KnownGuests;
+  readonly #limits: ForwardingLimits;
+  readonly #forwarders: KnownForwarders;
   readonly #reader = new ByteReader();
   /** Records on their way to the log, by their ids. */
   readonly #appending = new Map<string, Asker>();
@@ -52,13 +52,17 @@ export class Host implements RememberedListener {
   #reads = 0;
 
   /** `remembered`: of the replica that serves; undefined: none does. */
-  constructor(options: HostOptions, handler: ReplicaHandler, remembered: () => RememberedRecords | undefined) {
+  constructor(
+    options: ForwardingServiceOptions,
+    handler: ReplicaHandler,
+    remembered: () => RememberedRecords | undefined,
+  ) {
     this.#options = options;
     this.#handler = handler;
     this.#remembered = remembered;
-    this.#limits = { ...defaultHostLimits, ...options.host };
-    this.#guests = new KnownGuests(options.random, this.#limits.guestsMax);
-    options.link.handle("hostRequest", (from, message) => this.#onRequest(from, message));
+    this.#limits = { ...defaultForwardingLimits, ...options.host };
+    this.#forwarders = new KnownForwarders(options.random, this.#limits.forwardersMax);
+    options.link.handle("shardRequest", (from, message) => this.#onRequest(from, message));
   }
 
   /** The replica has stopped: guests turn to other hosts at once. */
@@ -69,9 +73,9 @@ export class Host implements RememberedListener {
     this.#awaited.clear();
   }
 
-  #onRequest(guest: MemberId, { ticket, request, body }: HostRequest): void {
-    const asker = { guest, request };
-    let asked: GuestRequest;
+  #onRequest(forwarder: MemberId, { ticket, request, body }: ShardRequest): void {
+    const asker = { forwarder, request };
+    let asked: ForwardedRequest;
     try {
       this.#reader.reset(body);
       asked = decodeRequest(this.#reader);
@@ -85,11 +89,11 @@ export class Host implements RememberedListener {
     }
     if (asked.type === "open") {
       if (this.#remembered() === undefined) this.#refuse(asker, notServing(), true);
-      else this.#answer(asker, { type: "opened", ticket: this.#guests.open(guest, request) });
+      else this.#answer(asker, { type: "opened", ticket: this.#forwarders.open(forwarder, request) });
       return;
     }
-    const admission = this.#guests.admit(guest, ticket, request);
-    if (admission === "repeated" && this.#options.hostMutation !== "guest-request-handled-twice") return;
+    const admission = this.#forwarders.admit(forwarder, ticket, request);
+    if (admission === "repeated" && this.#options.forwardingMutation !== "guest-request-handled-twice") return;
     if (admission === "unknown") {
       // An earlier process of this node may have handled it.
       this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the host was restarted"), true);
@@ -98,7 +102,7 @@ export class Host implements RememberedListener {
     this.#handle(asker, asked);
   }
 
-  #handle(asker: Asker, asked: Exclude<GuestRequest, { readonly type: "open" }>): void {
+  #handle(asker: Asker, asked: Exclude<ForwardedRequest, { readonly type: "open" }>): void {
     const remembered = this.#remembered();
     if (remembered === undefined) return this.#refuse(asker, notServing(), true);
     switch (asked.type) {
@@ -124,7 +128,7 @@ export class Host implements RememberedListener {
   #append(asker: Asker, record: Uint8Array, remembered: RememberedRecords): void {
     const { machine, overloaded } = this.#handler;
     const id = readRecordId(record, machine.featureLevelMax);
-    if (id === undefined || !id.isGuest || id.node !== asker.guest) {
+    if (id === undefined || !id.isRemote || id.node !== asker.forwarder) {
       const text = "a host appends records only for the guest that has written them, in a format that it knows";
       return this.#refuse(asker, new QuipuError("INVALID_ARGUMENT", text));
     }
@@ -176,7 +180,7 @@ export class Host implements RememberedListener {
     const ended = found.flatMap((results, index) => (results === "waits" ? [] : [{ index, results }]));
     if (ended.length > 0) return this.#answer(asker, { type: "waited", ended });
     for (const [index, place] of places.entries()) {
-      const askers = (this.#awaited.get(place) ?? []).filter(({ guest }) => guest !== asker.guest);
+      const askers = (this.#awaited.get(place) ?? []).filter(({ forwarder }) => forwarder !== asker.forwarder);
       this.#awaited.set(place, [...askers, { ...asker, index }]);
     }
   }
@@ -190,7 +194,7 @@ export class Host implements RememberedListener {
 
   // Reads
 
-  #read(asker: Asker, { after, waits, operations }: Extract<GuestRequest, { readonly type: "reads" }>): void {
+  #read(asker: Asker, { after, waits, operations }: Extract<ForwardedRequest, { readonly type: "reads" }>): void {
     if (this.#reads + operations.length > this.#limits.readsMax) return this.#refuse(asker, busy());
     this.#reads += operations.length;
     const caller = new GatheredOutcomes(operations.length, (outcomes) => {
@@ -198,7 +202,7 @@ export class Host implements RememberedListener {
       this.#answer(asker, { type: "reads", outcomes });
     });
     const handler = this.#handler;
-    const mutation = this.#options.hostMutation;
+    const mutation = this.#options.forwardingMutation;
     const ifReserved = waits ? undefined : "refuse";
     for (const [tag, operation] of operations.entries()) {
       if (mutation === "host-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
@@ -236,7 +240,7 @@ export class Host implements RememberedListener {
     this.#answer(asker, { type: "refused", error, isElsewhere });
   }
 
-  #answer({ guest, request }: Asker, answer: HostAnswer): void {
+  #answer({ forwarder, request }: Asker, answer: ForwardedAnswer): void {
     const { shard, link, log, leaderOf } = this.#options;
     const { machine, overloaded } = this.#handler;
     const word = {
@@ -249,9 +253,9 @@ export class Host implements RememberedListener {
       leader: leaderOf?.(shard),
     };
     const bytes = encodeAnswer(word, answer);
-    for (let offset = 0; offset < bytes.length; offset += hostBytesMax) {
-      const data = bytes.subarray(offset, offset + hostBytesMax);
-      link.send(guest, { type: "hostReply", shard, request, totalBytes: bytes.length, offset, data });
+    for (let offset = 0; offset < bytes.length; offset += forwardedBytesMax) {
+      const data = bytes.subarray(offset, offset + forwardedBytesMax);
+      link.send(forwarder, { type: "shardReply", shard, request, totalBytes: bytes.length, offset, data });
     }
   }
 }
@@ -284,7 +288,7 @@ class GatheredOutcomes implements Caller {
     if (this.#missing === 0) this.#done(this.#outcomes);
   }
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {}
 }

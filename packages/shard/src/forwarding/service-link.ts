@@ -6,29 +6,35 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
-import type { HostReply } from "@quipu/protocol";
-import type { GuestLimits } from "../replica/forwarding-limits.ts";
+import type { ShardReply } from "@quipu/protocol";
+import type { RemoteShardLimits } from "../replica/forwarding-limits.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import { ReplyParts } from "./reply-parts.ts";
-import { decodeAnswer, encodeRequest, type GuestRequest, type HostAnswer, type HostWord } from "./requests.ts";
+import {
+  decodeAnswer,
+  encodeRequest,
+  type ForwardedRequest,
+  type ForwardedAnswer,
+  type ShardReport,
+} from "./requests.ts";
 
-export interface HostLinkOptions {
+export interface ServiceLinkOptions {
   readonly shard: number;
   readonly link: SnapshotLink;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly random: Random;
   /** Nodes with a replica of the shard. */
   readonly hosts: () => readonly MemberId[];
-  readonly limits: GuestLimits;
+  readonly limits: RemoteShardLimits;
   /** In each reply. */
-  readonly onWord: (word: HostWord) => void;
+  readonly onWord: (word: ShardReport) => void;
 }
 
-type Answer = Exclude<HostAnswer, { readonly type: "refused" | "opened" }>;
+type Answer = Exclude<ForwardedAnswer, { readonly type: "refused" | "opened" }>;
 
 interface Answered {
   readonly answer: Answer;
-  readonly word: HostWord;
+  readonly word: ShardReport;
   readonly host: MemberId;
 }
 
@@ -48,7 +54,7 @@ interface SentCall extends Call {
   readonly sentMs: number;
 }
 
-interface Host {
+interface ForwardingService {
   readonly member: MemberId;
   /** Undefined while it is asked for. */
   ticket: number | undefined;
@@ -63,14 +69,14 @@ const checkMs = 50;
 /** Requests that wait for a host. The callers have tighter limits of their own. */
 const waitingMax = 1024;
 
-export class HostLink {
-  readonly #options: HostLinkOptions;
+export class ServiceLink {
+  readonly #options: ServiceLinkOptions;
   readonly #reader = new ByteReader();
   /** Not sent yet. */
   #waiting: Call[] = [];
   readonly #sent = new Map<number, SentCall>();
   readonly #parts = new ReplyParts();
-  #host: Host | undefined;
+  #host: ForwardingService | undefined;
   /** A better host is known: changed when no record is in progress. */
   #wanted: MemberId | undefined;
   /** Hosts that have failed, until when they are avoided. */
@@ -84,11 +90,11 @@ export class HostLink {
   #cancelCheck: (() => void) | undefined;
   #closedBecause: QuipuError | undefined;
 
-  constructor(options: HostLinkOptions) {
+  constructor(options: ServiceLinkOptions) {
     this.#options = options;
     // Requests of an earlier process of this node have other numbers.
     this.#lastRequest = options.random.uint32() * 0x10_0000;
-    options.link.handle("hostReply", (from, message) => this.#onReply(from, message));
+    options.link.handle("shardReply", (from, message) => this.#onReply(from, message));
   }
 
   /** The host that is asked now. */
@@ -103,7 +109,7 @@ export class HostLink {
     return hosts().filter((host) => peers.has(host) || host === link.member);
   }
 
-  ask(request: GuestRequest, replyMsMax: number = this.#options.limits.replyMsMax): Promise<Answered> {
+  ask(request: ForwardedRequest, replyMsMax: number = this.#options.limits.replyMsMax): Promise<Answered> {
     return new Promise((resolve, reject) => {
       if (this.#closedBecause !== undefined) return reject(this.#closedBecause);
       if (this.#waiting.length >= waitingMax) return reject(noHost());
@@ -156,7 +162,7 @@ export class HostLink {
 
   /** Nothing more goes to this host, and what it has is in doubt. */
   #leave(why: string): void {
-    const { member } = this.#host as Host;
+    const { member } = this.#host as ForwardingService;
     this.#host = undefined;
     for (const [request, call] of this.#sent) {
       if (call.host !== member) continue;
@@ -201,12 +207,12 @@ export class HostLink {
 
   #send(to: MemberId, ticket: number, body: Uint8Array, request: number): void {
     const { link, shard } = this.#options;
-    link.send(to, { type: "hostRequest", shard, ticket, request, body });
+    link.send(to, { type: "shardRequest", shard, ticket, request, body });
   }
 
   // Replies
 
-  #onReply(from: MemberId, reply: HostReply): void {
+  #onReply(from: MemberId, reply: ShardReply): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (this.#host?.member === from) this.#host.heardMs = nowMs;
     const call = this.#sent.get(reply.request);
@@ -231,13 +237,13 @@ export class HostLink {
     this.#pump();
   }
 
-  #opened(from: MemberId, answer: HostAnswer): void {
+  #opened(from: MemberId, answer: ForwardedAnswer): void {
     if (answer.type !== "opened") return this.avoid(from);
-    (this.#host as Host).ticket = answer.ticket;
+    (this.#host as ForwardingService).ticket = answer.ticket;
     this.#unservedSinceMs = undefined;
   }
 
-  #answered(request: number, call: SentCall, answer: HostAnswer, word: HostWord): void {
+  #answered(request: number, call: SentCall, answer: ForwardedAnswer, word: ShardReport): void {
     if (answer.type === "opened") return;
     this.#sent.delete(request);
     if (answer.type !== "refused") return call.resolve({ answer, word, host: call.host });
@@ -277,7 +283,7 @@ export class HostLink {
     const nowMs = clock.monotonicMs();
     const host = this.#host;
     // An election ends soon; a host that is cut off from the others has no leader for long.
-    const isCutOff = nowMs - (host?.leaderlessSinceMs ?? nowMs) >= limits.hostSilentMsMax;
+    const isCutOff = nowMs - (host?.leaderlessSinceMs ?? nowMs) >= limits.serviceSilentMsMax;
     if (host !== undefined && (isCutOff || this.#isSilent(host, nowMs))) this.avoid(host.member);
     else if (host?.ticket !== undefined && nowMs - host.heardMs >= limits.pingMs) {
       // Shows whether the host is alive, or only has no outcome yet. No one waits for the reply.
@@ -294,10 +300,10 @@ export class HostLink {
     for (const call of this.#waiting.splice(0)) call.reject(noHost());
   }
 
-  #isSilent({ member, ticket, heardMs }: Host, nowMs: number): boolean {
+  #isSilent({ member, ticket, heardMs }: ForwardingService, nowMs: number): boolean {
     let sinceMs = ticket === undefined ? heardMs : Infinity;
     for (const call of this.#sent.values()) if (call.host === member) sinceMs = Math.min(sinceMs, call.sentMs);
-    return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.hostSilentMsMax;
+    return nowMs - Math.max(sinceMs, heardMs) >= this.#options.limits.serviceSilentMsMax;
   }
 }
 

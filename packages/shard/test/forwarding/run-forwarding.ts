@@ -4,11 +4,11 @@
  */
 import { type Int64, type QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
-import type { Guest } from "../../src/forwarding/guest.ts";
+import type { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import type { Caller } from "../../src/requests/caller.ts";
 import type { ClusterLog } from "../cluster-log.ts";
 import { get, text } from "../replica-world.ts";
-import { GuestWorld, type GuestWorldOptions } from "./guest-world.ts";
+import { ForwardingWorld, type ForwardingWorldOptions } from "./forwarding-world.ts";
 
 const keys = ["a", "b"].map(text);
 
@@ -47,14 +47,14 @@ class Client implements Caller {
     return this.#next === this.#asked.length;
   }
 
-  ask(guest: Guest, key: number, type: Asked["type"]): void {
+  ask(remoteShard: RemoteShard, key: number, type: Asked["type"]): void {
     const count = this.#counts[key] as Count;
     const tag = this.#asked.push({ key, type, atLeast: count.highest }) - 1;
     const bytes = keys[key] as Uint8Array;
     if (type === "add") {
       count.submitted += 1;
-      guest.submit(this, tag, { type, database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
-    } else guest.submit(this, tag, { type, operation: { ...get(""), key: bytes } });
+      remoteShard.submit(this, tag, { type, database: 0, bytes, start: 0, end: bytes.length, delta: 1 });
+    } else remoteShard.submit(this, tag, { type, operation: { ...get(""), key: bytes } });
   }
 
   #take(tag: number): { readonly asked: Asked; readonly count: Count } {
@@ -96,7 +96,7 @@ class Client implements Caller {
     else count.inDoubt += 1;
   }
 
-  ride(): void {}
+  localReply(): void {}
 
   flush(): void {}
 }
@@ -113,36 +113,36 @@ export interface Run {
   readonly answered: number;
 }
 
-export interface RunOptions extends GuestWorldOptions {
+export interface RunOptions extends ForwardingWorldOptions {
   /** Of 100 steps: the process of a guest ends, and a new one begins. */
-  readonly guestsEnd?: number;
+  readonly forwardersEnd?: number;
   /** Of 100 steps: a host loses its connection to the log, or has it again. */
   readonly cuts?: number;
   /** The mutation: the new process writes under the incarnation of the old one. */
   readonly reusesIncarnation?: boolean;
 }
 
-export async function runGuests(
+export async function runForwarding(
   seed: number,
-  { guestsEnd = 1, cuts = 3, reusesIncarnation, ...options }: RunOptions = {},
+  { forwardersEnd = 1, cuts = 3, reusesIncarnation, ...options }: RunOptions = {},
 ): Promise<Run> {
   const limits = { recordsInFlightMax: 4, recordBytesTarget: 60 };
-  const guestLimits = { hostSilentMsMax: 60, pingMs: 15, replyMsMax: 80, avoidMs: 100 };
+  const remoteShardLimits = { serviceSilentMsMax: 60, pingMs: 15, replyMsMax: 80, avoidMs: 100 };
   const faults = { lost: 3, repeated: 10, delayMsMax: 8 };
-  const world = await GuestWorld.open({ seed, limits, guestLimits, ...faults, ...options });
+  const world = await ForwardingWorld.open({ seed, limits, remoteShardLimits, ...faults, ...options });
   const { random } = world;
   const counts = keys.map(() => new Count());
   const problems: string[] = [];
-  let guests = [0, 1].map((number) => ({ number, incarnation: 1, guest: world.guest(number) }));
-  let clients = guests.map(() => [0, 1, 2].map(() => new Client(counts, problems)));
+  let remoteShards = [0, 1].map((number) => ({ number, incarnation: 1, remoteShard: world.remoteShard(number) }));
+  let clients = remoteShards.map(() => [0, 1, 2].map(() => new Client(counts, problems)));
   for (let step = 0; step < 400; step++) {
-    const at = random.uint32() % guests.length;
+    const at = random.uint32() % remoteShards.length;
     const client = (clients[at] as Client[])[random.uint32() % 3] as Client;
-    const { guest } = guests[at] as { readonly guest: Guest };
-    if (client.isIdle && random.chance(30, 100)) client.ask(guest, random.uint32() % 2, "read");
+    const { remoteShard } = remoteShards[at] as { readonly remoteShard: RemoteShard };
+    if (client.isIdle && random.chance(30, 100)) client.ask(remoteShard, random.uint32() % 2, "read");
     else if (client.isIdle) {
       for (let burst = random.uint32() % 6; burst >= 0; burst--) {
-        client.ask(guest, random.uint32() % 2, random.chance(80, 100) ? "add" : "readInOrder");
+        client.ask(remoteShard, random.uint32() % 2, random.chance(80, 100) ? "add" : "readInOrder");
       }
     }
     const node = world.hosts[random.uint32() % 3];
@@ -154,11 +154,11 @@ export async function runGuests(
     }
     const cut = world.hosts[random.uint32() % 3];
     if (cut?.replica !== undefined && random.chance(cuts, 100)) reconnect(cut.log, !cut.log.connected);
-    if (random.chance(guestsEnd, 100)) {
-      guests[at]?.guest.close();
-      const { number, incarnation } = guests[at] as { readonly number: number; readonly incarnation: number };
+    if (random.chance(forwardersEnd, 100)) {
+      remoteShards[at]?.remoteShard.close();
+      const { number, incarnation } = remoteShards[at] as { readonly number: number; readonly incarnation: number };
       const next = reusesIncarnation === true ? incarnation : incarnation + 1;
-      guests = guests.with(at, { number, incarnation: next, guest: world.guest(number, next) });
+      remoteShards = remoteShards.with(at, { number, incarnation: next, remoteShard: world.remoteShard(number, next) });
       clients = clients.with(
         at,
         [0, 1, 2].map(() => new Client(counts, problems)),
@@ -173,7 +173,7 @@ export async function runGuests(
   if (!isDone()) problems.push("some clients got no reply");
   const failures = (): number => counts.reduce((sum, { inDoubt, refused }) => sum + inDoubt + refused, 0);
   const before = failures();
-  for (const [at, { guest }] of guests.entries()) clients[at]?.[0]?.ask(guest, 0, "add");
+  for (const [at, { remoteShard }] of remoteShards.entries()) clients[at]?.[0]?.ask(remoteShard, 0, "add");
   await world.pass(15_000, isDone);
   if (failures() > before || !isDone()) problems.push("a client got an error although all is well again");
   await world.pass(300);
