@@ -7,9 +7,9 @@ import { randomInt } from "node:crypto";
 import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { parseArgs } from "node:util";
 import {
-  catchMutation,
+  catchFailpoint,
   ClusterCoverage,
-  clusterMutationCases,
+  clusterFailpointCases,
   type ClusterResult,
   ClusterSimulation,
   type ClusterSwarm,
@@ -28,15 +28,15 @@ const help = `Usage:
                                              a node that is alone
         … --set '{"nodes": 3, …}'            fixes swarm settings instead of drawing them; "nodes": 1 is a node that is
                                              alone, with more faults of its disk and engine
-  npm run sim -- --mutations [--only TEXT]   deliberate bugs (with TEXT in their name): the seed that catches each
+  npm run sim -- --failpoints [--only TEXT]   deliberate bugs (with TEXT in their name): the seed that catches each
         … --update                           stores the seeds that have changed
-Exit code 1 if a run failed, or a mutation survived.`;
+Exit code 1 if a run failed, or a failpoint survived.`;
 
 const storedSeedsFile = new URL("../packages/simulator/testdata/cluster-seeds.txt", import.meta.url);
-const mutationSeedsFile = new URL("../packages/simulator/testdata/mutation-seeds.json", import.meta.url);
+const failpointSeedsFile = new URL("../packages/simulator/testdata/failpoint-seeds.json", import.meta.url);
 const defaultSwarmMinutes = 1;
-/** Seeds that a mutation may survive before the simulator counts as blind to it. */
-const mutationSeedsMax = 1_000;
+/** Seeds that a failpoint may survive before the simulator counts as blind to it. */
+const failpointSeedsMax = 1_000;
 const defaultSeeds = 100;
 /** Of a series without fixed settings: runs of a node that is alone are a fifth as long. */
 const aloneEvery = 4;
@@ -46,7 +46,7 @@ interface Totals {
   failures: number;
   virtualMs: number;
   events: number;
-  lives: number;
+  incarnations: number;
   records: number;
 }
 
@@ -59,7 +59,7 @@ const options = {
   update: { type: "boolean", default: false },
   trace: { type: "boolean", default: false },
   swarm: { type: "boolean", default: false },
-  mutations: { type: "boolean", default: false },
+  failpoints: { type: "boolean", default: false },
   only: { type: "string" },
   set: { type: "string", default: "{}" },
   help: { type: "boolean", default: false },
@@ -132,7 +132,7 @@ async function run(
   totals.runs += 1;
   totals.virtualMs += result.virtualMs;
   totals.events += result.events;
-  totals.lives += result.lives;
+  totals.incarnations += result.incarnations;
   totals.records += result.records;
   const { failure } = result;
   if (failure !== undefined) {
@@ -157,7 +157,7 @@ function summary(totals: Totals, startedMs: number): string {
   const pace = totals.virtualMs / 1000 / seconds;
   return (
     `${totals.runs} seeds in ${seconds.toFixed(1)} s, ${totals.failures} failed; ${hours.toFixed(2)} simulated hours ` +
-    `(${pace.toFixed(0)} x real time), ${totals.events} events, ${totals.lives} lives, ${totals.records} records`
+    `(${pace.toFixed(0)} x real time), ${totals.events} events, ${totals.incarnations} incarnations, ${totals.records} records`
   );
 }
 
@@ -187,14 +187,14 @@ async function many(
   return totals.failures;
 }
 
-async function mutations(): Promise<number> {
-  const stored = JSON.parse(readFileSync(mutationSeedsFile, "utf8")) as Record<string, number | undefined>;
-  const seeds = new Map(clusterMutationCases.map(({ name }) => [name, stored[name] ?? 1]));
+async function failpoints(): Promise<number> {
+  const stored = JSON.parse(readFileSync(failpointSeedsFile, "utf8")) as Record<string, number | undefined>;
+  const seeds = new Map(clusterFailpointCases.map(({ name }) => [name, stored[name] ?? 1]));
   let survivors = 0;
-  for (const mutation of clusterMutationCases.filter(({ name }) => name.includes(flags.only ?? ""))) {
-    const { name, check } = mutation;
+  for (const failpoint of clusterFailpointCases.filter(({ name }) => name.includes(flags.only ?? ""))) {
+    const { name, check } = failpoint;
     const storedSeed = seeds.get(name) ?? 1;
-    const { seed, message } = await catchMutation(mutation, storedSeed, mutationSeedsMax);
+    const { seed, message } = await catchFailpoint(failpoint, storedSeed, failpointSeedsMax);
     if (seed === undefined) {
       survivors += 1;
       console.error(`${name}: SURVIVED, ${message}`);
@@ -202,13 +202,13 @@ async function mutations(): Promise<number> {
     }
     console.log(`${name}: ${check}, seed ${seed}${seed === storedSeed ? "" : ` (stored: ${storedSeed})`}`);
     seeds.set(name, seed);
-    if (flags.update) writeFileSync(mutationSeedsFile, `${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`);
+    if (flags.update) writeFileSync(failpointSeedsFile, `${JSON.stringify(Object.fromEntries(seeds), null, 2)}\n`);
   }
   return survivors;
 }
 
 function noTotals(): Totals {
-  return { runs: 0, failures: 0, virtualMs: 0, events: 0, lives: 0, records: 0 };
+  return { runs: 0, failures: 0, virtualMs: 0, events: 0, incarnations: 0, records: 0 };
 }
 
 async function main(): Promise<number> {
@@ -216,7 +216,7 @@ async function main(): Promise<number> {
     console.log(help);
     return 0;
   }
-  if (flags.mutations) return mutations();
+  if (flags.failpoints) return failpoints();
   if (flags.seed !== undefined) return one(wholeNumber("seed", flags.seed));
   const from = flags.from === undefined ? undefined : wholeNumber("from", flags.from);
   if (flags.swarm) {

@@ -11,7 +11,7 @@ export const core: readonly RegExp[] = [
   // The main promises, on real processes.
   /server\/test\/(?:backup|cluster-chaos|cluster-shards|cli|exactly-once|redis-scripts)\.deep/,
   // Fresh seeds of the generated commands and of the simulator, and the deliberate bugs that prove that it sees.
-  /server\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:features|cluster-mutations-\d+)\.deep/,
+  /server\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:features|cluster-failpoints-\d+)\.deep/,
 ];
 
 /**

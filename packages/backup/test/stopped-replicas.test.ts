@@ -13,11 +13,14 @@ import { during, sourceOf } from "./memory-backup.ts";
 /** An addition of this amount throws, after it has changed its counter. */
 const poison = 13;
 
-function failpoint(command: Command): void {
+function beforeApply(command: Command): void {
   if (operationsOf(command).some((each) => each.type === "add" && each.delta === poison)) throw new Error("a bug");
 }
 
-const withBug: Partial<ClusterNodeOptions> = { settings: { machine: { failpoint } }, onApplyFailure: () => undefined };
+const withBug: Partial<ClusterNodeOptions> = {
+  settings: { machine: { beforeApply } },
+  onApplyFailure: () => undefined,
+};
 
 const failureOf = (cluster: TestCluster, number: number): ApplyFailure | undefined =>
   cluster.host(number).node?.openShard?.failure;

@@ -60,7 +60,7 @@ export { fromStoredMap, isStoredMap, type StoredMap, toStoredMap } from "./metad
 export { ClusterHandler, type ClusterHandlerOptions } from "./node/cluster-handler.ts";
 export type {
   ClusterMember,
-  ClusterMutations,
+  ClusterFailpoints,
   ClusterNodeOptions,
   ClusterNodeSettings,
   NodeOptions,

@@ -19,7 +19,7 @@ const startWithFault = async (cluster: TestCluster): Promise<void> => {
 };
 
 const startFaulty = (cluster: TestCluster): void =>
-  void cluster.start(3, false, { mutations: { counters: "bounds-lost-on-set" } });
+  void cluster.start(3, false, { failpoints: { counters: "bounds-lost-on-set" } });
 
 const diverge = async (cluster: TestCluster): Promise<void> => {
   const caller = new RecordingCaller();
@@ -68,7 +68,11 @@ describe("a replica whose state differs from that of a majority", () => {
     await cluster.add(1, "a");
     await cluster.until(() => agreementOf(cluster, 3).divergences === 1);
     await cluster.until(() => cluster.host(3).up.isServing);
-    expect(cluster.host(3).up.shard.status).toMatchObject({ snapshotsInstalled: 1, lives: 2, storesRejected: 0 });
+    expect(cluster.host(3).up.shard.status).toMatchObject({
+      snapshotsInstalled: 1,
+      incarnations: 2,
+      storesRejected: 0,
+    });
     expect(await cluster.read(3, "a")).toBe("1:2");
     expect(new Set(await cluster.hashes()).size).toBe(1);
     expect(reports.some(({ whose }) => whose === "ours")).toBe(true);

@@ -3,14 +3,14 @@
  * and delays messages.
  */
 import { type Clock, type Random, SeededRandom } from "@quipu/core";
-import type { BootstrapMutation } from "@quipu/shard";
+import type { BootstrapFailpoint } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
 import { type ClusterMembership, type BootstrapLink, BootstrapResponder, prepareCluster } from "../src/mod.ts";
 
 const complete = (action: () => void): void => queueMicrotask(action);
 
-interface Life {
+interface Incarnation {
   isAlive: boolean;
   handler: ((from: string, message: unknown) => void) | undefined;
 }
@@ -21,7 +21,7 @@ export class BootstrapHost {
   store: SimulatedKeyValueStore;
   /** Number of disks that this host lost before. */
   wipes = 0;
-  life: Life | undefined;
+  incarnation: Incarnation | undefined;
   membership: ClusterMembership | undefined;
   error: unknown;
   waiting = "";
@@ -39,7 +39,7 @@ export interface BootstrapWorldOptions {
   /** In a hundred. */
   readonly lost?: number;
   readonly delayMsMax?: number;
-  readonly mutation?: BootstrapMutation | undefined;
+  readonly failpoint?: BootstrapFailpoint | undefined;
 }
 
 export class BootstrapWorld {
@@ -66,24 +66,24 @@ export class BootstrapWorld {
   }
 
   start(host: BootstrapHost, names: readonly string[] = this.#options.names): void {
-    const life: Life = { isAlive: true, handler: undefined };
-    host.life = life;
+    const incarnation: Incarnation = { isAlive: true, handler: undefined };
+    host.incarnation = incarnation;
     host.membership = undefined;
     host.error = undefined;
-    const link = this.#link(host, life, names);
-    const { mutation } = this.#options;
+    const link = this.#link(host, incarnation, names);
+    const { failpoint } = this.#options;
     void prepareCluster({
       disk: host.disk,
       store: host.store,
-      clock: livingClock(this.clock, life),
+      clock: livingClock(this.clock, incarnation),
       random: new SeededRandom(this.#seed++),
       link,
       onFatal: (error) => (host.error = error),
       onWaiting: (text) => (host.waiting = text),
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
     }).then(
       (membership) => {
-        if (!life.isAlive) return;
+        if (!incarnation.isAlive) return;
         host.membership = membership;
         const numberOf = (name: string): number | undefined => {
           const place = this.#options.names.indexOf(name);
@@ -93,14 +93,14 @@ export class BootstrapWorld {
         if (membership.origin !== "joined") new BootstrapResponder({ link, cluster: membership.cluster, numberOf });
       },
       (error: unknown) => {
-        if (life.isAlive) host.error = error;
+        if (incarnation.isAlive) host.error = error;
       },
     );
   }
 
   crash(host: BootstrapHost): void {
-    if (host.life !== undefined) host.life.isAlive = false;
-    host.life = undefined;
+    if (host.incarnation !== undefined) host.incarnation.isAlive = false;
+    host.incarnation = undefined;
     host.membership = undefined;
     host.disk = host.disk.crash("random");
     host.store = host.store.crash("random");
@@ -138,20 +138,20 @@ export class BootstrapWorld {
     }
   }
 
-  #link(host: BootstrapHost, life: Life, names: readonly string[]): BootstrapLink {
+  #link(host: BootstrapHost, incarnation: Incarnation, names: readonly string[]): BootstrapLink {
     const { delayMsMax = 50 } = this.#options;
     const deliver = (to: string, text: string): void => {
       const delayMs = this.random.below(delayMsMax);
       this.clock.setTimer(delayMs, () => {
-        if (this.passes(host.name, to)) this.host(to)?.life?.handler?.(host.name, JSON.parse(text));
+        if (this.passes(host.name, to)) this.host(to)?.incarnation?.handler?.(host.name, JSON.parse(text));
       });
     };
     return {
       name: host.name,
       names,
-      onMessage: (handler) => void (life.handler = handler),
+      onMessage: (handler) => void (incarnation.handler = handler),
       send: (to, message) => {
-        if (!life.isAlive) return;
+        if (!incarnation.isAlive) return;
         if (!this.random.chance(this.lost, 100)) deliver(to, JSON.stringify(message));
         if (this.random.chance(this.lost, 200)) deliver(to, JSON.stringify(message));
       },
@@ -160,9 +160,9 @@ export class BootstrapWorld {
 }
 
 /** State of one process; after its death it does nothing more. */
-function livingClock(clock: ManualClock, life: Life): Clock {
+function livingClock(clock: ManualClock, incarnation: Incarnation): Clock {
   const alive = (callback: () => void) => (): void => {
-    if (life.isAlive) callback();
+    if (incarnation.isAlive) callback();
   };
   return {
     monotonicMs: () => clock.monotonicMs(),

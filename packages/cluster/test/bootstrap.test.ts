@@ -1,5 +1,5 @@
 /** Bootstrap and joining: seeded combinations of crashes, lost disks and a bad network; and the messages for operators. */
-import type { BootstrapMutation } from "@quipu/shard";
+import type { BootstrapFailpoint } from "@quipu/shard";
 import { describe, expect, test } from "vitest";
 import { parseBootstrapMessage } from "../src/metadata/bootstrap-messages.ts";
 import { BootstrapWorld } from "./bootstrap-world.ts";
@@ -9,7 +9,7 @@ const three = ["n1", "n2", "n3"];
 interface Chaos {
   readonly seed: number;
   readonly wipes: boolean;
-  readonly mutation?: BootstrapMutation;
+  readonly failpoint?: BootstrapFailpoint;
 }
 
 /** Returns which disks have become initial members of which cluster. Throws if two disks have the same vote, or one disk has two. */
@@ -31,13 +31,13 @@ class Votes {
   }
 }
 
-async function chaos({ seed, wipes, mutation }: Chaos): Promise<BootstrapWorld> {
-  const world = new BootstrapWorld({ seed, names: three, lost: 25, delayMsMax: 600, mutation });
+async function chaos({ seed, wipes, failpoint }: Chaos): Promise<BootstrapWorld> {
+  const world = new BootstrapWorld({ seed, names: three, lost: 25, delayMsMax: 600, failpoint });
   const { random } = world;
   const votes = new Votes();
   for (let step = 0; step < 60; step++) {
     const host = world.hosts[random.below(3)] as BootstrapWorld["hosts"][number];
-    if (host.life === undefined) world.start(host);
+    if (host.incarnation === undefined) world.start(host);
     else if (random.chance(1, 4)) world.crashAfter(host, random.below(24));
     else if (random.chance(1, 8)) world.crash(host);
     else if (wipes && random.chance(1, 16)) world.wipe(host);
@@ -47,7 +47,7 @@ async function chaos({ seed, wipes, mutation }: Chaos): Promise<BootstrapWorld> 
   world.lost = 0;
   for (const host of world.hosts) {
     host.disk.fault = undefined;
-    if (host.life === undefined) world.start(host);
+    if (host.incarnation === undefined) world.start(host);
   }
   await world.until(() => {
     votes.look(world);
@@ -70,12 +70,12 @@ describe("three nodes found one cluster", () => {
     for (let seed = 101; seed <= 140; seed++) await chaos({ seed, wipes: true });
   });
 
-  for (const mutation of ["commit-before-all-accepted", "accept-not-durable", "empty-disk-bootstraps"] as const) {
-    test(`these checks see the bug ${mutation}`, async () => {
-      const wipes = mutation === "empty-disk-bootstraps";
+  for (const failpoint of ["commit-before-all-accepted", "accept-not-durable", "empty-disk-bootstraps"] as const) {
+    test(`these checks see the bug ${failpoint}`, async () => {
+      const wipes = failpoint === "empty-disk-bootstraps";
       const found: string[] = [];
       for (let seed = 101; seed <= 140 && found.length === 0; seed++) {
-        await chaos({ seed, wipes, mutation }).catch((error: unknown) => found.push(`${seed}: ${String(error)}`));
+        await chaos({ seed, wipes, failpoint }).catch((error: unknown) => found.push(`${seed}: ${String(error)}`));
       }
       expect(found).toHaveLength(1);
       expect(found[0]).toMatch(wipes ? /is n\d\/\d and n\d/ : /found/);
@@ -115,18 +115,18 @@ test("a node that is not in the node registry gets instructions how to add it", 
   // The cluster only knows the names with which it was bootstrapped.
   both.start(both.host("n1"));
   await both.until(() => both.host("n1").membership !== undefined);
-  const { handler } = both.host("n1").life as { handler: unknown };
+  const { handler } = both.host("n1").incarnation as { handler: unknown };
   expect(handler).toBeDefined();
   const answers: unknown[] = [];
   const { BootstrapResponder } = await import("../src/mod.ts");
-  const life = both.host("n1").life as NonNullable<(typeof both.hosts)[number]["life"]>;
+  const incarnation = both.host("n1").incarnation as NonNullable<(typeof both.hosts)[number]["incarnation"]>;
   const link = {
     name: "n1",
     names: ["n1"],
-    onMessage: (next: (from: string, message: unknown) => void) => void (life.handler = next),
+    onMessage: (next: (from: string, message: unknown) => void) => void (incarnation.handler = next),
     send: (to: string, message: unknown) => {
       answers.push(message);
-      both.host(to).life?.handler?.("n1", message);
+      both.host(to).incarnation?.handler?.("n1", message);
     },
   };
   new BootstrapResponder({ link, cluster: 5, numberOf: () => undefined });

@@ -13,7 +13,7 @@ const allFine = (cluster: TestCluster): void => {
 /** The log keeps nothing for followers that lag, and snapshots have many chunks. */
 const settings = {
   raft: { followerPinBytesMax: 0 },
-  snapshots: { chunkBytes: 64, windowChunks: 3, chunkTimeoutMs: 100, peerPatienceMs: 1_000 },
+  snapshots: { chunkBytes: 64, windowChunks: 3, chunkTimeoutMs: 100, peerTimeoutMs: 1_000 },
   checkpoints: { intervalMs: 60_000 },
 };
 
@@ -115,7 +115,9 @@ describe("a node that lacks a part of the log", () => {
     const before = cluster.host(behind).up.shard.status;
     expect(before.phase).toBe("serving");
     cluster.host(behind).isCut = false;
-    await cluster.until(() => cluster.host(behind).up.shard.status.lives === 2 && cluster.host(behind).up.isServing);
+    await cluster.until(
+      () => cluster.host(behind).up.shard.status.incarnations === 2 && cluster.host(behind).up.isServing,
+    );
     const after = cluster.host(behind).up.shard.status;
     expect(after.snapshotsInstalled).toBe(1);
     expect(after.identity?.incarnation).toBe((before.identity?.incarnation ?? 0) + 1);
@@ -164,7 +166,7 @@ test("two of three nodes start although one lacks data that only the other's sto
 test("a fetch that takes longer than the checkpoint interval succeeds under constant load", async () => {
   const quick = {
     checkpoints: { intervalMs: 300 },
-    snapshots: { ...settings.snapshots, windowChunks: 1, peerPatienceMs: 10_000 },
+    snapshots: { ...settings.snapshots, windowChunks: 1, peerTimeoutMs: 10_000 },
   };
   const cluster = new TestCluster(3, { settings: quick });
   await cluster.startAll();

@@ -42,7 +42,7 @@ class World {
   readonly #options: WorldOptions;
   readonly #handlers: Map<string, Handler> = new Map();
   lost: number;
-  #lives = 0;
+  #incarnations = 0;
 
   constructor(options: WorldOptions) {
     this.#options = options;
@@ -75,13 +75,14 @@ class World {
   }
 
   start(host: JoiningHost, seeds: readonly string[] = ["a:1", "b:1"]): void {
-    const life = { value: true };
-    host.isAlive = life;
-    const address = `${host.name}-${++this.#lives}`;
+    const incarnation = { value: true };
+    host.isAlive = incarnation;
+    const address = `${host.name}-${++this.#incarnations}`;
     const link: JoiningLink = {
       seeds,
-      send: (to, message) => void (life.value && this.#send(address, to, message)),
-      onMessage: (handler) => void this.#handlers.set(address, (from, message) => life.value && handler(from, message)),
+      send: (to, message) => void (incarnation.value && this.#send(address, to, message)),
+      onMessage: (handler) =>
+        void this.#handlers.set(address, (from, message) => incarnation.value && handler(from, message)),
       problemOf: (seed) => (this.#handlers.has(seed) ? undefined : { text: "connect ECONNREFUSED", isRefusal: false }),
     };
     const port = 100 + this.hosts.indexOf(host);
@@ -89,24 +90,24 @@ class World {
       disk: host.disk,
       store: host.store,
       clock: this.clock,
-      random: new SeededRandom(this.#lives),
+      random: new SeededRandom(this.#incarnations),
       link,
       request: { name: null, host: null, port, labels: [], featureLevelMax: 1, shards: null },
       signal: {
         get isStopped(): boolean {
-          return !life.value;
+          return !incarnation.value;
         },
       },
       onFatal: (error) => (host.error = error),
       onWaiting: (text) => (host.waiting = text),
     }).then(
       ({ membership, known }) => {
-        if (!life.value) return;
+        if (!incarnation.value) return;
         host.node = membership.node;
         host.known = known;
       },
       (error: unknown) => {
-        if (life.value) host.error = error;
+        if (incarnation.value) host.error = error;
       },
     );
   }

@@ -32,8 +32,8 @@ async function ended(cluster: TestCluster, action: Promise<unknown>): Promise<st
   return outcome ?? "";
 }
 
-const takeOut = (cluster: TestCluster, node: number, patienceMs = 30_000): Promise<string> =>
-  ended(cluster, changesOf(cluster).takeOut(node, cluster.clock.nowMs + patienceMs));
+const takeOut = (cluster: TestCluster, node: number, timeoutMs = 30_000): Promise<string> =>
+  ended(cluster, changesOf(cluster).takeOut(node, cluster.clock.nowMs + timeoutMs));
 
 async function lead(cluster: TestCluster, number: number): Promise<void> {
   await cluster.until(() => {

@@ -11,7 +11,7 @@ describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or 
       await cluster.startAll();
       await addMany(cluster, 1, 20);
       let installs = 0;
-      let lives = 0;
+      let incarnations = 0;
       for (let operations = 0, isOver = false; !isOver; operations++) {
         const appliedBefore = cluster.host(3).up.machine.appliedLsn;
         cluster.crash(3);
@@ -29,7 +29,7 @@ describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or 
           // The log starts after a durable state, or has not started again.
           expect(await startAgain(cluster)).toBeLessThanOrEqual(stored);
         }
-        lives++;
+        incarnations++;
         installs += cluster.host(3).up.shard.status.snapshotsInstalled;
         expect(cluster.host(3).up.machine.appliedLsn).toBeGreaterThan(appliedBefore);
         expect(await cluster.read(3, "a")).toBe(added);
@@ -38,7 +38,7 @@ describe("P2 etcd 14685, 17780: maintenance interrupted by a crash lost data or 
       }
       // Both kinds of crashes occurred: before the state was durable, and after.
       expect(installs).toBeGreaterThan(5);
-      expect(lives - installs).toBeGreaterThan(5);
+      expect(incarnations - installs).toBeGreaterThan(5);
       allFine(cluster);
     },
   );

@@ -7,11 +7,11 @@ import { RecordingCaller, text } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
-import type { ClusterMutations } from "../src/mod.ts";
+import type { ClusterFailpoints } from "../src/mod.ts";
 
 const hourMs = 3_600_000;
 
-const snapshots = { chunkBytes: 512, windowChunks: 4, chunkTimeoutMs: 100, peerPatienceMs: 1_000, idleMs: 1_500 };
+const snapshots = { chunkBytes: 512, windowChunks: 4, chunkTimeoutMs: 100, peerTimeoutMs: 1_000, idleMs: 1_500 };
 
 const allFine = (cluster: TestCluster): void => {
   for (const { fatal } of cluster.hosts) expect(fatal).toEqual([]);
@@ -80,8 +80,8 @@ class Pausing {
   /** The leader, which runs on the clock that can be stopped. */
   old = 0;
 
-  constructor(mutations: ClusterMutations = {}) {
-    this.cluster = new TestCluster(3, { mutations });
+  constructor(failpoints: ClusterFailpoints = {}) {
+    this.cluster = new TestCluster(3, { failpoints });
     this.clocks = this.cluster.hosts.map(() => new OwnClock(this.cluster.clock));
   }
 
@@ -143,8 +143,12 @@ class Pausing {
 const presentOrNone = ["1:2", "1:!OVERLOADED/definite"];
 
 describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a leader returns no stale reads", () => {
-  async function firstAnswer(aheadMs: number, wallAheadMs: number, mutations: ClusterMutations = {}): Promise<string> {
-    const world = new Pausing(mutations);
+  async function firstAnswer(
+    aheadMs: number,
+    wallAheadMs: number,
+    failpoints: ClusterFailpoints = {},
+  ): Promise<string> {
+    const world = new Pausing(failpoints);
     await world.start();
     await world.pause();
     const clock = world.clock(world.old);
@@ -156,7 +160,7 @@ describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a le
     world.catchUp();
     await world.cluster.until(() => replies.length > 0);
     await world.cluster.until(() => world.cluster.leader > 0);
-    if (Object.keys(mutations).length === 0) expect(await world.cluster.read(world.old, "a")).toBe("1:2");
+    if (Object.keys(failpoints).length === 0) expect(await world.cluster.read(world.old, "a")).toBe("1:2");
     allFine(world.cluster);
     return replies[0] as string;
   }
@@ -192,10 +196,10 @@ describe("P15 leases under drift, pause, suspend: Quipu uses no leases, and a le
     allFine(cluster);
   });
 
-  test.each<ClusterMutations>([{ engine: "barrier-answer-cached" }, { replica: "read-ignores-tail" }])(
+  test.each<ClusterFailpoints>([{ engine: "barrier-answer-cached" }, { replica: "read-ignores-tail" }])(
     "with %o it would answer from the past",
-    async (mutations) => {
-      expect(await firstAnswer(0, 0, mutations)).toBe("1:1");
+    async (failpoints) => {
+      expect(await firstAnswer(0, 0, failpoints)).toBe("1:1");
     },
   );
 });

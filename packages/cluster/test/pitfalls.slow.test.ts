@@ -74,8 +74,8 @@ describe("P1 etcd 13766: the applied index was durable without the state, and re
   });
 
   test("writing position and state in two batches is detected by the hash of the state", async () => {
-    const mutations = { checkpointer: "position-not-atomic-with-state" } as const;
-    const { differences } = await crashesInCheckpoints({ mutations });
+    const failpoints = { checkpointer: "position-not-atomic-with-state" } as const;
+    const { differences } = await crashesInCheckpoints({ failpoints });
     expect(differences).not.toEqual([]);
   });
 });
@@ -175,7 +175,7 @@ describe("P12 CTRL (FAST'18): a voter whose log is damaged forgets what it ackno
   });
 
   test("with its old identity, it would help to elect a leader without the acknowledged write", async () => {
-    const cluster = await damaged({ mutations: { cluster: "rejoin-under-old-identity" } });
+    const cluster = await damaged({ failpoints: { cluster: "rejoin-under-old-identity" } });
     expect(await cluster.read(1, "a")).toBe("1:nil");
   });
 });

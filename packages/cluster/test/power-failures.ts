@@ -9,7 +9,7 @@ import { expect } from "vitest";
 /** The log keeps nothing for followers that lag, snapshots have many chunks, and checkpoints happen when the test says so. */
 export const settings = {
   raft: { followerPinBytesMax: 0 },
-  snapshots: { chunkBytes: 128, windowChunks: 4, chunkTimeoutMs: 100, peerPatienceMs: 1_000, idleMs: 1_500 },
+  snapshots: { chunkBytes: 128, windowChunks: 4, chunkTimeoutMs: 100, peerTimeoutMs: 1_000, idleMs: 1_500 },
   checkpoints: { intervalMs: 10_000_000 },
 };
 

@@ -116,7 +116,7 @@ describe("a disk that was set back", () => {
     for (const { number } of cluster.hosts) cluster.crash(number);
     setBack(cluster, 3, image);
     // Alone, it holds elections that it cannot win.
-    for (let lives = 0; lives < 4; lives++) {
+    for (let incarnations = 0; incarnations < 4; incarnations++) {
       void cluster.start(3);
       await cluster.run(5_000);
       cluster.crash(3);

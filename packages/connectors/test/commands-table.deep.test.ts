@@ -18,7 +18,7 @@ import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { openFirst, type RespLink } from "../src/links/resp-link.ts";
 import { OnceSender } from "../src/outbox/once-sender.ts";
-import type { CommandLink } from "../src/outbox/patient-links.ts";
+import type { CommandLink } from "../src/outbox/retrying-links.ts";
 import { PostgresRows } from "../src/outbox/postgres-rows.ts";
 import { nothingSettled } from "../src/outbox/row.ts";
 import { schema } from "../src/outbox/schema.ts";

@@ -5,7 +5,7 @@ import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu
 import { describe, expect, test } from "vitest";
 import { wordsOf } from "../src/outbox/command-words.ts";
 import { OnceSender, type Sent } from "../src/outbox/once-sender.ts";
-import type { CommandLink } from "../src/outbox/patient-links.ts";
+import type { CommandLink } from "../src/outbox/retrying-links.ts";
 import type { CommandRow, Settled } from "../src/outbox/row.ts";
 import { serveTable } from "../src/outbox/serve-table.ts";
 import { Waker } from "../src/outbox/waker.ts";

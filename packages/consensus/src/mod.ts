@@ -15,7 +15,7 @@ export {
 export type * from "./contract.ts";
 export type * from "./multi-paxos/messages.ts";
 export { MultiPaxos } from "./multi-paxos/multi-paxos.ts";
-export type { MultiPaxosMutation } from "./multi-paxos/mutation.ts";
+export type { MultiPaxosFailpoint } from "./multi-paxos/failpoint.ts";
 export { defaultMultiPaxosSettings, type MultiPaxosSettings } from "./multi-paxos/settings.ts";
 export {
   type Configuration,
@@ -32,6 +32,6 @@ export {
 } from "./quantities.ts";
 export { isQuorum, quorumIndex, voteOutcome } from "./quorum.ts";
 export type * from "./raft/messages.ts";
-export type { RaftMutation } from "./raft/mutation.ts";
+export type { RaftFailpoint } from "./raft/failpoint.ts";
 export { Raft } from "./raft/raft.ts";
 export { defaultRaftSettings, type RaftSettings } from "./raft/settings.ts";

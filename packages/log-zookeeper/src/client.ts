@@ -28,7 +28,7 @@ export interface ClientOptions {
   /** `user:password`. */
   readonly credentials: string | undefined;
   readonly sessionTimeoutMs: number;
-  readonly patienceMs: number;
+  readonly timeoutMs: number;
 }
 
 /** Pause between two attempts of an idempotent request; most of the waiting is for a connection. */
@@ -280,7 +280,7 @@ export class Client {
   }
 
   async #insist<T>(kind: "read" | "write", attempt: () => Promise<T>): Promise<T> {
-    const deadlineMs = performance.now() + this.#options.patienceMs;
+    const deadlineMs = performance.now() + this.#options.timeoutMs;
     let mayBeDone = false;
     for (;;) {
       try {

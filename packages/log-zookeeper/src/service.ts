@@ -21,7 +21,7 @@ export interface ZooKeeperOptions {
    */
   readonly sessionTimeoutMs?: number;
   /** How long a request waits for a connection, and then again for its answer; default 5,000. */
-  readonly patienceMs?: number;
+  readonly timeoutMs?: number;
   /** Maximum size of one value; reduce it only if the servers have a lower `jute.maxbuffer`. */
   readonly valueBytesMax?: number;
   /** Maximum number of appends to one log; at half of it the log reports `wearsOut`. Tests reduce it. */
@@ -72,7 +72,7 @@ class ZooKeeperService implements ExternalService {
       endpoints,
       credentials: checkCredentials(options.credentials),
       sessionTimeoutMs: options.sessionTimeoutMs ?? 6_000,
-      patienceMs: options.patienceMs ?? 5_000,
+      timeoutMs: options.timeoutMs ?? 5_000,
     });
     this.description = `${this.#client.where}, prefix ${prefix}`;
     const ready = (): Promise<Client> => this.#ready();

@@ -14,7 +14,7 @@ for (const servers of [1, 3] as const) {
     let clients = 0;
     /** Each client on a server of its own: what one writes another reads elsewhere. */
     const open = (prefix: string) =>
-      openService({ endpoints: [ensemble.endpoints[clients++ % servers] as string], prefix, patienceMs: 20_000 });
+      openService({ endpoints: [ensemble.endpoints[clients++ % servers] as string], prefix, timeoutMs: 20_000 });
     beforeAll(async () => {
       ensemble = await startZooKeeper({ members: servers });
     }, 120_000);

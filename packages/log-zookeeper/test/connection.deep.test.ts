@@ -12,7 +12,7 @@ const missing = zooKeeperMissing();
 /** Twice the servers' tick: a connection without a byte is given up after two thirds of it. */
 const sessionTimeoutMs = 1_000;
 /** Longer than a lost connection takes to be noticed, short enough to wait for. */
-const patienceMs = 1_500;
+const timeoutMs = 1_500;
 
 describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === undefined ? "" : `: ${missing}`}`, () => {
   let ensemble: LocalService;
@@ -33,7 +33,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   }
 
   /** One client behind a proxy, and one that sees the truth. */
-  async function openBoth(timing: { readonly patienceMs: number } = { patienceMs }) {
+  async function openBoth(timing: { readonly timeoutMs: number } = { timeoutMs }) {
     const proxy = await openProxy();
     const prefix = newPrefix();
     const service = openService({ endpoints: [proxy.endpoint], prefix, sessionTimeoutMs, ...timing });
@@ -63,7 +63,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   });
 
   test("a request that is not idempotent is not repeated: the second answer would claim that nothing was done", async () => {
-    const { proxy, service, log, truth } = await openBoth({ patienceMs: 10_000 });
+    const { proxy, service, log, truth } = await openBoth({ timeoutMs: 10_000 });
     const head = await log.head();
     for (const call of [
       () => appendTo(log, head, "x"),
@@ -126,7 +126,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     const { endpoint } = proxy;
     await proxy.close();
     const prefix = newPrefix();
-    const service = openService({ endpoints: [endpoint], prefix, patienceMs: 300 });
+    const service = openService({ endpoints: [endpoint], prefix, timeoutMs: 300 });
     await expect(service.createLog("a")).rejects.toMatchObject({
       code: "NOQUORUM",
       message: expect.stringMatching(new RegExp(`${endpoint}.*ECONNREFUSED`)),
@@ -138,7 +138,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   });
 
   test("reads pass over a connection that ends under them, without an error", async () => {
-    const { proxy, log, service } = await openBoth({ patienceMs: 10_000 });
+    const { proxy, log, service } = await openBoth({ timeoutMs: 10_000 });
     await appendTo(log, await log.head(), "x");
     for (let round = 0; round < 10; round++) {
       const calls = [log.head(), log.read(1, 100), service.registers.get("r"), service.blobs.list("")];
@@ -150,7 +150,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   });
 
   test("what is idempotent passes over it, too", async () => {
-    const { proxy, log, service, truth } = await openBoth({ patienceMs: 10_000 });
+    const { proxy, log, service, truth } = await openBoth({ timeoutMs: 10_000 });
     let head = await log.head();
     for (let i = 0; i < 8; i++) head = (await appendTo(log, head, `${i}`)) as LogHead;
     const { create, multi, multiRead } = opCode;
@@ -175,7 +175,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   });
 
   test("a session is taken up again after a short cut, and a new one begun after it has expired; watches go on", async () => {
-    const { proxy, log, truth } = await openBoth({ patienceMs: 20_000 });
+    const { proxy, log, truth } = await openBoth({ timeoutMs: 20_000 });
     let heard: (() => void) | undefined;
     const watch = log.watch(() => heard?.());
     const untilHint = async (): Promise<void> => {
@@ -213,7 +213,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   });
 
   test("a server that stands still is given up after two thirds of the session's timeout", async () => {
-    const { proxy, log } = await openBoth({ patienceMs: 20_000 });
+    const { proxy, log } = await openBoth({ timeoutMs: 20_000 });
     // The server hears our pings, so it is not the one that ends the connection.
     proxy.mode = "drop-answers";
     const head = log.head();
@@ -237,7 +237,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     await expect.poll(() => proxy.connections, { timeout: 5_000, interval: 10 }).toBe(0);
     expect(proxy.sessions).toHaveLength(1);
     proxy.mode = "refuse";
-    const lonely = openService({ endpoints: [proxy.endpoint], prefix: newPrefix(), patienceMs: 20_000 });
+    const lonely = openService({ endpoints: [proxy.endpoint], prefix: newPrefix(), timeoutMs: 20_000 });
     const call = lonely.createLog("a").catch((error: unknown) => error);
     await lonely.close();
     expect(await call).toMatchObject({ code: "NOQUORUM", message: expect.stringContaining("closed") });
@@ -251,7 +251,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const address = server.address();
     const port = typeof address === "object" && address !== null ? address.port : 0;
-    const service = openService({ endpoints: [`127.0.0.1:${port}`], prefix: newPrefix(), patienceMs: 300 });
+    const service = openService({ endpoints: [`127.0.0.1:${port}`], prefix: newPrefix(), timeoutMs: 300 });
     await expect(service.createLog("a")).rejects.toMatchObject({
       code: "NOQUORUM",
       message: expect.stringContaining("is this ZooKeeper?"),

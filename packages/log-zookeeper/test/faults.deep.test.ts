@@ -65,7 +65,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
   test("through the port: every outcome is what the log says afterwards", { timeout: 180_000 }, async () => {
     const prefix = newPrefix();
     const services = Array.from({ length: 3 }, () =>
-      openService({ endpoints: ensemble.endpoints, prefix, sessionTimeoutMs, patienceMs: 3_000 }),
+      openService({ endpoints: ensemble.endpoints, prefix, sessionTimeoutMs, timeoutMs: 3_000 }),
     );
     await services[0]?.createLog("a");
     const logs = await Promise.all(services.map((service) => service.openLog("a")));
@@ -148,7 +148,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
     { timeout: 180_000 },
     async () => {
       const prefix = newPrefix();
-      const service = openService({ endpoints: ensemble.endpoints, prefix, sessionTimeoutMs, patienceMs: 2_000 });
+      const service = openService({ endpoints: ensemble.endpoints, prefix, sessionTimeoutMs, timeoutMs: 2_000 });
       await service.createLog("a");
       const log = await service.openLog("a");
       const before = await log.append(await log.head(), bytes("x"), lsn(2));
@@ -177,9 +177,9 @@ describe.skipIf(missing !== undefined)(`zookeeper, three servers${missing === un
         const leader = await untilLeader(ensemble);
         const others = ensemble.endpoints.filter((_, server) => server !== leader);
         // Keeps its connection while the leader stands still.
-        const patient = { sessionTimeoutMs: 10_000, patienceMs: 20_000 };
+        const patient = { sessionTimeoutMs: 10_000, timeoutMs: 20_000 };
         const old = openService({ endpoints: [ensemble.endpoints[leader] as string], prefix, ...patient });
-        const service = openService({ endpoints: others, prefix, sessionTimeoutMs, patienceMs: 20_000 });
+        const service = openService({ endpoints: others, prefix, sessionTimeoutMs, timeoutMs: 20_000 });
         await service.createLog(`log-${round}`);
         const log = await service.openLog(`log-${round}`);
         const oldLog = await old.openLog(`log-${round}`);

@@ -36,7 +36,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, restarts${missing === undefin
     writeFileSync(epochFile(member), `${epoch - 1}`);
     // Of these two, only the member with the wrong epoch has the batch.
     await Promise.all([ensemble.restart(member), ensemble.restart(behind)]);
-    const others = openService({ endpoints: [ensemble.endpoints[behind] as string], prefix, patienceMs: 20_000 });
+    const others = openService({ endpoints: [ensemble.endpoints[behind] as string], prefix, timeoutMs: 20_000 });
     expect((await (await others.openLog("a")).read(1, 100)).map(text)).toEqual(["acknowledged"]);
   });
 
@@ -57,7 +57,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, restarts${missing === undefin
     await ensemble.restore();
     const prefix = newPrefix();
     for (const endpoint of ensemble.endpoints) {
-      const service = openService({ endpoints: [endpoint], prefix, patienceMs: 20_000 });
+      const service = openService({ endpoints: [endpoint], prefix, timeoutMs: 20_000 });
       expect(await service.registers.get("a")).toBeUndefined();
     }
   });

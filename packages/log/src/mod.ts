@@ -30,10 +30,10 @@ export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";
 export { decodeChain, encodeChain, bootstrappedChain, isNamed } from "./virtual-log/chain.ts";
 export type { ChainMembers } from "./virtual-log/chain-members.ts";
 export { decodeLogWords, encodeLogWords } from "./virtual-log/log-words.ts";
-export type { VirtualLogMutation } from "./virtual-log/mutation.ts";
+export type { VirtualLogFailpoint } from "./virtual-log/failpoint.ts";
 export { openVirtualLog } from "./virtual-log/virtual-log.ts";
 export type { VirtualLogOptions } from "./virtual-log/options.ts";
-export type { LogMutation } from "./write-ahead-log/mutation.ts";
+export type { LogFailpoint } from "./write-ahead-log/failpoint.ts";
 export {
   openPeerHub,
   type PeerHandler,
@@ -46,7 +46,7 @@ export { groupEngines, type GroupEngines } from "./engines/group/engine.ts";
 export type { NewGroup } from "./engines/group/options.ts";
 export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";
-export type { GroupMutation } from "./engines/group/mutation.ts";
+export type { GroupFailpoint } from "./engines/group/failpoint.ts";
 export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } from "./engines/group/parameters.ts";
 export { bootstrapStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
 export type { GroupPlacement } from "./engines/group/next-members.ts";
@@ -56,5 +56,5 @@ export { startTicks, type TickSettings } from "./engines/group/ticks.ts";
 export type { BlobStore, ExternalLog, ExternalService, LogHead } from "./engines/external/service.ts";
 export { externalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
 export { KnownBatch, type Mark, type MarkStore } from "./engines/external/known-batch.ts";
-export type { ExternalMutation } from "./engines/external/mutation.ts";
+export type { ExternalFailpoint } from "./engines/external/failpoint.ts";
 export { type ExternalEngineSettings, externalEngineSettings } from "./engines/external/settings.ts";

@@ -5,7 +5,7 @@
 import type { ExternalSimulationOptions } from "@quipu/simulator";
 import { runExternalSimulation } from "@quipu/simulator";
 import { expect, test } from "vitest";
-import type { ExternalMutation } from "../src/mod.ts";
+import type { ExternalFailpoint } from "../src/mod.ts";
 
 /** `EXTERNAL_SEEDS=1-5000` for more. */
 const [from = 1, to = 40] = process.env["EXTERNAL_SEEDS"]?.split("-").map(Number) ?? [];
@@ -45,7 +45,7 @@ test("one seed, one run", async () => {
 const noLoss = { requestsLost: 0, answersLost: 0, requestsLate: 0 };
 
 /** Within how many seeds each is seen, and what makes it show. */
-const mutations: readonly (readonly [ExternalMutation, number, Partial<ExternalSimulationOptions>])[] = [
+const failpoints: readonly (readonly [ExternalFailpoint, number, Partial<ExternalSimulationOptions>])[] = [
   ["unknown-taken-for-failure", 3, { faults: { answersLost: 100 } }],
   ["unknown-taken-for-success", 3, { faults: { requestsLost: 100 } }],
   ["moved-batch-resent-without-check", 20, { faults: { requestsLate: 300, lateMsMax: 1500, timeoutMs: 100 } }],
@@ -56,9 +56,9 @@ const mutations: readonly (readonly [ExternalMutation, number, Partial<ExternalS
   ["seal-ignored-in-append-condition", 60, { seal: true, faults: { delayMsMax: 30, ...noLoss } }],
 ];
 
-test.each(mutations)("%s is seen within %d seeds", async (mutation, seedsMax, options) => {
+test.each(failpoints)("%s is seen within %d seeds", async (failpoint, seedsMax, options) => {
   for (let seed = 1; seed <= seedsMax; seed++) {
-    const failure = await runExternalSimulation({ seed, mutation, ...options }).then(
+    const failure = await runExternalSimulation({ seed, failpoint, ...options }).then(
       () => undefined,
       (error: unknown) => error,
     );
@@ -66,5 +66,5 @@ test.each(mutations)("%s is seen within %d seeds", async (mutation, seedsMax, op
     // Without the bug the same seed is a good run; so it is the bug that is seen.
     await runExternalSimulation({ seed, ...options });
   }
-  expect.unreachable(`no seed of ${seedsMax} sees ${mutation}`);
+  expect.unreachable(`no seed of ${seedsMax} sees ${failpoint}`);
 });

@@ -98,7 +98,7 @@ class Chaos {
   readonly #open: Map<Promise<void>, { readonly alive: boolean }> = new Map();
   /** Highest acknowledged position so far. */
   #acknowledged = 0;
-  #lives = 0;
+  #incarnations = 0;
   #numbers = 0;
   tails = 0;
   installs = 0;
@@ -184,15 +184,15 @@ class Chaos {
   #append(member: MemberId): void {
     const node = this.#cluster.nodes.get(member);
     if (node === undefined) return;
-    const caller = `${member}/${this.#lives}`;
+    const caller = `${member}/${this.#incarnations}`;
     const texts = Array.from({ length: 1 + this.#random.below(2) }, () => `${++this.#numbers}`);
     const note = (outcome: Ended["outcome"], first: number): void => {
       texts.forEach((text, i) =>
-        this.ended.push({ caller: node.life.alive ? caller : `dead ${text}`, text, outcome, first: first + i }),
+        this.ended.push({ caller: node.incarnation.alive ? caller : `dead ${text}`, text, outcome, first: first + i }),
       );
     };
     this.#watch(
-      node.life,
+      node.incarnation,
       node.log.append(texts.map(bytesOf)).then(
         ({ first, last }) => {
           note("ok", first);
@@ -211,7 +211,7 @@ class Chaos {
     if (node === undefined) return;
     const atLeast = this.#acknowledged;
     this.#watch(
-      node.life,
+      node.incarnation,
       node.log.tail().then(
         ({ tail }) => {
           this.tails++;
@@ -258,15 +258,15 @@ class Chaos {
   }
 
   #began(member: MemberId): void {
-    this.#lives++;
+    this.#incarnations++;
     const follower = new Follower(member, new Map(this.#followers.get(member)?.state));
     this.#followers.set(member, follower);
     follower.begin(this.#cluster.node(member).log);
   }
 
-  #watch(life: { readonly alive: boolean }, promise: Promise<void>): void {
+  #watch(incarnation: { readonly alive: boolean }, promise: Promise<void>): void {
     const watched: Promise<void> = promise.finally(() => this.#open.delete(watched));
-    this.#open.set(watched, life);
+    this.#open.set(watched, incarnation);
   }
 }
 

@@ -6,8 +6,8 @@ import {
   type LogIndex,
   type MemberId,
   memberOf,
-  type MultiPaxosMutation,
-  type RaftMutation,
+  type MultiPaxosFailpoint,
+  type RaftFailpoint,
   type RaftSettings,
 } from "@quipu/consensus";
 import { type Clock, invariant, lsn, type Network, SeededRandom } from "@quipu/core";
@@ -22,7 +22,7 @@ import {
   type GroupEngines,
   openPeerHub,
   type PeerHub,
-  type GroupMutation,
+  type GroupFailpoint,
   type GroupSettings,
   type ConsensusGroup,
   WriteAheadLog,
@@ -38,9 +38,9 @@ export interface ClusterOptions {
   readonly latePercent?: number;
   readonly settings?: Partial<GroupSettings>;
   readonly core?: Partial<RaftSettings>;
-  readonly mutation?: GroupMutation;
-  readonly coreMutation?: RaftMutation;
-  readonly multiPaxosMutation?: MultiPaxosMutation;
+  readonly failpoint?: GroupFailpoint;
+  readonly coreFailpoint?: RaftFailpoint;
+  readonly multiPaxosFailpoint?: MultiPaxosFailpoint;
   /** Of the first group; Raft, if absent. */
   readonly engine?: GroupEngine;
   /** Initial members, by node number. */
@@ -50,13 +50,13 @@ export interface ClusterOptions {
 interface Event {
   readonly atMs: number;
   readonly order: number;
-  readonly life: { alive: boolean } | undefined;
+  readonly incarnation: { alive: boolean } | undefined;
   action: (() => void) | undefined;
 }
 
 export interface ClusterNode {
   readonly member: MemberId;
-  readonly life: { alive: boolean };
+  readonly incarnation: { alive: boolean };
   readonly hub: PeerHub;
   readonly wal: WriteAheadLog;
   readonly engines: GroupEngines;
@@ -125,7 +125,7 @@ export class TestCluster {
 
   /** Starts a member on what its disk holds; a new one makes its group. */
   async start(member: MemberId, bootstrap: "found" | "join" = "found"): Promise<ClusterNode> {
-    const life = { alive: true };
+    const incarnation = { alive: true };
     const disk =
       this.#disks.get(member) ??
       new SimulatedDisk({
@@ -134,7 +134,7 @@ export class TestCluster {
       });
     this.#disks.set(member, disk);
     const fatal: unknown[] = [];
-    const clock = this.#clock(life);
+    const clock = this.#clock(incarnation);
     const started: { engines?: GroupEngines } = {};
     const opening = WriteAheadLog.open({
       disk,
@@ -146,8 +146,8 @@ export class TestCluster {
       onSegmentBegun: () => started.engines?.rewritePinned(),
     });
     const wal = await this.until(opening);
-    const hub = openPeerHub({ network: this.#network(life), cluster: 7, member });
-    const { settings, core, mutation, coreMutation, multiPaxosMutation } = this.#options;
+    const hub = openPeerHub({ network: this.#network(incarnation), cluster: 7, member });
+    const { settings, core, failpoint, coreFailpoint, multiPaxosFailpoint } = this.#options;
     const engines = groupEngines({
       wal,
       hub,
@@ -164,15 +164,15 @@ export class TestCluster {
         core: { messageBytesMax: 64 * 1024, ...core },
       },
       onFatal: (error) => fatal.push(error),
-      ...(mutation !== undefined && { mutation }),
-      ...(coreMutation !== undefined && { coreMutation }),
-      ...(multiPaxosMutation !== undefined && { multiPaxosMutation }),
+      ...(failpoint !== undefined && { failpoint }),
+      ...(coreFailpoint !== undefined && { coreFailpoint }),
+      ...(multiPaxosFailpoint !== undefined && { multiPaxosFailpoint }),
     });
     started.engines = engines;
     const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.initialMembers : [] });
     const log = await this.until(engineOf(engines, this.engine).open(parameters));
     invariant(log !== undefined, `member ${member} keeps no part of the log`);
-    const node: ClusterNode = { member, life, hub, wal, engines, log, fatal, disk };
+    const node: ClusterNode = { member, incarnation, hub, wal, engines, log, fatal, disk };
     this.nodes.set(member, node);
     return node;
   }
@@ -187,7 +187,7 @@ export class TestCluster {
   /** Power off: what was not synced may be lost. */
   crash(member: MemberId): void {
     const node = this.node(member);
-    node.life.alive = false;
+    node.incarnation.alive = false;
     this.nodes.delete(member);
     this.#handlers.delete(member);
     this.#disks.set(member, node.disk.crash());
@@ -241,8 +241,8 @@ export class TestCluster {
     return follower;
   }
 
-  schedule(delayMs: number, life: { alive: boolean } | undefined, action: () => void): () => void {
-    const event: Event = { atMs: this.nowMs + delayMs, order: this.#orders++, life, action };
+  schedule(delayMs: number, incarnation: { alive: boolean } | undefined, action: () => void): () => void {
+    const event: Event = { atMs: this.nowMs + delayMs, order: this.#orders++, incarnation, action };
     let at = this.#events.length;
     while (at > 0 && (this.#events[at - 1] as Event).atMs > event.atMs) at--;
     this.#events.splice(at, 0, event);
@@ -279,7 +279,7 @@ export class TestCluster {
     const event = this.#events.shift();
     if (event !== undefined) {
       this.nowMs = Math.max(this.nowMs, event.atMs);
-      if (event.life?.alive !== false) event.action?.();
+      if (event.incarnation?.alive !== false) event.action?.();
     }
     await new Promise((resolve) => setImmediate(resolve));
   }
@@ -297,16 +297,16 @@ export class TestCluster {
     this.#isPumping = false;
   }
 
-  #clock(life: { alive: boolean }): Clock {
+  #clock(incarnation: { alive: boolean }): Clock {
     return {
       monotonicMs: () => this.nowMs,
       wallMs: () => this.nowMs,
-      setTimer: (delayMs, callback) => this.schedule(delayMs, life, callback),
-      endOfTurn: (callback) => void this.schedule(0, life, callback),
+      setTimer: (delayMs, callback) => this.schedule(delayMs, incarnation, callback),
+      endOfTurn: (callback) => void this.schedule(0, incarnation, callback),
     };
   }
 
-  #network(life: { alive: boolean }): Network {
+  #network(incarnation: { alive: boolean }): Network {
     let self = 0;
     return {
       listen: (member, onFrame) => {
@@ -314,7 +314,7 @@ export class TestCluster {
         this.#handlers.set(member, onFrame);
       },
       send: (to, frame) => {
-        if (!life.alive) return;
+        if (!incarnation.alive) return;
         this.framesSent++;
         const copies = this.random.chance(this.#options.repeatPercent ?? 0, 100) ? 2 : 1;
         for (let copy = 0; copy < copies; copy++) this.#deliver(self, to, frame.slice());

@@ -297,7 +297,7 @@ class Member {
       group: 1,
       engine: "multi-paxos",
       settings,
-      mutation: undefined,
+      failpoint: undefined,
       runAsleep: (job: () => void) => job(),
     };
     const { state, journal } = this.disk.read();

@@ -234,7 +234,7 @@ const nothingPromised: HardState = { term: term(0), vote: undefined };
 const ignore = { durable: (): void => undefined, failed: (): void => undefined };
 
 function hostOf(): GroupHost {
-  const host = { group: 1, engine: "raft", settings: { ...groupSettings, persistRetryTicks: 1 }, mutation: undefined };
+  const host = { group: 1, engine: "raft", settings: { ...groupSettings, persistRetryTicks: 1 }, failpoint: undefined };
   return { ...host, runAsleep: (job: () => void) => job() } as unknown as GroupHost;
 }
 

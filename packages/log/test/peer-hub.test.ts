@@ -94,7 +94,7 @@ describe("where two members cannot hear each other", () => {
 
   test("a node heartbeat keeps what its sender said fresh, so while nothing changes that is said rarely", () => {
     const { hub, sent, arrive } = makeHub();
-    const nodeHeartbeat: PeerMessage = { type: "nodeHeartbeat", life: 5 };
+    const nodeHeartbeat: PeerMessage = { type: "nodeHeartbeat", incarnation: 5 };
     const ofPeer = encodePeerFrame({ cluster: 9, from: memberId(2), to: memberId(1), message: nodeHeartbeat });
     const isPassedOn = (): boolean => {
       sent.length = 0;

@@ -7,7 +7,7 @@ import { type Lsn, lsn } from "@quipu/core";
 import { stride, sweep } from "@quipu/processes/testing";
 import type { DiskOperation, SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test } from "vitest";
-import { fileMetadataStore, type LogMutation, type WriteAheadLog } from "../src/mod.ts";
+import { fileMetadataStore, type LogFailpoint, type WriteAheadLog } from "../src/mod.ts";
 import { bothEngines, bytesOf, type ClusterOptions, Reading, TestCluster } from "./group-harness.ts";
 import { append, beforeLastSync, makeDisk, openLog, readAll, record, trim } from "./wal-harness.ts";
 import { applyWrite, emptyGroup, type ModelGroup, type ModelWrite, queue, recoveredGroup } from "./wal-model.ts";
@@ -211,8 +211,8 @@ async function withLastFrame(noted = true): Promise<{ disk: SimulatedDisk; from:
   return { disk, from, to: used() };
 }
 
-async function recordsOf(disk: SimulatedDisk, mutation?: LogMutation): Promise<readonly number[]> {
-  const { wal } = await openLog(disk, tinyLimits, mutation === undefined ? {} : { mutation });
+async function recordsOf(disk: SimulatedDisk, failpoint?: LogFailpoint): Promise<readonly number[]> {
+  const { wal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
   const found = numbers(await readAll(wal, 1));
   await wal.close();
   return found;
@@ -266,10 +266,10 @@ describe("P12 CTRL (FAST'18), etcd isTornEntry: what a crash tore, and what is c
 describe("P13 fsync failure (ATC'20): the pages are clean, the next sync succeeds, the data are gone", () => {
   /** One record is durable, the sync of the second fails once. Returns what was acknowledged, and what a restart finds. */
   async function failedSync(
-    mutation?: LogMutation,
+    failpoint?: LogFailpoint,
   ): Promise<{ acknowledged: number[]; found: readonly number[]; fatal: number }> {
     const disk = makeDisk();
-    const { wal, fatal } = await openLog(disk, tinyLimits, mutation === undefined ? {} : { mutation });
+    const { wal, fatal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
     const acknowledged: number[] = [];
     const write = (number: number): Promise<void> =>
       append(wal, 1, [record(number)]).then(
@@ -363,8 +363,12 @@ function checkOrder(operations: readonly DiskOperation[], directory: string): vo
 
 describe("P14 ALICE (OSDI'14), etcd 6378: names that are not durable, writes that change places", () => {
   /** Fills several segments; resolves to what was acknowledged. */
-  async function segments(disk: SimulatedDisk, mutation?: LogMutation, acknowledged: number[] = []): Promise<number[]> {
-    const { wal } = await openLog(disk, tinyLimits, mutation === undefined ? {} : { mutation });
+  async function segments(
+    disk: SimulatedDisk,
+    failpoint?: LogFailpoint,
+    acknowledged: number[] = [],
+  ): Promise<number[]> {
+    const { wal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
     for (let number = 1; number <= 45; number++) {
       await append(wal, 1, [record(number, 3_000)]);
       acknowledged.push(number);
@@ -435,14 +439,14 @@ describe("P15 no lease: a leader that was paused, or whose clock stands still or
   ): Promise<{ readonly tail: number | string; readonly acknowledged: number }> {
     const cluster = await TestCluster.open({ seed: 15, ...options });
     const paused = await cluster.untilLeader();
-    const { log, life } = cluster.node(paused);
+    const { log, incarnation } = cluster.node(paused);
     await cluster.until(log.append([bytesOf("before")]));
     await cluster.until(log.tail());
     const held: (() => void)[] = [];
     let isPaused = true;
     const schedule = cluster.schedule.bind(cluster);
     cluster.schedule = (delayMs, of, action) =>
-      schedule(delayMs, of, () => (isPaused && of === life ? void held.push(action) : action()));
+      schedule(delayMs, of, () => (isPaused && of === incarnation ? void held.push(action) : action()));
     // Timers set before the pause run once more, then nothing of it does.
     await cluster.forMs(100);
     cluster.isolate(paused);
@@ -472,7 +476,7 @@ describe("P15 no lease: a leader that was paused, or whose clock stands still or
   );
 
   test("with an answer kept from before the pause it would", async () => {
-    const { tail, acknowledged } = await tailAfterPause("nothing", { mutation: "barrier-answer-cached" });
+    const { tail, acknowledged } = await tailAfterPause("nothing", { failpoint: "barrier-answer-cached" });
     expect(tail).toBeLessThanOrEqual(acknowledged);
   });
 });

@@ -321,10 +321,10 @@ test("a crash at any I/O, any sectors and names lost, again and again: acknowled
     let acknowledged = 0;
     let trimmed = 0;
     let attempted = 0;
-    for (let life = 0; life < 5; life++) {
+    for (let incarnation = 0; incarnation < 5; incarnation++) {
       const base = disk;
       let after: SimulatedDisk | undefined;
-      const crashAt = base.operations + random.below(life === 0 ? 40 : 120);
+      const crashAt = base.operations + random.below(incarnation === 0 ? 40 : 120);
       const crashed = new Promise<undefined>((resolve) => {
         base.fault = ({ number }) => {
           if (number >= crashAt && after === undefined) {

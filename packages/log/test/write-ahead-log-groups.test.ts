@@ -101,7 +101,7 @@ test("three groups, pipelined, through crashes at any I/O", async () => {
       });
     }
     let disk = makeDisk(seed);
-    for (let life = 0; life < 4; life++) {
+    for (let incarnation = 0; incarnation < 4; incarnation++) {
       const base = disk;
       const crashAt = base.operations + random.below(150);
       let after: SimulatedDisk | undefined;

@@ -116,7 +116,7 @@ test("a log with the bug synced-end-ignored is caught: an acknowledged record is
   for (let i = 1; i <= 3; i++) await append(wal, 1, [record(i)]);
   await wal.close();
   zeroLast(disk, 512);
-  const opened = await openLog(disk, smallLimits, { mutation: "synced-end-ignored" });
+  const opened = await openLog(disk, smallLimits, { failpoint: "synced-end-ignored" });
   expect(await readAll(opened.wal, 1)).toHaveLength(2);
   await opened.wal.close();
 });

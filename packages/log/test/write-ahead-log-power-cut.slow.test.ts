@@ -5,7 +5,7 @@
 import { effort, stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
-import type { LogMutation } from "../src/mod.ts";
+import type { LogFailpoint } from "../src/mod.ts";
 import { append, beforeLastSync, makeDisk, openLog, readAll, record, testClock, trim } from "./wal-harness.ts";
 
 const limits = { segmentBytes: 32 * 1024, frameBytesMax: 8 * 1024, hardStateBytesMax: 8, groupsMax: 4 };
@@ -17,8 +17,8 @@ interface Told {
 }
 
 /** Opens the log, fills segments and trims them, while the clock runs. */
-async function work(disk: SimulatedDisk, told: Told, appends: number, mutation?: LogMutation): Promise<void> {
-  const { wal } = await openLog(disk, limits, mutation === undefined ? {} : { mutation });
+async function work(disk: SimulatedDisk, told: Told, appends: number, failpoint?: LogFailpoint): Promise<void> {
+  const { wal } = await openLog(disk, limits, failpoint === undefined ? {} : { failpoint });
   told.next = Math.max(told.next, wal.nextIndex(1));
   for (let i = 0; i < appends; i++) {
     const index = await append(wal, 1, [record(i, 3_000)]);
@@ -108,16 +108,16 @@ async function failSync(disk: SimulatedDisk, at: number, run: () => Promise<unkn
 }
 
 /** Whether acknowledged records survive a power cut soon after starts behind a failed sync. */
-async function survivesFailedSyncs(mutation?: LogMutation): Promise<void> {
+async function survivesFailedSyncs(failpoint?: LogFailpoint): Promise<void> {
   // The bug shows only at a few operations, and ends the loop there.
-  for (let at = 0; ; at += mutation === undefined ? stride() : 1) {
+  for (let at = 0; ; at += failpoint === undefined ? stride() : 1) {
     const told = { next: 1 };
     const disk = makeDisk(at + 1);
     if (!(await failSync(disk, at, () => work(disk, told, 12)))) break;
     for (const appends of [0, 1]) {
       const again = disk.clone();
       const toldAgain = { ...told };
-      await work(again, toldAgain, appends, mutation);
+      await work(again, toldAgain, appends, failpoint);
       for (const cut of cuts) await check(cut(again.clone()), toldAgain, `sync ${at} failed, ${appends} appends`);
     }
   }

@@ -6,7 +6,7 @@ import { SeededRandom } from "@quipu/core";
 import { effort, isFullEffort } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { expect, test } from "vitest";
-import type { LogMutation, WriteAheadLog } from "../src/mod.ts";
+import type { LogFailpoint, WriteAheadLog } from "../src/mod.ts";
 import { makeDisk, openLog } from "./wal-harness.ts";
 import {
   applyWrite,
@@ -56,9 +56,9 @@ async function live(
   disk: SimulatedDisk,
   random: SeededRandom,
   history: History,
-  mutation: LogMutation | undefined,
+  failpoint: LogFailpoint | undefined,
 ): Promise<void> {
-  const { wal, fatal } = await openLog(disk, tinyLimits, mutation === undefined ? {} : { mutation });
+  const { wal, fatal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
   await check(wal, history);
   const push = (): Promise<void> => {
     const model = history.states.at(-1) ?? emptyModel;
@@ -85,11 +85,11 @@ async function live(
 }
 
 /** Several lives with a crash at any I/O each; returns whether the oldest segment was unlinked in the end. */
-async function lives(seed: number, mutation?: LogMutation): Promise<boolean> {
+async function incarnations(seed: number, failpoint?: LogFailpoint): Promise<boolean> {
   const random = new SeededRandom(seed);
   const history: History = { states: [emptyModel], acknowledged: 0 };
   let disk = makeDisk(seed);
-  for (let life = 0; life < 4; life++) {
+  for (let incarnation = 0; incarnation < 4; incarnation++) {
     const base = disk;
     const crashAt = base.operations + random.below(250);
     let after: SimulatedDisk | undefined;
@@ -102,10 +102,10 @@ async function lives(seed: number, mutation?: LogMutation): Promise<boolean> {
         return undefined;
       };
     });
-    await Promise.race([live(base, random, history, mutation), crashed]);
+    await Promise.race([live(base, random, history, failpoint), crashed]);
     disk = after ?? base.crash();
   }
-  const { wal } = await openLog(disk, tinyLimits, mutation === undefined ? {} : { mutation });
+  const { wal } = await openLog(disk, tinyLimits, failpoint === undefined ? {} : { failpoint });
   await check(wal, history);
   await wal.close();
   return !disk.paths().includes("wal/wal-000000000001");
@@ -114,7 +114,7 @@ async function lives(seed: number, mutation?: LogMutation): Promise<boolean> {
 test("crashes at any I/O: a prefix of the queued writes of all groups, with every acknowledged one", async () => {
   let unlinked = 0;
   for (let seed = 1; seed <= effort(150); seed++) {
-    const wasUnlinked = await lives(seed).catch((error: unknown) => {
+    const wasUnlinked = await incarnations(seed).catch((error: unknown) => {
       throw new Error(`seed ${seed}`, { cause: error });
     });
     if (wasUnlinked) unlinked++;
@@ -122,15 +122,15 @@ test("crashes at any I/O: a prefix of the queued writes of all groups, with ever
   expect(unlinked, "some log grew and lost its oldest segment").toBeGreaterThan(isFullEffort() ? 20 : 0);
 });
 
-test.each<LogMutation>([
+test.each<LogFailpoint>([
   "truncation-forgotten-at-recovery",
   "overwritten-record-read",
   "write-split-in-two-frames",
   "restart-keeps-old-records",
-])("a log with the bug %s is caught", async (mutation) => {
+])("a log with the bug %s is caught", async (failpoint) => {
   let caught = 0;
   for (let seed = 1; seed <= 40 && caught <= 2; seed++) {
-    await lives(seed, mutation).catch(() => caught++);
+    await incarnations(seed, failpoint).catch(() => caught++);
   }
   expect(caught).toBeGreaterThan(2);
 });

@@ -306,7 +306,7 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   fc.record({ type: fc.constant("quiesce"), group: u32, term, attempt: positive, last: index }),
   fc.record({ type: fc.constant("quiesceReply"), group: u32, term, attempt: positive }),
   fc.record({ type: fc.constant("wake"), group: u32 }),
-  fc.record({ type: fc.constant("nodeHeartbeat"), life: randomId }),
+  fc.record({ type: fc.constant("nodeHeartbeat"), incarnation: randomId }),
   fc.record({ type: fc.constant("wallTime"), wallMs: fc.maxSafeNat() }),
   fc.record({ type: fc.constant("links"), hears: ascendingMembers(0), reaches: ascendingMembers(0) }),
   fc.record({

@@ -282,7 +282,7 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
   ["wake", { type: "wake", group: 7 }, "51504601 262778bd 1f000000 ffeeddccbbaa 01000000 03040000 2f 07000000"],
   [
     "nodeHeartbeat",
-    { type: "nodeHeartbeat", life: 5 },
+    { type: "nodeHeartbeat", incarnation: 5 },
     "51504601 4742ba54 21000000 ffeeddccbbaa 01000000 03040000 30 050000000000",
   ],
   [

@@ -29,7 +29,7 @@ const root = temporaryDirectory();
 /** Servers that Prometheus is told of while it runs. */
 const laterTargets = path.join(root, "targets.json");
 const secret = "the-secret-of-the-only-admin";
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 
 const isMissing = prometheusMissing() !== undefined;
 /** Containers may not mount anything. */
@@ -71,7 +71,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
   /** Resolves when the alert is raised, with these labels. */
   async function raised(alertname: string, labels: Alert["labels"] = {}): Promise<void> {
     const wanted = Object.entries({ alertname, ...labels });
-    for (const untilMs = performance.now() + patienceMs; ;) {
+    for (const untilMs = performance.now() + timeoutMs; ;) {
       const alerts = (await prometheus.alerts()).filter(({ state }) => state === "firing");
       const found = alerts.find((alert) => wanted.every(([name, value]) => alert.labels[name] === value));
       if (found !== undefined) {
@@ -218,7 +218,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     // A request for a history lets it archive at once, and then it makes its first backup.
     await fetch(`${first.httpUrl}/v1/counters/a/history`);
     const backups = new BackupFiles({ blobs: new DirectoryStore(archive), key: undefined });
-    await expect.poll(() => backups.ids(), { timeout: patienceMs }).toHaveLength(1);
+    await expect.poll(() => backups.ids(), { timeout: timeoutMs }).toHaveLength(1);
     await first.stop("SIGTERM");
     const server = await ChildServer.start({ dataDirectory, extraArguments: ["--archive", archive] });
     onTestFinished(() => server.killNow());

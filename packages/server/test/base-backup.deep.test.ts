@@ -67,19 +67,19 @@ test("what a restored cluster archives can be restored again, without a backup b
   const files = new BackupFiles(placeOf(from));
   let data = path.join(root, "cluster 0");
   const clusters = new Set<string | undefined>();
-  for (let life = 1; life <= 3; life++) {
+  for (let incarnation = 1; incarnation <= 3; incarnation++) {
     const node = await openNodeIn(data, { archive });
     // Until there is a backup, everything since the start could be lost.
     const before = (await files.ids()).length;
-    expect(await add(node, "key", 1n)).toBe(BigInt(2 * life - 1));
+    expect(await add(node, "key", 1n)).toBe(BigInt(2 * incarnation - 1));
     await archiveNow(node);
     await until(async () => (await files.ids()).length > before);
     await until(async () => (await figure(node, "quipu_archive_lag_seconds")) < 6);
-    expect(await add(node, "key", 1n)).toBe(BigInt(2 * life));
+    expect(await add(node, "key", 1n)).toBe(BigInt(2 * incarnation));
     await node.close();
     clusters.add(await latestCluster(from));
     rmSync(data, { recursive: true });
-    data = path.join(root, `cluster ${life}`);
+    data = path.join(root, `cluster ${incarnation}`);
     await restore(from, data);
   }
   expect(clusters.size).toBe(3);

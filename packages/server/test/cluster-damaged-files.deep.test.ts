@@ -47,14 +47,14 @@ test.each<[string, RegExp, (file: string) => void]>([
   const leader = await cluster.leader();
   const victim = cluster.nodes.find((node) => node !== leader) as LocalNode;
   // A second start moves the content of the store's log into a table.
-  for (let life = 0; life < 2; life++) {
+  for (let incarnation = 0; incarnation < 2; incarnation++) {
     await cluster.until("a change", async () => {
       const replies = await Promise.all(keys.map((key) => ask(leader, "INCR", key)));
       return replies.every((reply) => typeof reply === "number") ? true : undefined;
     });
     await cluster.whenWhole();
     await cluster.stop(victim);
-    if (life === 0) await cluster.restart(victim);
+    if (incarnation === 0) await cluster.restart(victim);
   }
   damage(fileOf(victim, pattern));
   await ask(leader, "INCR", "while it was away");

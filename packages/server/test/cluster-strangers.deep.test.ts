@@ -11,11 +11,11 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ChildServer } from "../src/local-cluster/child-server.ts";
 import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster.ts";
 
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 const quipu = path.resolve(import.meta.dirname, "../bin/quipu");
 
 async function until<Result>(what: string, look: () => Promise<Result | undefined>): Promise<Result> {
-  const endMs = performance.now() + patienceMs;
+  const endMs = performance.now() + timeoutMs;
   for (;;) {
     const found = await look();
     if (found !== undefined) return found;
@@ -53,7 +53,7 @@ describe("unknown processes at the peer port", () => {
     const port = String(await freePort());
     const stranger = await ChildServer.prepare({
       dataDirectory,
-      startTimeoutMs: patienceMs,
+      startTimeoutMs: timeoutMs,
       extraArguments: [
         "--name",
         name,

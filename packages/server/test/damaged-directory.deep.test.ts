@@ -23,9 +23,13 @@ const ask = (node: QuipuServer, ...words: readonly string[]): Promise<unknown> =
 
 /** Three runs, so that the store has tables of several ages and a log, and the write-ahead log was trimmed. */
 beforeAll(async () => {
-  for (let life = 1; life <= 3; life++) {
+  for (let incarnation = 1; incarnation <= 3; incarnation++) {
     const node = await openNodeIn(whole);
-    await ask(node, "MSET", ...keys.flatMap((key, i) => (i % life === 0 ? [key, String(life * 1000 + i)] : [])));
+    await ask(
+      node,
+      "MSET",
+      ...keys.flatMap((key, i) => (i % incarnation === 0 ? [key, String(incarnation * 1000 + i)] : [])),
+    );
     values = await ask(node, "MGET", ...keys);
     await node.close();
   }

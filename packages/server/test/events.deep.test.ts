@@ -7,14 +7,14 @@ import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster
 import { EventStream } from "./event-stream.ts";
 
 /** Long enough for a busy machine. */
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 const clusters: LocalCluster[] = [];
 afterEach(() => {
   for (const cluster of clusters.splice(0)) cluster.killNow();
 });
 
 test("nothing is missed and nothing comes twice", { timeout: 300_000 }, async () => {
-  const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: patienceMs });
+  const cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: timeoutMs });
   clusters.push(cluster);
   await cluster.startAll();
   const nodes = cluster.nodes as readonly LocalNode[];
@@ -41,9 +41,9 @@ test("nothing is missed and nothing comes twice", { timeout: 300_000 }, async ()
     );
     streams.push(stream);
     await countAll(node(round + 1));
-    await until(isUpToDate, patienceMs);
+    await until(isUpToDate, timeoutMs);
     await serving.server.stop("SIGKILL");
-    await until(() => stream.hasEnded, patienceMs);
+    await until(() => stream.hasEnded, timeoutMs);
     // Nobody watches.
     await until(async () => {
       try {
@@ -52,14 +52,14 @@ test("nothing is missed and nothing comes twice", { timeout: 300_000 }, async ()
       } catch {
         return false;
       }
-    }, patienceMs);
+    }, timeoutMs);
     await serving.server.restart();
   }
   const last = await EventStream.open(`${node(0).server.httpUrl}/v1/events?prefix=stock:`, {
     "last-event-id": streams.at(-1)?.lastId ?? "",
   });
   streams.push(last);
-  await until(isUpToDate, patienceMs);
+  await until(isUpToDate, timeoutMs);
   const events = streams.flatMap((stream) => stream.events);
   expect(events.filter(({ event }) => event === "gap")).toEqual([]);
   for (const key of keys) {

@@ -1,6 +1,6 @@
 /** The checks of the generated test see deliberate bugs, its failures are shrunk, and its list of differences is true. */
 import { readFileSync } from "node:fs";
-import type { CounterMutation } from "@quipu/state";
+import type { CounterFailpoint } from "@quipu/state";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { differencesPage, differencesPageUrl } from "./fuzz/differences-page.ts";
@@ -20,7 +20,7 @@ test("a seed gives the same scenario every time", () => {
   expect(generate(5)).toEqual(generate(5));
 });
 
-test.each<[Check, CounterMutation, readonly Step[]]>([
+test.each<[Check, CounterFailpoint, readonly Step[]]>([
   ["repeated", "once-entry-not-stored", [send("Q.ONCE 1 INCR a"), send("Q.ONCE 1 INCR a")]],
   ["stored", "snapshot-without-holds", [send("Q.HOLD cart 60000 ADD a 1")]],
   [
@@ -32,14 +32,14 @@ test.each<[Check, CounterMutation, readonly Step[]]>([
       send(`EVALSHA ${sha1Of("return 1")} 1 a`),
     ],
   ],
-])("the check %s sees the bug %s", async (check, mutation, steps) => {
-  expect((await runScenario(scenarioOf(...steps), { mutation }))?.failure.check).toBe(check);
+])("the check %s sees the bug %s", async (check, failpoint, steps) => {
+  expect((await runScenario(scenarioOf(...steps), { failpoint }))?.failure.check).toBe(check);
 });
 
 test("a failure is shrunk to the commands that it needs", async () => {
   const once = sending({ type: "wrapper", words: ["Q.ONCE", "1"], inner: plain("INCR", "a") });
   const scenario = scenarioOf(send("SET b x"), once, send("MSET b 1 c 2"), send("GET a"), once, send("GET b"));
-  const options = { mutation: "once-entry-not-stored" } as const;
+  const options = { failpoint: "once-entry-not-stored" } as const;
   const failed = await runScenario(scenario, options);
   const shrunk = failed && (await shrink(scenario, failed, options));
   expect(shrunk?.transcript).toEqual(["# quipu dev --shards 1", "Q.ONCE 1 INCR a", "Q.ONCE 1 INCR a"]);

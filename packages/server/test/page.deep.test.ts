@@ -12,7 +12,7 @@ import { LocalCluster, type LocalNode } from "../src/local-cluster/local-cluster
 import { adminSecret, openSecured } from "./secured-server.ts";
 
 /** Long enough for a busy machine. */
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 let browser: Browser;
 let cluster: LocalCluster;
 
@@ -22,7 +22,7 @@ beforeAll(async () => {
     // Chromium's sandbox does not work for root.
     args: process.getuid?.() === 0 ? ["--no-sandbox"] : [],
   });
-  cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: patienceMs });
+  cluster = await LocalCluster.prepare({ directory: temporaryDirectory(), nodes: 3, startTimeoutMs: timeoutMs });
   await cluster.startAll();
 }, 120_000);
 
@@ -40,7 +40,7 @@ function ask(...words: readonly string[]): Promise<unknown> {
 /** A new visitor. The test fails if the page has an error, or asks for anything from elsewhere. */
 async function visit(url: string): Promise<Page> {
   const context = await browser.newContext();
-  context.setDefaultTimeout(patienceMs);
+  context.setDefaultTimeout(timeoutMs);
   const page = await context.newPage();
   const errors: string[] = [];
   page.on("pageerror", (error) => errors.push(String(error)));
@@ -94,7 +94,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await dialog.getByRole("status").waitFor();
   expect(await ask("Q.AVAILABLE", "stock:shirt")).toBe(4);
   // The row goes, and its button with it; what came of it stays until the reader closes it, and the keyboard goes on near there.
-  await until(async () => /Available\s+4\s/.test(await figures.innerText()), patienceMs);
+  await until(async () => /Available\s+4\s/.test(await figures.innerText()), timeoutMs);
   await row(page, "Holds", "cart:1").waitFor({ state: "detached" });
   expect(await dialog.getByRole("status").innerText()).toBe("One counter has its amount back.");
   await dialog.getByRole("button", { name: "Close" }).click();
@@ -129,10 +129,10 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
 
   // Changes of others appear by themselves.
   await ask("DECRBY", "stock:shirt", "2");
-  await until(async () => /Value\s+3\s/.test(await figures.innerText()), patienceMs);
+  await until(async () => /Value\s+3\s/.test(await figures.innerText()), timeoutMs);
   expect(dear).toEqual(["/history"]);
   await page.getByRole("button", { name: "Read again: the history" }).click();
-  await until(() => dear.length === 2, patienceMs);
+  await until(() => dear.length === 2, timeoutMs);
 });
 
 test("search finds any counter by its name, also with the keyboard alone", async () => {

@@ -16,7 +16,7 @@ const run = promisify(execFile);
 const token = "a-token-that-nobody-guesses";
 const directory = temporaryDirectory();
 /** Far longer than a failover takes, even on a busy machine. */
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 let cluster: LocalCluster;
 
 beforeAll(async () => {
@@ -26,9 +26,9 @@ beforeAll(async () => {
     addressSeenBy: (_viewer, _target, port) => `localhost:${port}`,
     extraArguments: ["--bind", "0.0.0.0", "--log-level", "error"],
     environment: { QUIPU_ADMIN_SECRET: token },
-    startTimeoutMs: patienceMs,
+    startTimeoutMs: timeoutMs,
   });
-}, 2 * patienceMs);
+}, 2 * timeoutMs);
 
 afterAll(async () => {
   await cluster.stop("SIGKILL");
@@ -47,37 +47,33 @@ function nodeAt(port: number | undefined): LocalNode {
 /** Kills the master that the client uses, and continues to count. Repeats failed calls, as an application would. */
 async function countThroughDeath(master: LocalNode, increment: () => Promise<unknown>): Promise<void> {
   await master.server.stop("SIGKILL");
-  await expect.poll(() => increment().then(() => "counted"), { timeout: patienceMs, interval: 50 }).toBe("counted");
+  await expect.poll(() => increment().then(() => "counted"), { timeout: timeoutMs, interval: 50 }).toBe("counted");
   for (let count = 0; count < 20; count++) await increment();
   await master.server.restart();
 }
 
-test(
-  "ioredis Cluster: discovery, pipelines, every node, death of the leader",
-  { timeout: 3 * patienceMs },
-  async () => {
-    const options = { redisOptions: { password: token }, slotsRefreshTimeout: 10_000 };
-    const redisCluster = new Cluster([{ host: "127.0.0.1", port: portOf("n2") }], options);
-    redisCluster.on("error", () => {});
-    const keys = Array.from({ length: 50 }, (_, index) => `io:${index}`);
-    expect(await Promise.all(keys.map((key) => redisCluster.incr(key)))).toEqual(keys.map(() => 1));
-    const pipeline = redisCluster.pipeline();
-    for (const key of keys) pipeline.incr(key);
-    expect(await pipeline.exec()).toEqual(keys.map(() => [null, 2]));
-    await expect.poll(() => redisCluster.nodes("all").length).toBe(3);
-    for (const node of redisCluster.nodes("all")) {
-      expect(node.options.host).toBe("localhost");
-      expect(await node.get("io:7")).toBe("2");
-    }
-    const [master] = redisCluster.nodes("master");
-    await countThroughDeath(nodeAt(master?.options.port), () => redisCluster.incr("io:died"));
-    redisCluster.disconnect();
-  },
-);
+test("ioredis Cluster: discovery, pipelines, every node, death of the leader", { timeout: 3 * timeoutMs }, async () => {
+  const options = { redisOptions: { password: token }, slotsRefreshTimeout: 10_000 };
+  const redisCluster = new Cluster([{ host: "127.0.0.1", port: portOf("n2") }], options);
+  redisCluster.on("error", () => {});
+  const keys = Array.from({ length: 50 }, (_, index) => `io:${index}`);
+  expect(await Promise.all(keys.map((key) => redisCluster.incr(key)))).toEqual(keys.map(() => 1));
+  const pipeline = redisCluster.pipeline();
+  for (const key of keys) pipeline.incr(key);
+  expect(await pipeline.exec()).toEqual(keys.map(() => [null, 2]));
+  await expect.poll(() => redisCluster.nodes("all").length).toBe(3);
+  for (const node of redisCluster.nodes("all")) {
+    expect(node.options.host).toBe("localhost");
+    expect(await node.get("io:7")).toBe("2");
+  }
+  const [master] = redisCluster.nodes("master");
+  await countThroughDeath(nodeAt(master?.options.port), () => redisCluster.incr("io:died"));
+  redisCluster.disconnect();
+});
 
 test(
   "node-redis createCluster: discovery, both protocols, death of the leader",
-  { timeout: 3 * patienceMs },
+  { timeout: 3 * timeoutMs },
   async () => {
     for (const RESP of [2, 3] as const) {
       const redisCluster = createCluster({
@@ -102,7 +98,7 @@ test(
   },
 );
 
-test("one address through `quipu gateway`: death of the node behind it", { timeout: 3 * patienceMs }, async () => {
+test("one address through `quipu gateway`: death of the node behind it", { timeout: 3 * timeoutMs }, async () => {
   const quipu = path.resolve(import.meta.dirname, "../bin/quipu");
   const words = ["gateway", "--endpoint", cluster.node("n1").server.httpUrl, "--resp-port", "0", "--http-port", "0"];
   const gateway = spawn(quipu, [...words, "--log-level", "error"], {

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 const directory = temporaryDirectory();
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 const shardCount = 6;
 let cluster: LocalCluster;
 
@@ -18,9 +18,9 @@ beforeAll(async () => {
     directory,
     nodes: 3,
     extraArguments: ["--shards", String(shardCount), "--log-level", "error"],
-    startTimeoutMs: patienceMs,
+    startTimeoutMs: timeoutMs,
   });
-}, 2 * patienceMs);
+}, 2 * timeoutMs);
 
 afterAll(async () => {
   await cluster.stop("SIGKILL");
@@ -34,12 +34,12 @@ async function untilSpread(redisCluster: Cluster): Promise<void> {
     const slots = (await redisCluster.nodes("all")[0]?.cluster("SLOTS")) ?? [];
     return new Set(slots.map(([, , master]) => master?.[1])).size;
   };
-  await expect.poll(masters, { timeout: patienceMs, interval: 200 }).toBe(3);
+  await expect.poll(masters, { timeout: timeoutMs, interval: 200 }).toBe(3);
   redisCluster.refreshSlotsCache();
-  await expect.poll(() => redisCluster.nodes("master").length, { timeout: patienceMs }).toBe(3);
+  await expect.poll(() => redisCluster.nodes("master").length, { timeout: timeoutMs }).toBe(3);
 }
 
-test("several masters together report each key once", { timeout: 4 * patienceMs }, async () => {
+test("several masters together report each key once", { timeout: 4 * timeoutMs }, async () => {
   const redisCluster = new Cluster([{ host: "127.0.0.1", port: cluster.node("n3").server.clusterPort }], {
     slotsRefreshTimeout: 10_000,
     slotsRefreshInterval: 500,
@@ -51,10 +51,10 @@ test("several masters together report each key once", { timeout: 4 * patienceMs 
   // While leadership moves, both nodes may leave a shard's keys to the other.
   const sum = async (): Promise<number> =>
     (await Promise.all(masters.map((master) => master.dbsize()))).reduce((total, size) => total + size, 0);
-  await expect.poll(sum, { timeout: patienceMs, interval: 200 }).toBe(keys.length);
+  await expect.poll(sum, { timeout: timeoutMs, interval: 200 }).toBe(keys.length);
   const told = async (): Promise<readonly string[]> =>
     (await Promise.all(masters.map((master) => master.keys("*")))).flat().toSorted();
-  await expect.poll(told, { timeout: patienceMs, interval: 200 }).toEqual(keys.toSorted());
+  await expect.poll(told, { timeout: timeoutMs, interval: 200 }).toEqual(keys.toSorted());
   const scanned = async (): Promise<readonly string[]> => {
     const found: string[] = [];
     for (const master of masters) {
@@ -62,7 +62,7 @@ test("several masters together report each key once", { timeout: 4 * patienceMs 
     }
     return found.toSorted();
   };
-  await expect.poll(scanned, { timeout: patienceMs, interval: 200 }).toEqual(keys.toSorted());
+  await expect.poll(scanned, { timeout: timeoutMs, interval: 200 }).toEqual(keys.toSorted());
   const other = createCluster({ rootNodes: [{ url: `redis://127.0.0.1:${cluster.node("n1").server.clusterPort}` }] });
   other.on("error", () => {});
   await other.connect();
@@ -74,11 +74,11 @@ test("several masters together report each key once", { timeout: 4 * patienceMs 
   await victim.server.stop("SIGKILL");
   await expect
     .poll(() => Promise.all(keys.map((key) => redisCluster.get(key))).catch(String), {
-      timeout: patienceMs,
+      timeout: timeoutMs,
       interval: 100,
     })
     .toEqual(keys.map(() => "1"));
-  await expect.poll(() => redisCluster.nodes("master").length, { timeout: patienceMs }).toBe(2);
+  await expect.poll(() => redisCluster.nodes("master").length, { timeout: timeoutMs }).toBe(2);
   await victim.server.restart();
   await untilSpread(redisCluster);
   redisCluster.disconnect();

@@ -15,7 +15,7 @@ const hourMs = 3_600_000;
 const beginMs = Date.parse("2025-12-24T08:00:00Z");
 const momentOf = (hours: number): string => new Date(beginMs + hours * hourMs).toISOString();
 
-interface Life {
+interface Incarnation {
   readonly cluster: string;
   /** Hours. It has one backup, from its beginning. Without `until`, nothing was archived after it. */
   readonly from: number;
@@ -31,11 +31,11 @@ interface Filled {
   readonly ids: readonly string[];
 }
 
-async function placeOf(name: string, lives: readonly Life[]): Promise<Filled> {
+async function placeOf(name: string, incarnations: readonly Incarnation[]): Promise<Filled> {
   const place = { blobs: new DirectoryStore(path.join(root, name)), key: undefined };
   const files = new BackupFiles(place);
   const ids: string[] = [];
-  for (const { cluster, from, until, ahead = 0, position = 8 } of lives) {
+  for (const { cluster, from, until, ahead = 0, position = 8 } of incarnations) {
     const cutMs = beginMs + from * hourMs;
     const writer = files.create("1.0.0", new Date(cutMs + ahead * hourMs));
     const shards = [{ shard: 0, position, stateHash: "0" }];
@@ -51,8 +51,8 @@ async function placeOf(name: string, lives: readonly Life[]): Promise<Filled> {
   return { place, files, ids };
 }
 
-const production: Life = { cluster: "1", from: 0, until: 10 };
-const drill: Life = { cluster: "2", from: 3, until: 4 };
+const production: Incarnation = { cluster: "1", from: 0, until: 10 };
+const drill: Incarnation = { cluster: "2", from: 3, until: 4 };
 
 /** Resolves to the cluster and the moment. */
 function chosenFrom({ place }: Filled, wish: Omit<RestoreWish, "from"> = {}): Promise<string> {
@@ -130,10 +130,10 @@ test("numbers in a backup from after the end of the archive are not given out ag
       Promise.resolve(later.map(({ description }) => new Date(description.cutMs).toISOString())),
     );
   };
-  const first: Life = { cluster: "1", from: 0, until: 1 };
+  const first: Incarnation = { cluster: "1", from: 0, until: 1 };
   expect(await laterThan(await placeOf("archived", [first, { cluster: "1", from: 0.8, position: 20 }]))).toEqual([]);
-  const lives = [first, { cluster: "1", from: 0.8, position: 20 }, { cluster: "1", from: 5, position: 90 }];
-  expect(await laterThan(await placeOf("switched off", lives))).toEqual([momentOf(5)]);
+  const incarnations = [first, { cluster: "1", from: 0.8, position: 20 }, { cluster: "1", from: 5, position: 90 }];
+  expect(await laterThan(await placeOf("switched off", incarnations))).toEqual([momentOf(5)]);
 });
 
 test("without an archive, a restore to a moment names the backup before it", async () => {

@@ -14,7 +14,7 @@ const short = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "n"];
 const times = (count: number, words: Words): Words[] => Array.from({ length: count }, () => words);
 
 async function started(requestBytesMax = 20_000): Promise<MemoryNode> {
-  const node = new MemoryNode({ shards: 1, nowMs: 1e12, requestBytesMax, thrown: [], mutation: undefined });
+  const node = new MemoryNode({ shards: 1, nowMs: 1e12, requestBytesMax, thrown: [], failpoint: undefined });
   await node.start();
   return node;
 }

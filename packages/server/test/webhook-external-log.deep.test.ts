@@ -11,7 +11,7 @@ import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
 
 /** A lease of 30 seconds has to end, on a busy machine. */
-const patienceMs = 90_000;
+const timeoutMs = 90_000;
 
 test.skipIf(etcdMissing() !== undefined)("each warning comes from one server", { timeout: 300_000 }, async () => {
   const received: string[] = [];
@@ -54,13 +54,13 @@ test.skipIf(etcdMissing() !== undefined)("each warning comes from one server", {
   };
 
   const first = await setAll(one, 5n);
-  await until(() => received.length >= first.length, patienceMs);
+  await until(() => received.length >= first.length, timeoutMs);
   const attempts = await Promise.all([attemptsOf(one), attemptsOf(two)]);
   expect(new Set(attempts)).toEqual(new Set([0, first.length]));
   const [sender, other] = attempts[0] === 0 ? [two, one] : [one, two];
   nodes.delete(sender);
   await sender.close();
   const second = await setAll(other, 4n);
-  await until(() => new Set(received).size === first.length + second.length, patienceMs);
+  await until(() => new Set(received).size === first.length + second.length, timeoutMs);
   expect(new Set(received)).toEqual(new Set([...first, ...second]));
 });

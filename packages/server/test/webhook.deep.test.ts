@@ -9,7 +9,7 @@ import { afterEach, expect, test } from "vitest";
 import { LocalCluster } from "../src/local-cluster/local-cluster.ts";
 
 /** Long enough for a busy machine. */
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 const stops: (() => unknown)[] = [];
 afterEach(async () => {
   for (const stop of stops.splice(0).reverse()) await stop();
@@ -54,7 +54,7 @@ test("no warning is lost with the leader or the receiver", { timeout: 300_000 },
   const cluster = await LocalCluster.prepare({
     directory: path.join(directory, "cluster"),
     nodes: 3,
-    startTimeoutMs: patienceMs,
+    startTimeoutMs: timeoutMs,
     extraArguments,
   });
   stops.push(() => cluster.killNow());
@@ -77,7 +77,7 @@ test("no warning is lost with the leader or the receiver", { timeout: 300_000 },
   };
   const first = receive();
   await crossAll(1);
-  await until(() => warned().size > 0, patienceMs);
+  await until(() => warned().size > 0, timeoutMs);
   await first.stop("SIGKILL");
   await crossAll(2);
   const leader = await cluster.leader();
@@ -87,7 +87,7 @@ test("no warning is lost with the leader or the receiver", { timeout: 300_000 },
   await crossAll(4);
   await until(
     () => keys.every((key) => expected.every((value) => warned().get(key)?.includes(value) === true)),
-    patienceMs,
+    timeoutMs,
   );
   expect([...warned().keys()].toSorted()).toEqual(keys.toSorted());
   for (const values of warned().values()) expect(values).toEqual(expected);

@@ -24,15 +24,15 @@ export {
   stopping,
 } from "./common/log-errors.ts";
 export type {
-  ArchiveMutation,
-  BackupMutation,
-  ClusterMutation,
-  CheckpointerMutation,
-  EventMutation,
-  BootstrapMutation,
-  ReplicaMutation,
-  ShardMutation,
-} from "./common/mutation.ts";
+  ArchiveFailpoint,
+  BackupFailpoint,
+  ClusterFailpoint,
+  CheckpointerFailpoint,
+  EventFailpoint,
+  BootstrapFailpoint,
+  ReplicaFailpoint,
+  ShardFailpoint,
+} from "./common/failpoint.ts";
 export { Recurring } from "./common/recurring.ts";
 export { EventReader } from "./events/event-reader.ts";
 export { type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";

@@ -12,7 +12,7 @@ import {
   loadLogStart,
   loadMachine,
   ReceivedChunks,
-  type ShardMutation,
+  type ShardFailpoint,
   tellLogStart,
 } from "../src/mod.ts";
 import { applyBusy, text } from "../src/testing/busy-machine.ts";
@@ -138,7 +138,7 @@ async function received(store: SimulatedKeyValueStore, power: Power): Promise<Fe
 async function crashAfter(
   steps: number,
   keeps: "all" | "none",
-  mutation?: ShardMutation,
+  failpoint?: ShardFailpoint,
 ): Promise<{
   readonly position: number;
   readonly hash: string;
@@ -151,7 +151,7 @@ async function crashAfter(
   const fetched = await received(store, power);
   const before = power.steps;
   const replication = new TestReplication(power);
-  const options = { store, member: 1, replication, clock, settings, ...(mutation === undefined ? {} : { mutation }) };
+  const options = { store, member: 1, replication, clock, settings, ...(failpoint === undefined ? {} : { failpoint }) };
   void installSnapshot(fetched, options);
   await power.run(steps);
   const isOver = power.steps - before < steps;
@@ -196,7 +196,7 @@ test("a crash at any step leaves the old or the new state, and the log never sta
   expect([...seen].some((what) => what.startsWith("new, told 1"))).toBe(true);
 });
 
-test("mutation: updating the log first leaves a log that starts after the state", async () => {
+test("failpoint: updating the log first leaves a log that starts after the state", async () => {
   const lost: string[] = [];
   for (let steps = 0, isOver = false; !isOver; steps++) {
     const found = await crashAfter(steps, "none", "install-before-store-sync");

@@ -74,7 +74,7 @@ class Node {
       link: world.links.of(member),
       nextIdentity: () => Promise.resolve({ node: member, incarnation: ++this.incarnation }),
       checkpoints: { intervalMs: 1_000_000 },
-      snapshots: { chunkBytes: 50, chunkTimeoutMs: 100, peerPatienceMs: 500 },
+      snapshots: { chunkBytes: 50, chunkTimeoutMs: 100, peerTimeoutMs: 500 },
       recovered: () => this.recoveredAt.push(this.shard.machine.appliedLsn),
       onFatal: (error) => this.fatal.push(error),
       ...options,
@@ -126,7 +126,7 @@ describe("restarts of a shard", () => {
     expect(two.shard.isServing).toBe(true); // The replica is stopping.
     await world.settle(3_000);
     const { status } = two.shard;
-    expect(status).toMatchObject({ phase: "serving", lives: 2, snapshotsInstalled: 1, snapshotsRejected: 0 });
+    expect(status).toMatchObject({ phase: "serving", incarnations: 2, snapshotsInstalled: 1, snapshotsRejected: 0 });
     expect(status.identity?.incarnation).toBe((before.identity?.incarnation ?? 0) + 1);
     expect(two.recoveredAt).toHaveLength(2);
     expect((await two.add("key 1")).replies).toEqual(["1:5"]);
@@ -175,7 +175,7 @@ describe("restarts of a shard", () => {
     const { one } = await oneBehind();
     one.log.needSnapshot(2, 3);
     await one.world.settle(500);
-    expect(one.shard.status).toMatchObject({ phase: "serving", lives: 1 });
+    expect(one.shard.status).toMatchObject({ phase: "serving", incarnations: 1 });
   });
 
   test("if the engine needs a snapshot, the shard restarts, also during its start", async () => {
@@ -184,7 +184,7 @@ describe("restarts of a shard", () => {
     two.log.needSnapshot(1, two.log.start);
     two.log.connected = true;
     await world.settle(3_000);
-    expect(two.shard.status).toMatchObject({ phase: "serving", lives: 2, snapshotsInstalled: 1 });
+    expect(two.shard.status).toMatchObject({ phase: "serving", incarnations: 2, snapshotsInstalled: 1 });
     const three = world.node(3);
     three.log.start = two.log.start;
     three.log.connected = false;
@@ -192,7 +192,7 @@ describe("restarts of a shard", () => {
     three.log.needSnapshot(2, three.log.start);
     three.log.connected = true;
     await world.settle(3_000);
-    expect(three.shard.status).toMatchObject({ phase: "serving", lives: 2, snapshotsInstalled: 1 });
+    expect(three.shard.status).toMatchObject({ phase: "serving", incarnations: 2, snapshotsInstalled: 1 });
     expect(three.outcome).toEqual({ started: true });
   });
 
@@ -284,9 +284,9 @@ describe("restarts of a shard", () => {
   });
 });
 
-describe("mutations show", () => {
+describe("failpoints show", () => {
   test("snapshot-position-off-by-one: a record after the snapshot is skipped, and the states differ", async () => {
-    const { world, one, two } = await oneBehind({ mutation: "snapshot-position-off-by-one" });
+    const { world, one, two } = await oneBehind({ failpoint: "snapshot-position-off-by-one" });
     two.log.connected = true;
     world.links.passes = (from, to) => !(from === 1 && to === 2) || world.common.entries.length > 0;
     two.log.deliver();

@@ -124,7 +124,7 @@ describe("transfer of a snapshot", () => {
           windowChunks: fc.integer({ min: 1, max: 9 }),
         }),
         async ({ seed, bytes, lossPercent, repeatPercent, delayMsMax, windowChunks }) => {
-          const wire = new Wire([2], { windowChunks, peerPatienceMs: 60_000, idleMs: 10_000_000 });
+          const wire = new Wire([2], { windowChunks, peerTimeoutMs: 60_000, idleMs: 10_000_000 });
           const random = new SeededRandom(seed);
           const offer = await offered(9, bytes, seed);
           wire.offers.set(2, offer);
@@ -144,7 +144,7 @@ describe("transfer of a snapshot", () => {
   });
 
   test("never requests more chunks at a time than the window allows", async () => {
-    const wire = new Wire([2], { windowChunks: 3, chunkTimeoutMs: 1_000_000, peerPatienceMs: 10_000_000 });
+    const wire = new Wire([2], { windowChunks: 3, chunkTimeoutMs: 1_000_000, peerTimeoutMs: 10_000_000 });
     wire.offers.set(2, await offered(9, 20_000, 1));
     let underWay = 0;
     let underWayMax = 0;
@@ -234,7 +234,7 @@ describe("transfer of a snapshot", () => {
   });
 
   test("works over a link whose round trip is longer than the timeout", async () => {
-    const wire = new Wire([2, 3], { chunkTimeoutMs: 100, peerPatienceMs: 500 });
+    const wire = new Wire([2, 3], { chunkTimeoutMs: 100, peerTimeoutMs: 500 });
     wire.offers.set(2, await offered(9, 3_000, 1));
     wire.offers.set(3, undefined);
     wire.fate = () => [1_000];

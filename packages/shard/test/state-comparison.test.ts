@@ -5,7 +5,7 @@ import type { StateHashes } from "@quipu/protocol";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { StateComparison } from "../src/agreement/comparison.ts";
-import { HashBook } from "../src/agreement/hash-book.ts";
+import { RecentHashes } from "../src/agreement/recent-hashes.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const [first, second, third] = [memberOf(1, 0), memberOf(2, 0), memberOf(3, 0)];
@@ -53,34 +53,34 @@ test("a replica that detects that it differs sends its hash to the others before
 
 describe("a majority that has continued", () => {
   /** The hashes of a node that was at 10, 15 and 20, and of one that was at 10 and 20. */
-  const goneOn = (): HashBook => {
-    const book = new HashBook();
+  const goneOn = (): RecentHashes => {
+    const recentHashes = new RecentHashes();
     for (const [position, hash] of [
       [10, "a"],
       [20, "b"],
     ] as const) {
-      book.addOwn(position, hash);
-      book.addOther(second, 1, [{ position, hash }]);
-      if (position === 10) book.addOwn(15, "c");
+      recentHashes.addOwn(position, hash);
+      recentHashes.addOther(second, 1, [{ position, hash }]);
+      if (position === 10) recentHashes.addOwn(15, "c");
     }
-    return book;
+    return recentHashes;
   };
 
   test("still learns that a slow replica differed, until that replica has a new state", () => {
-    const book = goneOn();
-    book.addOther(third, 1, [{ position: 10, hash: otherHash }]);
-    expect(book.judge(configuration, first)).toEqual({ type: "agreed", position: 20, differing: [third] });
-    book.addOther(third, 2, []);
-    expect(book.judge(configuration, first)).toEqual({ type: "agreed", position: 20, differing: [] });
+    const recentHashes = goneOn();
+    recentHashes.addOther(third, 1, [{ position: 10, hash: otherHash }]);
+    expect(recentHashes.judge(configuration, first)).toEqual({ type: "agreed", position: 20, differing: [third] });
+    recentHashes.addOther(third, 2, []);
+    expect(recentHashes.judge(configuration, first)).toEqual({ type: "agreed", position: 20, differing: [] });
   });
 
   test("does not report a replica that agrees again, or one that differed at a position without a majority", () => {
-    const book = goneOn();
-    book.addOther(third, 1, [
+    const recentHashes = goneOn();
+    recentHashes.addOther(third, 1, [
       { position: 10, hash: otherHash },
       { position: 20, hash: "b" },
     ]);
-    expect(book.judge(configuration, first)).toMatchObject({ differing: [] });
+    expect(recentHashes.judge(configuration, first)).toMatchObject({ differing: [] });
     const early = goneOn();
     early.addOther(third, 1, [{ position: 15, hash: otherHash }]);
     expect(early.judge(configuration, first)).toMatchObject({ position: 20, differing: [] });

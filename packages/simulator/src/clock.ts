@@ -1,6 +1,6 @@
 /** The simulated clocks: the wall clock of the machine, which jumps, and the monotonic one of each process. */
 import type { Clock, Random } from "@quipu/core";
-import type { ProcessLife, Scheduler } from "./scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "./scheduler.ts";
 
 /** 2025-06-01: any date after 2020 will do. */
 export const wallOriginMs = 1_748_736_000_000;
@@ -63,16 +63,22 @@ export class WallClock {
 export class SimulatedClock implements Clock {
   readonly #scheduler: Scheduler;
   readonly #wall: WallClock;
-  readonly #life: ProcessLife;
+  readonly #incarnation: ProcessIncarnation;
   readonly #random: Random;
   readonly #originUs: number;
   readonly #rate: number;
 
-  constructor(scheduler: Scheduler, wall: WallClock, life: ProcessLife, random: Random, rate: number = 1) {
+  constructor(
+    scheduler: Scheduler,
+    wall: WallClock,
+    incarnation: ProcessIncarnation,
+    random: Random,
+    rate: number = 1,
+  ) {
     this.#scheduler = scheduler;
     this.#rate = rate;
     this.#wall = wall;
-    this.#life = life;
+    this.#incarnation = incarnation;
     this.#random = random;
     this.#originUs = scheduler.nowUs - random.below(1_000_000);
   }
@@ -88,10 +94,10 @@ export class SimulatedClock implements Clock {
 
   setTimer(delayMs: number, callback: () => void): () => void {
     const delayUs = Math.ceil((delayMs * 1000) / this.#rate) + this.#random.below(timerLatenessUsMax);
-    return this.#scheduler.schedule(delayUs, this.#life, callback);
+    return this.#scheduler.schedule(delayUs, this.#incarnation, callback);
   }
 
   endOfTurn(callback: () => void): void {
-    this.#scheduler.schedule(0, this.#life, callback);
+    this.#scheduler.schedule(0, this.#incarnation, callback);
   }
 }

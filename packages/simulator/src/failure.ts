@@ -1,6 +1,6 @@
 /** What a run ends with when a check does not hold: the name of the check, and what was seen. */
 
-/** Every check of the simulator, so that tables and mutations name them alike. */
+/** Every check of the simulator, so that tables and failpoints name them alike. */
 export type CheckName =
   | "acknowledged-lost"
   | "applied-too-often"

@@ -5,7 +5,7 @@
 import { invariant, type Random } from "@quipu/core";
 
 /** The life of one process. Once it is dead its events never happen. */
-export interface ProcessLife {
+export interface ProcessIncarnation {
   alive: boolean;
   /** Only while the process is paused: what fell due meanwhile. */
   held?: HeldEvent[] | undefined;
@@ -19,7 +19,7 @@ interface ScheduledEvent {
   /** Drawn when scheduled: the seeded choice among events due at the same time. */
   tieBreak: number;
   readonly sequence: number;
-  readonly life: ProcessLife | undefined;
+  readonly incarnation: ProcessIncarnation | undefined;
   action: (() => void) | undefined;
 }
 
@@ -30,7 +30,7 @@ export class Scheduler {
   #nowUs = 0;
   #sequence = 0;
   #events = 0;
-  #lastLife: ProcessLife | undefined;
+  #lastIncarnation: ProcessIncarnation | undefined;
 
   constructor(random: Random) {
     this.#random = random;
@@ -50,14 +50,14 @@ export class Scheduler {
     this.#nowUs += us;
   }
 
-  /** `life` undefined: the event belongs to the world outside and survives every crash. Returns how to cancel. */
-  schedule(delayUs: number, life: ProcessLife | undefined, action: () => void): () => void {
+  /** `incarnation` undefined: the event belongs to the world outside and survives every crash. Returns how to cancel. */
+  schedule(delayUs: number, incarnation: ProcessIncarnation | undefined, action: () => void): () => void {
     invariant(delayUs >= 0, `an event in the past: ${delayUs} us`);
     const event: ScheduledEvent = {
       dueUs: this.#nowUs + delayUs,
       tieBreak: this.#random.uint32(),
       sequence: this.#sequence++,
-      life,
+      incarnation,
       action,
     };
     this.#push(event);
@@ -67,24 +67,24 @@ export class Scheduler {
   }
 
   /** The present event is one of this process. */
-  enter(life: ProcessLife): void {
-    this.#lastLife = life;
+  enter(incarnation: ProcessIncarnation): void {
+    this.#lastIncarnation = incarnation;
   }
 
   /** The process of the last event; undefined: it may have changed several. */
-  get lastLife(): ProcessLife | undefined {
-    return this.#lastLife;
+  get lastIncarnation(): ProcessIncarnation | undefined {
+    return this.#lastIncarnation;
   }
 
   /** The process stands still (SIGSTOP, a long collection, a suspended machine): its events pile up. */
-  pause(life: ProcessLife): void {
-    life.held ??= [];
+  pause(incarnation: ProcessIncarnation): void {
+    incarnation.held ??= [];
   }
 
   /** It goes on: timers, messages and completions that fell due meanwhile come all at once, in an order drawn anew. */
-  resume(life: ProcessLife): void {
-    const held = life.held ?? [];
-    life.held = undefined;
+  resume(incarnation: ProcessIncarnation): void {
+    const held = incarnation.held ?? [];
+    incarnation.held = undefined;
     for (const event of held) {
       event.dueUs = this.#nowUs;
       event.tieBreak = this.#random.uint32();
@@ -96,15 +96,15 @@ export class Scheduler {
   step(): boolean {
     for (let event = this.#pop(); event !== undefined; event = this.#pop()) {
       const { action } = event;
-      if (action === undefined || event.life?.alive === false) continue;
-      if (event.life?.held !== undefined) {
-        event.life.held.push(event);
+      if (action === undefined || event.incarnation?.alive === false) continue;
+      if (event.incarnation?.held !== undefined) {
+        event.incarnation.held.push(event);
         continue;
       }
       event.action = undefined;
       this.#nowUs = Math.max(this.#nowUs, event.dueUs);
       this.#events += 1;
-      this.#lastLife = event.life;
+      this.#lastIncarnation = event.incarnation;
       action();
       return true;
     }

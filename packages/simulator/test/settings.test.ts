@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { isPossible } from "../src/cluster/features.ts";
-import { clusterMutationCases, parseStoredSeeds, settingsOfSeed } from "../src/mod.ts";
+import { clusterFailpointCases, parseStoredSeeds, settingsOfSeed } from "../src/mod.ts";
 
 const drawn = Array.from({ length: 2_000 }, (_, seed) => settingsOfSeed(seed));
 const testdata = (name: string): string => readFileSync(new URL(`../testdata/${name}`, import.meta.url), "utf8");
@@ -32,7 +32,7 @@ test("stored seeds fix every setting, so that they stay the same runs when seeds
   }
 });
 
-test("every mutation has a stored seed", () => {
-  const stored = Object.keys(JSON.parse(testdata("mutation-seeds.json")) as object);
-  expect(stored, "run: npm run sim -- --mutations --update").toEqual(clusterMutationCases.map(({ name }) => name));
+test("every failpoint has a stored seed", () => {
+  const stored = Object.keys(JSON.parse(testdata("failpoint-seeds.json")) as object);
+  expect(stored, "run: npm run sim -- --failpoints --update").toEqual(clusterFailpointCases.map(({ name }) => name));
 });

@@ -14,7 +14,14 @@ test("no check fails, shards are split, and transactions go over shards", async 
     chaosEveryUs: 100_000,
   };
   // Without crashes, so that the run is short and has its effects with every seed.
-  const calm = { nodes: 1, livesMax: 1, orderlyStops: 0, wallJumps: 0, switches: 0, checkpointIntervalMs: 5_000 };
+  const calm = {
+    nodes: 1,
+    incarnationsMax: 1,
+    orderlyStops: 0,
+    wallJumps: 0,
+    switches: 0,
+    checkpointIntervalMs: 5_000,
+  };
   const load = { clients: 5, goes: 50, thinkUs: 20_000 };
   const { effects } = await expectClusterToHold(freshSeed("short mix"), { ...features, ...calm, ...load });
   expect(effects.get("shard split"), effects.text).toBeGreaterThan(0);

@@ -37,13 +37,13 @@ export {
 } from "./machine/machine.ts";
 export type { MachineStatistics } from "./machine/machine-statistics.ts";
 export type {
-  CounterMutation,
-  LockMutation,
-  ScriptMutation,
-  SplitMutation,
-  TransactionMutation,
-  UserMutation,
-} from "./common/mutation.ts";
+  CounterFailpoint,
+  LockFailpoint,
+  ScriptFailpoint,
+  SplitFailpoint,
+  TransactionFailpoint,
+  UserFailpoint,
+} from "./common/failpoint.ts";
 export type { DatabaseStatistics } from "./common/keyspace.ts";
 export { isStep } from "./record/opcodes.ts";
 export {

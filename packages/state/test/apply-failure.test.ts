@@ -18,7 +18,7 @@ const once = (command: ReturnType<typeof add>): Command => {
   return { type: "once", id: bytesOf("id"), retentionMs: 1_000, bornAtMs: null, command };
 };
 
-function failpoint(command: Command): void {
+function beforeApply(command: Command): void {
   if (operationsOf(command).some((each) => each.type === "add" && each.delta === poison)) throw new Error("a bug");
 }
 
@@ -27,13 +27,13 @@ const recordOf = (number: number, ...commands: Command[]): Uint8Array =>
 const valueOf = (machine: CounterMachine, key: string): string =>
   replyText(machine.read({ type: "get", database: 0, key: bytesOf(key) }));
 
-function failureOf(records: readonly Uint8Array[], machine = new CounterMachine({ failpoint })): ApplyFailure {
+function failureOf(records: readonly Uint8Array[], machine = new CounterMachine({ beforeApply })): ApplyFailure {
   expect(() => records.forEach((record, at) => machine.apply(lsn(at + 1), record))).toThrow(ApplyFailure);
   return machine.failure as ApplyFailure;
 }
 
 test("the failure names position and command, and the machine neither applies nor stores anything after it", () => {
-  const machine = new CounterMachine({ failpoint });
+  const machine = new CounterMachine({ beforeApply });
   const failure = failureOf([recordOf(1, add("a", 1), once(add("b", poison)))], machine);
   expect(failure).toMatchObject({ position: 1, place: { lsn: 1, command: 1 }, key: bytesOf("b") });
   expect(failure.what).toBe("command 1/1 (once: add)");
@@ -49,7 +49,7 @@ test.each([
   const record = recordOf(1, add("a", 1), ...bad, add("b", 2));
   const { place } = failureOf([record]);
   const marked = withVoided(record, place === undefined ? [] : [place]);
-  const outcomes = applyRecord(new CounterMachine({ failpoint }), lsn(1), marked);
+  const outcomes = applyRecord(new CounterMachine({ beforeApply }), lsn(1), marked);
   expect(typeof outcomes === "string" ? outcomes : outcomes.map(replyText)).toEqual(["i:1", ...replies, "i:2"]);
   const changes: KeyChange[] = [];
   const name = { database: 0, key: bytesOf("b") };
@@ -68,7 +68,7 @@ test("a command that has waited for a transaction is voided in the record that l
   ];
   const place = { lsn: lsn(2), command: 0 };
   expect(failureOf(records)).toMatchObject({ position: 3, place });
-  const machine = new CounterMachine({ failpoint });
+  const machine = new CounterMachine({ beforeApply });
   records.forEach((record, at) => machine.apply(lsn(at + 1), at === 2 ? withVoided(record, [place]) : record));
   expect(valueOf(machine, "a")).toBe("i:6");
   expect(machine.claimedKeys).toBe(0);

@@ -147,7 +147,7 @@ describe("P16 tigerbeetle on_client_eviction, dragonboat LRU: a session that is 
   });
 
   test("registered anew in silence, a retry would be applied twice", () => {
-    const bench = new Bench({ mutation: "expired-session-reregistered" });
+    const bench = new Bench({ failpoint: "expired-session-reregistered" });
     batchOf(bench, 1);
     bench.tick(lifetimeMs);
     batchOf(bench, 1);
@@ -155,7 +155,7 @@ describe("P16 tigerbeetle on_client_eviction, dragonboat LRU: a session that is 
   });
 
   test("left out of a snapshot, a retry would be applied twice", () => {
-    const bench = new Bench({ mutation: "snapshot-without-sessions" });
+    const bench = new Bench({ failpoint: "snapshot-without-sessions" });
     batchOf(bench, 1);
     const copy = goingOn(restoreFrom([...bench.machine.snapshot()]), bench);
     batchOf(copy, 1);

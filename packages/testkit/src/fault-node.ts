@@ -46,7 +46,7 @@ function carryOut(ports: FaultPorts, command: FaultCommand): void {
 /** The key of the failpoint. One from the environment counts from the start, so also in the replay. */
 let poison = process.env["FAILPOINT_KEY"];
 
-function failpoint(command: Command): void {
+function beforeApply(command: Command): void {
   if (poison === undefined) return;
   for (const operation of operationsOf(command)) {
     eachKey(operation, (_, key) => {
@@ -55,7 +55,7 @@ function failpoint(command: Command): void {
   }
 }
 
-const ports = Object.assign(new FaultPorts(), { failpoint });
+const ports = Object.assign(new FaultPorts(), { beforeApply });
 process.on("message", (message: unknown) => {
   carryOut(ports, commandSchema.parse(message));
   process.send?.("done");

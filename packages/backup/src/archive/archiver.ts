@@ -7,7 +7,7 @@
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import type { ArchiveMutation } from "@quipu/shard";
+import type { ArchiveFailpoint } from "@quipu/shard";
 import { readRecordId } from "@quipu/state";
 import { ChunkBuilder } from "../format/content.ts";
 import { type ArchivedPiece, firstMissing, mergeRanges } from "./archived-ranges.ts";
@@ -69,7 +69,7 @@ export interface LogArchiverOptions {
   /** The archive begins in the middle of a log: only a backup from now on leads to what it has. */
   readonly onLateBeginning?: (shard: number) => void;
   /** Tests only. */
-  readonly mutation?: ArchiveMutation | undefined;
+  readonly failpoint?: ArchiveFailpoint | undefined;
 }
 
 export interface ArchiveTimes {
@@ -166,14 +166,14 @@ export class LogArchiver {
 
   /** Whether a sealed segment that ends at `upTo` may be deleted on all nodes. */
   mayDrop(shard: number, upTo: number): boolean {
-    if (this.#options.mutation === "segment-dropped-before-archived") return true;
+    if (this.#options.failpoint === "segment-dropped-before-archived") return true;
     return upTo <= this.#progressOf(shard).kept.position || this.#isOverdue(this.#failingSinceMs);
   }
 
   /** Whether the replica may go, because the archive has what it had applied at the first call. If not, that is stored now: ask again. */
   mayLeave(shard: number): boolean {
-    const { clock, shards, mutation } = this.#options;
-    if (mutation === "only-leaders-archive" || shards.find(shard) === undefined) return true;
+    const { clock, shards, failpoint } = this.#options;
+    if (failpoint === "only-leaders-archive" || shards.find(shard) === undefined) return true;
     const progress = this.#progressOf(shard);
     const nowMs = clock.monotonicMs();
     const before = nowMs - (progress.leaving?.askedMs ?? -Infinity) <= askedAgainMsMax ? progress.leaving : undefined;
@@ -297,7 +297,7 @@ export class LogArchiver {
   }
 
   async #archiveShard(shard: number, round: Round): Promise<void> {
-    const { shards, leads, sink, mutation } = this.#options;
+    const { shards, leads, sink, failpoint } = this.#options;
     const progress = this.#progressOf(shard);
     const applied = this.#appliedOf(shard);
     if (applied === undefined) return;
@@ -327,7 +327,7 @@ export class LogArchiver {
     progress.appliedAtLook = applied.position;
     // The leader stores the newest records, unless it has not done so since the last look.
     if (!isDue && missing.end === Infinity && missing.after >= appliedAtLook) return;
-    if (!isLeader && mutation === "only-leaders-archive") return;
+    if (!isLeader && failpoint === "only-leaders-archive") return;
     const rangesBefore = progress.ranges;
     const isRead = await this.#storeMissing(shard, applied.position, isLeader);
     if (isLeader) this.#awaitOthers(shard, round);

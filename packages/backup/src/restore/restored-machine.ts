@@ -2,7 +2,7 @@
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, int64FromBigInt, type Lsn, QuipuError } from "@quipu/core";
 import { keySlot, type ShardSplit, type SlotSet } from "@quipu/routing";
-import { type BackupMutation, divideState, recordNotUnderstood } from "@quipu/shard";
+import { type BackupFailpoint, divideState, recordNotUnderstood } from "@quipu/shard";
 import {
   CounterMachine,
   type FinishCommand,
@@ -65,7 +65,7 @@ export interface RestoredMachinesOptions {
   /** Keys of the old cluster that the new one must not have. */
   readonly forgotten: readonly KeyName[];
   /** Tests only. */
-  readonly mutation?: BackupMutation | undefined;
+  readonly failpoint?: BackupFailpoint | undefined;
 }
 
 /** A change with a log time before the cut, which the clock of its writer dates after it: log time was behind after a start (decision 0025). */
@@ -93,12 +93,12 @@ export interface RestoredMachine {
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
   const { backup, initialMember, ageMs, skip, forgotten } = options;
   const { cutMs } = backup.description;
-  const upToMs = options.mutation === "restore-without-logs" ? 0 : cutMs;
+  const upToMs = options.failpoint === "restore-without-logs" ? 0 : cutMs;
   let withOwnLog: Numbers | undefined;
   for await (const { shard, split, machine, late, mayHaveLateNumbers, lateByClock } of replayed(options, upToMs)) {
     if (split !== undefined) backup.requireArchived?.(shard, machine.logTimeMs);
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
-    if (options.mutation !== "restore-forgets-late-finishes") writer.write(late);
+    if (options.failpoint !== "restore-forgets-late-finishes") writer.write(late);
     machine.postponeEnds(ageMs);
     machine.forgetLocks(options.later?.token, options.nowMs);
     const own = split === undefined ? forgotten : [];

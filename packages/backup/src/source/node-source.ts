@@ -13,7 +13,7 @@ import { Pace } from "./pace.ts";
 /** How often the replica is asked how far it is. */
 const lookMs = 10;
 /** Longer than an election. */
-const patienceMs = 10_000;
+const timeoutMs = 10_000;
 /** Bytes of records in memory, for a reader who is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;
 
@@ -111,7 +111,7 @@ export class NodeBackupSource implements FollowedCluster {
     const chunk = new ChunkBuilder();
     for (let next = after + 1; next <= end;) {
       const { logOf, clock } = this.#options;
-      const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: patienceMs });
+      const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: timeoutMs });
       if (read === undefined) throw stalled(shard);
       const { deliveries, trimmedUpTo } = read;
       if (trimmedUpTo !== undefined) throw trimmed(trimmedUpTo);
@@ -147,7 +147,7 @@ export class NodeBackupSource implements FollowedCluster {
     const { clock } = this.#options;
     const sinceMs = clock.monotonicMs();
     for (let replica = this.#replica(shard); !holds(replica); replica = this.#replica(shard)) {
-      if (clock.monotonicMs() - sinceMs > patienceMs) throw stalled(shard);
+      if (clock.monotonicMs() - sinceMs > timeoutMs) throw stalled(shard);
       push?.(replica);
       await new Promise<void>((resolve) => void clock.setTimer(lookMs, resolve));
     }

@@ -6,7 +6,7 @@
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
-import { type BackupMutation, type RequestHandler, Recurring, Router, type ShardSet } from "@quipu/shard";
+import { type BackupFailpoint, type RequestHandler, Recurring, Router, type ShardSet } from "@quipu/shard";
 import { isRead } from "@quipu/state";
 import type { ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
 import type { Chunks, FollowedCluster, StoredBackup } from "../format/backup.ts";
@@ -53,7 +53,7 @@ export interface ClusterFollowerOptions {
   /** Nothing more can be applied or stored: the log was trimmed too early, or the disk is full. The follower stands still. */
   readonly onStopped: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: BackupMutation;
+  readonly failpoint?: BackupFailpoint;
 }
 
 export class ClusterFollower implements ShardSet {
@@ -125,7 +125,7 @@ export class ClusterFollower implements ShardSet {
     do {
       known = this.#shards.size;
       // The moment that becomes complete is that of the latest record here, so the records come first.
-      if (known > 1 && this.#options.mutation !== "replica-finishes-behind") await this.#catchUpAll(0);
+      if (known > 1 && this.#options.failpoint !== "replica-finishes-behind") await this.#catchUpAll(0);
       await this.#complete();
     } while (this.#shards.size > known);
     await this.#store();
@@ -316,10 +316,10 @@ export class ClusterFollower implements ShardSet {
   }
 
   async #complete(): Promise<void> {
-    const { mutation } = this.#options;
+    const { failpoint } = this.#options;
     const shards = this.shards;
     const timeMs = Math.max(...shards.map(({ machine }) => machine.logTimeMs));
-    const pastMs = shards.length === 1 || mutation === "replica-complete-too-early" ? 0 : timeMs;
+    const pastMs = shards.length === 1 || failpoint === "replica-complete-too-early" ? 0 : timeMs;
     await this.#catchUpAll(pastMs);
     // A primary may have forgotten a decision before that time, whose finish came to another shard after it was read (decision 0045).
     if (shards.length > 1) await this.#catchUpAll(0);

@@ -10,7 +10,7 @@ import type { ClusterStatus } from "quipudb/status/node-status";
 
 /** Fast enough to watch. A real cluster keeps a node for longer, because to copy its shards costs more. */
 const limits = { min: 3, max: 7, calmSeconds: 20 };
-const patienceMs = 60_000;
+const timeoutMs = 60_000;
 
 export interface LocalProviderOptions {
   readonly cluster: LocalCluster;
@@ -53,6 +53,6 @@ export function localProvisioner(options: LocalProviderOptions, tell: (text: str
     return { ...present, planning: { ...present.planning, autoscale: { ...limits, wanted: null, reason: null } } };
   };
   const provider = new LocalProvider(options);
-  const settings = { lookMs: 1_000, patienceMs, lostMs: patienceMs, pauseMsMin: 2_000 };
+  const settings = { lookMs: 1_000, timeoutMs, lostMs: timeoutMs, pauseMsMin: 2_000 };
   return new Provisioner({ provider, status, ask, clock: new NodeClock(), tell, settings });
 }

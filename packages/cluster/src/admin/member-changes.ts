@@ -6,7 +6,7 @@
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
-import type { ClusterMutation } from "@quipu/shard";
+import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { FollowedLogs, type FollowedLogsOptions } from "./followed-logs.ts";
 
@@ -14,7 +14,7 @@ export interface MemberChangesOptions extends FollowedLogsOptions {
   readonly node: ClusterNode;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   /** Tests only. */
-  readonly mutation?: ClusterMutation | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 const pollMs = 20;
@@ -89,7 +89,7 @@ export class MemberChanges {
     const { clock } = this.#options;
     for (;;) {
       const reason = reasonToWait(this.leading().view);
-      if (reason === undefined || this.#options.mutation === "leaves-while-a-log-needs-it") return;
+      if (reason === undefined || this.#options.failpoint === "leaves-while-a-log-needs-it") return;
       if (clock.monotonicMs() >= untilMs) {
         throw new QuipuError(reached.code, `${reached.state}: ${reason}. Run the command again to go on waiting`);
       }

@@ -4,7 +4,7 @@
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
-import type { ClusterMutation } from "@quipu/shard";
+import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { drainPlan } from "../placement/drain-plan.ts";
 import { isMoving, place, type Placement, replicaNodes } from "../placement/placement.ts";
@@ -19,7 +19,7 @@ export interface ShardMovesOptions {
   /** Why the cluster could not go on without a node; undefined: it could. */
   readonly behind: (node: number) => string | undefined;
   /** Tests only. */
-  readonly mutation?: ClusterMutation | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 const pollMs = 20;
@@ -142,7 +142,7 @@ export class ShardMoves {
 
   /** Shards with a replica on the node that are not on every node: it must not leave the cluster before they are elsewhere. */
   placedOn(node: number): readonly number[] {
-    if (this.#options.mutation === "leaves-with-its-shards") return [];
+    if (this.#options.failpoint === "leaves-with-its-shards") return [];
     return [...this.#placed].flatMap(([shard, placement]) => (replicaNodes(placement).includes(node) ? [shard] : []));
   }
 

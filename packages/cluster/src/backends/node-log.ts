@@ -6,13 +6,13 @@ import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
 import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
 import {
   fileMetadataStore,
-  type LogMutation,
+  type LogFailpoint,
   type MetadataStore,
   openPeerHub,
   type PeerHub,
   setAside,
 } from "@quipu/log";
-import type { ClusterMutation, WriterIdentity } from "@quipu/shard";
+import type { ClusterFailpoint, WriterIdentity } from "@quipu/shard";
 import { RollbackCheck, type SetBack } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
@@ -39,9 +39,9 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   /** See {@link snapshotPlaces}. */
   readonly serviceOf?: ServiceOf;
   /** Tests only. */
-  readonly mutations?: NonNullable<ClusterChainOptions["mutations"]> & {
-    readonly log?: LogMutation;
-    readonly cluster?: ClusterMutation;
+  readonly failpoints?: NonNullable<ClusterChainOptions["failpoints"]> & {
+    readonly log?: LogFailpoint;
+    readonly cluster?: ClusterFailpoint;
   };
 }
 
@@ -94,7 +94,7 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
       isAlone: () => opening.singleNode.isAlone,
       opened: opening.opened,
       linkOf: (shard) => opening.linkOf(shard),
-      nextIdentity: (above) => nextIdentity(identity, options.mutations?.cluster, above),
+      nextIdentity: (above) => nextIdentity(identity, options.failpoints?.cluster, above),
       snapshots: snapshotPlaces(options, opening),
       leaveMember,
       close,
@@ -107,11 +107,11 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
 
 async function nextIdentity(
   identity: IdentityRegister,
-  mutation: ClusterMutation | undefined,
+  failpoint: ClusterFailpoint | undefined,
   above: number | undefined,
 ): Promise<WriterIdentity> {
   const { incarnation } = identity.present;
-  const isKept = mutation === "incarnation-not-raised" && incarnation > 0;
+  const isKept = failpoint === "incarnation-not-raised" && incarnation > 0;
   return { node: identity.member, incarnation: isKept ? incarnation : await identity.raiseIncarnation(above) };
 }
 
@@ -203,8 +203,8 @@ async function openMember(
 const noNetwork: Network = { listen: () => undefined, send: () => undefined, peers: () => [] };
 
 /** Tests only. */
-function believesDisk({ mutations }: ClusterLogOptions): boolean {
-  return mutations?.cluster === "set-back-disk-believed" || mutations?.cluster === "rejoin-under-old-identity";
+function believesDisk({ failpoints }: ClusterLogOptions): boolean {
+  return failpoints?.cluster === "set-back-disk-believed" || failpoints?.cluster === "rejoin-under-old-identity";
 }
 
 /** Clusters of the first version kept their chain in each node's own file. */
@@ -247,7 +247,7 @@ async function identify(
   identity: IdentityRegister,
   metadataDamage: string | undefined,
 ): Promise<string | undefined> {
-  const { cluster, node, bootstrap, random, mutations } = options;
+  const { cluster, node, bootstrap, random, failpoints } = options;
   const found = await identity.load();
   if (found !== undefined) {
     if (found.cluster === cluster && found.node === node) return undefined;
@@ -262,7 +262,7 @@ async function identify(
     !isInitialMember || initialMembers.includes(node),
     `node ${node} is not among the initial members ${initialMembers.join()}`,
   );
-  const isOld = isInitialMember || mutations?.cluster === "rejoin-under-old-identity";
+  const isOld = isInitialMember || failpoints?.cluster === "rejoin-under-old-identity";
   const generation = isOld ? 0 : newGeneration(random, undefined);
   const fresh = { incarnation: 0, state: "new", attempt: 0, startsAfter: 0 } as const;
   await identity.store({ cluster, node, generation, ...fresh, initialMembers: isOld ? initialMembers : [] });
@@ -272,7 +272,7 @@ async function identify(
 /** The log is lost, wholly or in part: whatever this member has promised, it no longer knows. */
 async function becomeAnother(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
   const { present } = identity;
-  if (options.mutations?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
+  if (options.failpoints?.cluster === "rejoin-under-old-identity") await identity.store({ ...present, state: "new" });
   else {
     const generation = newGeneration(options.random, present.generation);
     await identity.store({

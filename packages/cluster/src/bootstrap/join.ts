@@ -9,7 +9,7 @@ import type { ClusterMembership } from "./membership.ts";
 import { Opening } from "./opening.ts";
 import type { PrepareClusterOptions } from "./prepare.ts";
 
-export interface JoinClusterOptions extends Omit<PrepareClusterOptions, "link" | "mutation"> {
+export interface JoinClusterOptions extends Omit<PrepareClusterOptions, "link" | "failpoint"> {
   readonly link: JoiningLink;
   readonly request: Omit<JoinRequest, "dialled">;
 }

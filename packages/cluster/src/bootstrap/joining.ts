@@ -51,7 +51,7 @@ const graceRounds = 4;
 /** A request to join is repeated after so many rounds: a second. */
 const repeatRounds = 4;
 /** Then another seed is asked to let the node in: longer than it takes to check an address. */
-const patienceRounds = 40;
+const timeoutRounds = 40;
 /** A refusal that lasts for so many rounds will not go away by itself. */
 const refusedRoundsMax = 8;
 
@@ -60,7 +60,7 @@ export class Joining {
   /** By seed: the cluster to which it belongs, or undefined, and when it said so. */
   readonly #heard: Map<string, { readonly cluster: number | undefined; readonly round: number }> = new Map();
   readonly #refusedRounds: Map<string, number> = new Map();
-  #life: number;
+  #incarnation: number;
   #round = 0;
   /** Asked to let the node in. */
   #through: { readonly seed: string; readonly sinceRound: number } | undefined;
@@ -69,7 +69,7 @@ export class Joining {
 
   constructor(options: JoiningOptions) {
     this.#options = options;
-    this.#life = options.random.uint32();
+    this.#incarnation = options.random.uint32();
     if (options.link.seeds.length <= seedsMax) return;
     throw refused(`--join has ${options.link.seeds.length} addresses, at most ${seedsMax}`);
   }
@@ -120,19 +120,19 @@ export class Joining {
 
   /** After some hours of waiting: the numbers of questions are used up. */
   #beginAnew(): void {
-    this.#life = this.#options.random.uint32();
+    this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
     this.#heard.clear();
     this.#through = undefined;
   }
 
   #questionTo(seed: string): number {
-    return (this.#life * roundsMax + this.#round) * seedsMax + this.#options.link.seeds.indexOf(seed);
+    return (this.#incarnation * roundsMax + this.#round) * seedsMax + this.#options.link.seeds.indexOf(seed);
   }
 
   /** Undefined: this process did not ask that. */
   #seedOf(question: number): string | undefined {
-    const isOwn = Math.floor(question / (roundsMax * seedsMax)) === this.#life;
+    const isOwn = Math.floor(question / (roundsMax * seedsMax)) === this.#incarnation;
     return isOwn ? this.#options.link.seeds[question % seedsMax] : undefined;
   }
 
@@ -168,7 +168,7 @@ export class Joining {
       throw refused(`${one} and ${two} belong to different clusters. Give --join the nodes of one cluster.`);
     }
     const through = this.#through;
-    const isOver = through === undefined || this.#round - through.sinceRound >= patienceRounds;
+    const isOver = through === undefined || this.#round - through.sinceRound >= timeoutRounds;
     if (isOver || members.every(({ seed }) => seed !== through.seed)) {
       const next = members.findIndex(({ seed }) => seed === through?.seed) + 1;
       const { seed } = members[next % members.length] as { readonly seed: string };

@@ -1,6 +1,6 @@
 /** A node's way into a cluster, at each start: at once where its disk says which one, else by bootstrap one or joining. */
 import type { Clock, Disk, KeyValueStore, Random } from "@quipu/core";
-import type { BootstrapMutation } from "@quipu/shard";
+import type { BootstrapFailpoint } from "@quipu/shard";
 import { openMetadata } from "../backends/node-log.ts";
 import { checkNames, type BootstrapLink, type Proposal } from "../metadata/bootstrap-messages.ts";
 import { type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -27,7 +27,7 @@ export interface PrepareClusterOptions {
   /** Looked at several times a second; then the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
   /** Tests only. */
-  readonly mutation?: BootstrapMutation;
+  readonly failpoint?: BootstrapFailpoint;
 }
 
 /**
@@ -36,7 +36,7 @@ export interface PrepareClusterOptions {
  * several clusters. The link's handler goes on answering for a new cluster; a {@link BootstrapResponder}, made at once, replaces it.
  */
 export async function prepareCluster(options: PrepareClusterOptions): Promise<ClusterMembership> {
-  const { disk, store, link, random, onWaiting = (): void => undefined, mutation } = options;
+  const { disk, store, link, random, onWaiting = (): void => undefined, failpoint } = options;
   checkNames(link);
   const { metadata, damage } = await openMetadata(options);
   try {
@@ -54,7 +54,7 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
       return membershipOf(present, "member", register.present);
     }
     const kind = await kindOfDirectory(disk, store, metadata, damage);
-    const protocol = new BootstrapProtocol({ link, random, register, kind, onWaiting, mutation });
+    const protocol = new BootstrapProtocol({ link, random, register, kind, onWaiting, failpoint });
     const result = await converse(protocol, options, async (reached) => {
       if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });

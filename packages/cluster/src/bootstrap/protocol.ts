@@ -11,7 +11,7 @@
  * the life of the coordinator that asked for them, and a late proposal fails on what it expects of its addressee.
  */
 import { QuipuError, type Random, unreachable } from "@quipu/core";
-import type { BootstrapMutation } from "@quipu/shard";
+import type { BootstrapFailpoint } from "@quipu/shard";
 import {
   type BootstrapLink,
   isSameNames,
@@ -34,7 +34,7 @@ export interface BootstrapProtocolOptions {
   readonly register: BootstrapRegister;
   readonly kind: DirectoryKind;
   readonly onWaiting: (text: string) => void;
-  readonly mutation: BootstrapMutation | undefined;
+  readonly failpoint: BootstrapFailpoint | undefined;
 }
 
 interface Heard {
@@ -61,7 +61,7 @@ interface Attempt {
 export class BootstrapProtocol {
   readonly #options: BootstrapProtocolOptions;
   readonly #heard: Map<string, Heard> = new Map();
-  #life: number;
+  #incarnation: number;
   #round = 0;
   #refusedRounds = 0;
   /** Of this node as coordinator. */
@@ -71,7 +71,7 @@ export class BootstrapProtocol {
 
   constructor(options: BootstrapProtocolOptions) {
     this.#options = options;
-    this.#life = options.random.uint32();
+    this.#incarnation = options.random.uint32();
   }
 
   /** Set once. The owner makes it durable. */
@@ -124,7 +124,7 @@ export class BootstrapProtocol {
 
   /** After some days of waiting: the numbers of questions are used up. */
   #beginAnew(): void {
-    this.#life = this.#options.random.uint32();
+    this.#incarnation = this.#options.random.uint32();
     this.#round = 0;
     this.#heard.clear();
   }
@@ -138,7 +138,7 @@ export class BootstrapProtocol {
   }
 
   get #question(): number {
-    return this.#life * roundsMax + this.#round;
+    return this.#incarnation * roundsMax + this.#round;
   }
 
   /** What this node has on its disk. */
@@ -188,7 +188,7 @@ export class BootstrapProtocol {
       throw refused(`${clusters}: no node can join both. List the nodes of one cluster.`);
     }
     const { cluster } = first;
-    const accepted = this.#options.mutation === "empty-disk-bootstraps" ? this.#asIfAccepted(cluster) : this.#accepted;
+    const accepted = this.#options.failpoint === "empty-disk-bootstraps" ? this.#asIfAccepted(cluster) : this.#accepted;
     if (accepted?.cluster === cluster) {
       this.#result = { type: "initialMember", proposal: accepted };
       return;
@@ -254,7 +254,7 @@ export class BootstrapProtocol {
       }
     }
     const missing = this.#options.link.names.filter((name) => !isAgreed(name));
-    const isEnough = missing.length === 0 || this.#options.mutation === "commit-before-all-accepted";
+    const isEnough = missing.length === 0 || this.#options.failpoint === "commit-before-all-accepted";
     if (isEnough && isAgreed(this.#me)) this.#result = { type: "initialMember", proposal };
     else this.#wait(`${missing.join(", ")} to join the new cluster`);
   }
@@ -295,8 +295,8 @@ export class BootstrapProtocol {
   }
 
   async #accept(proposal: Proposal): Promise<void> {
-    const { register, mutation } = this.#options;
-    if (mutation === "accept-not-durable") register.pretend(proposal);
+    const { register, failpoint } = this.#options;
+    if (failpoint === "accept-not-durable") register.pretend(proposal);
     else await register.store(proposal);
   }
 }

@@ -1,7 +1,7 @@
 /** What a node of a cluster does about the placements of the shards: its own replicas, and the moves of those whose log it leads. */
 import type { Configuration } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
-import type { ClusterMutation } from "@quipu/shard";
+import type { ClusterFailpoint } from "@quipu/shard";
 import type { ClusterLog } from "../backends/node-log.ts";
 import type { LogView } from "../logs/log-view.ts";
 import type { NodeShards } from "../shards/node-shards.ts";
@@ -19,20 +19,20 @@ export interface NodePlacementOptions {
   readonly random: Random;
   readonly engineOfSeveral: string;
   readonly onFatal: (error: unknown) => void;
-  readonly mutation: ClusterMutation | undefined;
+  readonly failpoint: ClusterFailpoint | undefined;
 }
 
 export class NodePlacement {
   readonly #follower: ReplicaController;
   readonly #controller: PlacementController;
 
-  constructor({ log, logs, shards, cluster, mutation, ...common }: NodePlacementOptions) {
+  constructor({ log, logs, shards, cluster, failpoint, ...common }: NodePlacementOptions) {
     const { placements, chainOf, engines: groups } = log.opening;
     const parts = { ...common, member: log.member, placements, chainOf };
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
-    this.#controller = new PlacementController({ ...parts, logs, cluster, mutation });
+    this.#controller = new PlacementController({ ...parts, logs, cluster, failpoint });
     const onLog = (shard: number, opened: LogView["log"]): void => logs.get(shard)?.reopened(opened);
-    this.#follower = new ReplicaController({ ...parts, groups, shards, logs, onLog, mutation });
+    this.#follower = new ReplicaController({ ...parts, groups, shards, logs, onLog, failpoint });
   }
 
   /** Resolves when no replica comes or goes any more. */

@@ -5,7 +5,7 @@
  */
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import { type ClusterMutation, Recurring } from "@quipu/shard";
+import { type ClusterFailpoint, Recurring } from "@quipu/shard";
 import { leadsLog } from "../logs/leads-log.ts";
 import type { SegmentMembers, LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
@@ -29,7 +29,7 @@ export interface PlacementControllerOptions {
   /** A broken invariant. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: ClusterMutation | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 const lookMs = 200;
@@ -134,10 +134,10 @@ export class PlacementController {
   }
 
   #logOf(shard: number, { log, segment, group, segmentMembers }: LogView): PlacedLog | undefined {
-    const { chainOf, clock, mutation, placements } = this.#options;
+    const { chainOf, clock, failpoint, placements } = this.#options;
     const cluster = this.#options.cluster();
     if (cluster === undefined || segment === undefined || segmentMembers === undefined) return undefined;
-    const isUnseen = segmentMembers === "service" || mutation === "settles-too-early";
+    const isUnseen = segmentMembers === "service" || failpoint === "settles-too-early";
     const chain = chainOf(shard);
     const { segments, next } = log.chain();
     const leadsForMs = clock.monotonicMs() - (this.#leadsSinceMs.get(shard) ?? 0);
@@ -145,7 +145,7 @@ export class PlacementController {
       cluster: membersOf(cluster),
       segmentMembers: isUnseen ? undefined : segmentMembers,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
-      isWhole: mutation === "moves-before-copied" || (segments.length === 1 && next === undefined),
+      isWhole: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
       // A node that is being emptied may leave at any moment: no shard may depend on a replica that it gets now.
       serves: (member) => this.#serves(chain, member) && !placements.draining.includes(nodeOf(member)),
       isGone: (member) => leadsForMs >= goneMs && !chain.isAlive(member),
@@ -153,7 +153,7 @@ export class PlacementController {
   }
 
   #serves(chain: ShardChain, member: MemberId): boolean {
-    return chain.serves(member) || this.#options.mutation === "moves-before-copied";
+    return chain.serves(member) || this.#options.failpoint === "moves-before-copied";
   }
 
   async #renewSegment(

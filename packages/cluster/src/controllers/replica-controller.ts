@@ -9,7 +9,7 @@
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { GroupEngines, VirtualLog } from "@quipu/log";
-import { type ClusterMutation, Recurring } from "@quipu/shard";
+import { type ClusterFailpoint, Recurring } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { ShardChain } from "../logs/shard-chain.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
@@ -33,7 +33,7 @@ export interface ReplicaControllerOptions {
   /** A broken invariant or a failed disk. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: ClusterMutation | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /** What did not succeed is tried again so often; changes of placements are seen at once. */
@@ -183,8 +183,8 @@ export class ReplicaController {
    * did not know the placement yet may have taken it in again since.
    */
   #isLetGo(chain: ShardChain, { settled }: Placement): boolean {
-    const { groups, member, mutation } = this.#options;
-    if (mutation === "forgets-while-it-votes") return true;
+    const { groups, member, failpoint } = this.#options;
+    if (failpoint === "forgets-while-it-votes") return true;
     return chain.groupsNamed.every((number) => {
       if (number < settled.group) return true;
       const view = groups.group(number)?.inspect();
@@ -196,7 +196,7 @@ export class ReplicaController {
   }
 
   #isWanted(placement: Placement): boolean {
-    const isHasty = this.#options.mutation === "forgets-while-it-votes";
+    const isHasty = this.#options.failpoint === "forgets-while-it-votes";
     return replicaNodes(isHasty ? { ...placement, drained: [] } : placement).includes(this.#node);
   }
 
@@ -205,7 +205,7 @@ export class ReplicaController {
     // If the shard is placed here again from now on, the group must not let this node in while it forgets its vote there.
     chain.isForgetting = true;
     try {
-      const isHasty = this.#options.mutation === "forgets-while-it-votes";
+      const isHasty = this.#options.failpoint === "forgets-while-it-votes";
       if (!isHasty && !(await chain.confirmLetGo(settled.group))) return false;
       const placement = this.#options.placements.of(shard);
       if (placement === undefined || this.#isWanted(placement)) return true;

@@ -58,7 +58,7 @@ const repeatMs = 1_000;
  * Those who answer first are not listened to before the others had a chance: they may know less. Shorter than an election, so
  * a start beside a dead node is hardly slower.
  */
-const patienceMs = 250;
+const timeoutMs = 250;
 
 export class RollbackCheck {
   /** Resolves when the disk turns out to have been set back. */
@@ -185,7 +185,7 @@ export class RollbackCheck {
     const nodes = new Set([...this.#confirmed].map(nodeOf));
     // A member that was alone when this state of its disk was made may have company by now.
     const isHeard = others.length > 0 && others.every((member) => nodes.has(nodeOf(member)));
-    if (!isHeard && clock.monotonicMs() - this.#beganMs < patienceMs) return;
+    if (!isHeard && clock.monotonicMs() - this.#beganMs < timeoutMs) return;
     this.#settled();
   }
 

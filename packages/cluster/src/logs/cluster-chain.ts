@@ -15,8 +15,8 @@ import {
   memberOf,
   membersOf,
   nodeOf,
-  type MultiPaxosMutation,
-  type RaftMutation,
+  type MultiPaxosFailpoint,
+  type RaftFailpoint,
 } from "@quipu/consensus";
 import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core";
 import {
@@ -29,16 +29,16 @@ import {
   isNamed,
   groupEngines,
   type GroupEngines,
-  type GroupMutation,
+  type GroupFailpoint,
   type GroupSettings,
   type LogletEngine,
   type MetadataStore,
   type PeerHub,
   type VirtualLog,
-  type VirtualLogMutation,
+  type VirtualLogFailpoint,
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
-import { type ClusterMutation, isTemporary, ShardLinks, type SnapshotLink } from "@quipu/shard";
+import { type ClusterFailpoint, isTemporary, ShardLinks, type SnapshotLink } from "@quipu/shard";
 import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { GroupFloors, metadataGroup, shardOfGroup, takeGroupNumber } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -76,12 +76,12 @@ export interface ClusterChainOptions {
   readonly isStopped?: () => boolean;
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
   /** Tests only. */
-  readonly mutations?: {
-    readonly engine?: GroupMutation;
-    readonly core?: RaftMutation;
-    readonly multiPaxos?: MultiPaxosMutation;
-    readonly chain?: VirtualLogMutation;
-    readonly cluster?: ClusterMutation;
+  readonly failpoints?: {
+    readonly engine?: GroupFailpoint;
+    readonly core?: RaftFailpoint;
+    readonly multiPaxos?: MultiPaxosFailpoint;
+    readonly chain?: VirtualLogFailpoint;
+    readonly cluster?: ClusterFailpoint;
   };
 }
 
@@ -220,7 +220,7 @@ class ClusterChain {
     this.#files = files;
     this.#numbers = numbers;
     this.#links = links;
-    const { clock, random, settings, onFatal, mutations, observeGroup } = options;
+    const { clock, random, settings, onFatal, failpoints, observeGroup } = options;
     const { identity, onlyVoter, wal } = files;
     this.singleNode = new SingleNodeTracker(hub.member);
     this.engines = groupEngines({
@@ -244,9 +244,9 @@ class ClusterChain {
         onlyVoter.onConfiguration(identity.present, configuration, group);
       },
       settings: { ...settings, ...this.#membership(settings) },
-      ...(mutations?.engine === undefined ? {} : { mutation: mutations.engine }),
-      ...(mutations?.core === undefined ? {} : { coreMutation: mutations.core }),
-      ...(mutations?.multiPaxos === undefined ? {} : { multiPaxosMutation: mutations.multiPaxos }),
+      ...(failpoints?.engine === undefined ? {} : { failpoint: failpoints.engine }),
+      ...(failpoints?.core === undefined ? {} : { coreFailpoint: failpoints.core }),
+      ...(failpoints?.multiPaxos === undefined ? {} : { multiPaxosFailpoint: failpoints.multiPaxos }),
       ...(observeGroup === undefined ? {} : { observe: observeGroup }),
     });
     const writer = new OneWriter({ hub, clock, random, leader: () => this.#metadataView().leader });
@@ -373,7 +373,7 @@ class ClusterChain {
   }
 
   #chainOf(shard: number, metadata: ClusterMetadata): ShardChain {
-    const { clock, initialEngine = "raft", mutations, onFatal } = this.#options;
+    const { clock, initialEngine = "raft", failpoints, onFatal } = this.#options;
     const { identity, onlyVoter } = this.#files;
     const chain = new ShardChain({
       shard,
@@ -391,8 +391,8 @@ class ClusterChain {
       mayDrop: (upTo) => this.#options.mayDrop?.(shard, upTo) ?? true,
       initialEngine,
       onFatal,
-      mutation: mutations?.chain,
-      clusterMutation: mutations?.cluster,
+      failpoint: failpoints?.chain,
+      clusterFailpoint: failpoints?.cluster,
     });
     this.#shards.set(shard, chain);
     return chain;

@@ -1,7 +1,7 @@
 /** The write-ahead log of a cluster's node: of a new member always an empty one, of any other what is there, or how it is damaged. */
 import { type Clock, type Disk, QuipuError, type Random } from "@quipu/core";
 import {
-  type LogMutation,
+  type LogFailpoint,
   setAside,
   type TornTail,
   WriteAheadLog,
@@ -21,7 +21,7 @@ export interface WalOptions {
   readonly onFatal: (error: unknown) => void;
   readonly onTornTail?: (torn: TornTail) => void;
   /** Tests only. */
-  readonly mutations?: { readonly log?: LogMutation };
+  readonly failpoints?: { readonly log?: LogFailpoint };
 }
 
 export interface OpenWal {
@@ -32,7 +32,7 @@ export interface OpenWal {
 
 /** The write-ahead log of this member, or a text that says how it is damaged. Of a new member: always an empty one. */
 export async function openWal(options: WalOptions, identity: IdentityRegister): Promise<OpenWal | string> {
-  const { disk, mutations } = options;
+  const { disk, failpoints } = options;
   const isNew = identity.present.state === "new";
   const isThere = await isUsed(disk, clusterWalDirectory);
   if (isNew && isThere) {
@@ -45,7 +45,7 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
     const wal = await WriteAheadLog.open({
       ...clusterWal(options),
       onSegmentBegun: () => holder.onSegmentBegun(),
-      ...(mutations?.log === undefined ? {} : { mutation: mutations.log }),
+      ...(failpoints?.log === undefined ? {} : { failpoint: failpoints.log }),
     });
     if (isNew || wal.groups().length > 0) return Object.assign(holder, { wal });
     await wal.close();

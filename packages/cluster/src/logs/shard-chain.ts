@@ -15,9 +15,9 @@ import {
   type MetadataStore,
   openVirtualLog,
   type VirtualLog,
-  type VirtualLogMutation,
+  type VirtualLogFailpoint,
 } from "@quipu/log";
-import type { ClusterMutation, SnapshotLink } from "@quipu/shard";
+import type { ClusterFailpoint, SnapshotLink } from "@quipu/shard";
 import {
   firstSegmentOf,
   initialMembersIn,
@@ -62,8 +62,8 @@ export interface ShardChainOptions {
   readonly initialEngine: string;
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation: VirtualLogMutation | undefined;
-  readonly clusterMutation: ClusterMutation | undefined;
+  readonly failpoint: VirtualLogFailpoint | undefined;
+  readonly clusterFailpoint: ClusterFailpoint | undefined;
 }
 
 export class ShardChain {
@@ -104,7 +104,7 @@ export class ShardChain {
   }
 
   get #isForgetful(): boolean {
-    return this.#options.clusterMutation === "comes-back-without-memory";
+    return this.#options.clusterFailpoint === "comes-back-without-memory";
   }
 
   /** Undefined before the log is open. */
@@ -134,7 +134,7 @@ export class ShardChain {
     const members = membersOf(configuration());
     const hasAll = (node: number): boolean =>
       members.some((member) => nodeOf(member) === node && this.#stored.serves(member, upTo));
-    return isCopied && (nodes.every(hasAll) || this.#options.clusterMutation === "drops-what-is-not-copied");
+    return isCopied && (nodes.every(hasAll) || this.#options.clusterFailpoint === "drops-what-is-not-copied");
   }
 
   isAlive(member: MemberId): boolean {
@@ -270,7 +270,7 @@ export class ShardChain {
   /** Rejects as the metadata store does where that has no quorum: to be tried again. */
   async open(initialMembers: readonly MemberId[]): Promise<VirtualLog> {
     this.#initialMembers = initialMembers;
-    const { shard, metadata, identity, engines, services, mutation } = this.#options;
+    const { shard, metadata, identity, engines, services, failpoint } = this.#options;
     const startsAfter = startOf(identity.present, shard);
     const initialEngine = engineAbove(startsAfter, this.#options.initialEngine);
     const first = isClusterEngine(initialEngine)
@@ -295,7 +295,7 @@ export class ShardChain {
         mayKeep: (next) => this.#mayKeep(next),
       },
       onChain: (chain) => this.#adopted(chain),
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
     });
     this.#log = log;
     if (this.#isClosed) await log.close();

@@ -1,51 +1,51 @@
 /** Options of a node: its home, its ports, its settings and its callbacks. */
-import type { MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
+import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { Clock, Disk, KeyValueStore, Network, QuipuError, Random } from "@quipu/core";
 import type {
   ConsensusGroup,
-  GroupMutation,
+  GroupFailpoint,
   GroupSettings,
   LogletEngine,
-  LogMutation,
+  LogFailpoint,
   TornTail,
   VirtualLog,
-  VirtualLogMutation,
+  VirtualLogFailpoint,
   WriteAheadLogLimits,
 } from "@quipu/log";
 import type {
-  ClusterMutation,
-  CheckpointerMutation,
+  ClusterFailpoint,
+  CheckpointerFailpoint,
   CheckpointSettings,
   DivergenceReport,
   PublisherSettings,
   ReplicaLimits,
-  ReplicaMutation,
+  ReplicaFailpoint,
   SnapshotSettings,
   WriteGate,
   WriteTimes,
 } from "@quipu/shard";
-import type { ApplyFailure, CounterMutation, MachineOptions } from "@quipu/state";
+import type { ApplyFailure, CounterFailpoint, MachineOptions } from "@quipu/state";
 import type { ClusterBootstrap } from "../backends/node-log.ts";
 import type { ServiceBackendOptions } from "../backends/service-backend.ts";
 import type { ServiceOf } from "../backends/snapshot-places.ts";
 
 /** Tests only: every layer's deliberate bugs. */
-export interface ClusterMutations {
-  readonly counters?: CounterMutation;
-  readonly log?: LogMutation;
-  readonly engine?: GroupMutation;
-  readonly core?: RaftMutation;
-  readonly replica?: ReplicaMutation;
-  readonly checkpointer?: CheckpointerMutation;
-  readonly cluster?: ClusterMutation;
-  readonly multiPaxos?: MultiPaxosMutation;
-  readonly chain?: VirtualLogMutation;
+export interface ClusterFailpoints {
+  readonly counters?: CounterFailpoint;
+  readonly log?: LogFailpoint;
+  readonly engine?: GroupFailpoint;
+  readonly core?: RaftFailpoint;
+  readonly replica?: ReplicaFailpoint;
+  readonly checkpointer?: CheckpointerFailpoint;
+  readonly cluster?: ClusterFailpoint;
+  readonly multiPaxos?: MultiPaxosFailpoint;
+  readonly chain?: VirtualLogFailpoint;
 }
 
 export interface ClusterNodeSettings {
   readonly wal?: Partial<WriteAheadLogLimits>;
   readonly raft?: Partial<GroupSettings>;
-  readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs" | "failpoint">;
+  readonly machine?: Pick<MachineOptions, "idempotencyRefusalRetentionMs" | "beforeApply">;
   readonly replica?: Partial<ReplicaLimits>;
   /** Of commands on shards whose replicas are on other nodes. */
   readonly remoteShard?: Partial<ReplicaLimits>;
@@ -107,7 +107,7 @@ export interface NodeOptions {
   readonly onGivenUp?: (error: QuipuError) => void;
   /** A broken invariant or a failed disk: the owner ends the process without stopping the node. */
   readonly onFatal: (error: unknown) => void;
-  readonly mutations?: ClusterMutations;
+  readonly failpoints?: ClusterFailpoints;
   /** For the simulator: between the log of a shard and its replica. Passes on `replication`. */
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** For the simulator: after every step of a group. */

@@ -207,7 +207,7 @@ export class ClusterNode {
       },
       trimLimitOf: (shard) => this.#snapshots.get(shard)?.trimLimit ?? Number.POSITIVE_INFINITY,
       ...(observeLog === undefined ? {} : { observeLog }),
-      mutation: this.#options.mutations?.cluster,
+      failpoint: this.#options.failpoints?.cluster,
     });
     this.#shards = shards;
     // Before anything is trimmed.
@@ -248,7 +248,7 @@ export class ClusterNode {
   }
 
   #followPlacements(log: ClusterLog, shards: NodeShards): NodePlacement {
-    const { clock, random, onFatal, initialEngine, mutations } = this.#options;
+    const { clock, random, onFatal, initialEngine, failpoints } = this.#options;
     return new NodePlacement({
       log,
       logs: this.#logs,
@@ -258,7 +258,7 @@ export class ClusterNode {
       random,
       engineOfSeveral: engineOfSeveral(initialEngine),
       onFatal,
-      mutation: mutations?.cluster,
+      failpoint: failpoints?.cluster,
     });
   }
 

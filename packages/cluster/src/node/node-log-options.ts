@@ -6,7 +6,7 @@ export function clusterLogOptions(
   options: ClusterNodeOptions & ClusterMember,
   isStopped: () => boolean,
 ): ClusterLogOptions {
-  const { disk, network, clock, random, cluster, node, bootstrap, settings, onFatal, mutations } = options;
+  const { disk, network, clock, random, cluster, node, bootstrap, settings, onFatal, failpoints } = options;
   const { observeGroup, onTornTail, onWaiting, initialEngine, engines, serviceOf, shards, replicas } = options;
   return {
     disk,
@@ -28,6 +28,6 @@ export function clusterLogOptions(
     ...(engines === undefined ? {} : { engines }),
     ...(serviceOf === undefined ? {} : { serviceOf }),
     ...(observeGroup === undefined ? {} : { observeGroup }),
-    ...(mutations === undefined ? {} : { mutations }),
+    ...(failpoints === undefined ? {} : { failpoints }),
   };
 }

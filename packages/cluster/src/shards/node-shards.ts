@@ -8,7 +8,7 @@ import type { ShardMap } from "@quipu/routing";
 import {
   type BusyKey,
   type BusySlot,
-  type ClusterMutation,
+  type ClusterFailpoint,
   GroupCommit,
   hasState,
   isStateRejected,
@@ -50,7 +50,7 @@ export interface NodeShardsOptions {
   readonly isArchived?: (() => boolean) | undefined;
   readonly observeLog?: (log: VirtualLog, shard: number) => VirtualLog;
   /** Tests only. */
-  readonly mutation?: ClusterMutation | undefined;
+  readonly failpoint?: ClusterFailpoint | undefined;
 }
 
 /** An archiver that has not come so long after the start will not come, and moves go on without it. */
@@ -89,7 +89,7 @@ export class NodeShards implements ShardSet {
       elsewhere: this.#elsewhere,
       takesPart: options.takesPart,
       serveHere: (shard) => this.serveHere(shard),
-      mutation: options.mutation,
+      failpoint: options.failpoint,
     });
     this.#groupCommit = new GroupCommit(common.clock);
     this.#sampler = new SlotSampler(common.clock);

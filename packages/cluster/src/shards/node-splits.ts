@@ -8,7 +8,7 @@
 import type { Clock } from "@quipu/core";
 import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
 import {
-  type ClusterMutation,
+  type ClusterFailpoint,
   type ShardHandler,
   refuseAll,
   type Shard,
@@ -37,7 +37,7 @@ export interface NodeSplitsOptions {
   readonly takesPart: (shard: number) => boolean;
   readonly serveHere: (shard: number) => void;
   /** Tests only. */
-  readonly mutation: ClusterMutation | undefined;
+  readonly failpoint: ClusterFailpoint | undefined;
 }
 
 /** If the replica of a new shard has its state and does not serve after this time, clients of this node use that of another one. */
@@ -146,7 +146,7 @@ export class NodeSplits {
       },
       applied: (applied) => this.#applied(shard, applied),
       reached: (epoch, isServing) => this.#reached(shard, epoch, isServing),
-      isHeld: () => this.#options.mutation !== "old-half-stored-first" && this.#states.isHeld(shard),
+      isHeld: () => this.#options.failpoint !== "old-half-stored-first" && this.#states.isHeld(shard),
     };
   }
 

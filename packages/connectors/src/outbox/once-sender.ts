@@ -9,7 +9,7 @@ import { appendCommand, ReplyError, type ReplyValue } from "@quipu/protocol";
 import type { Fence } from "quipudb-client";
 import { type CommandArguments, nameAt } from "quipudb/arguments/command-arguments";
 import { wordsOf } from "./command-words.ts";
-import { type Answer, type CommandLink, PatientLinks } from "./patient-links.ts";
+import { type Answer, type CommandLink, RetryingLinks } from "./retrying-links.ts";
 import { jsonOf, meaningOf } from "./reply-meaning.ts";
 import type { CommandRow, Settled } from "./row.ts";
 import { doubtsMax, Reign, Round, type Sending, type Verdict } from "./sending.ts";
@@ -60,12 +60,12 @@ const storedDoubtsMin = 3;
 
 export class OnceSender {
   readonly #options: OnceSenderOptions;
-  readonly #links: PatientLinks;
+  readonly #links: RetryingLinks;
   #reign = new Reign(0n);
 
   constructor(options: OnceSenderOptions) {
     this.#options = options;
-    this.#links = new PatientLinks(options);
+    this.#links = new RetryingLinks(options);
   }
 
   /** Undefined: the lock is lost, or `signal` aborted, before all rows had their turn. The next process settles them. */

@@ -31,7 +31,7 @@ export interface ProvisionerOptions {
 export interface ProvisionerSettings {
   readonly lookMs: number;
   /** A new node has to be in the cluster after this time, and one that is to leave has to be out of it. */
-  readonly patienceMs: number;
+  readonly timeoutMs: number;
   /** A node that is away for so long does not come back. */
   readonly lostMs: number;
   readonly pauseMsMin: number;
@@ -40,7 +40,7 @@ export interface ProvisionerSettings {
 
 const defaults: ProvisionerSettings = {
   lookMs: 2_000,
-  patienceMs: 600_000,
+  timeoutMs: 600_000,
   lostMs: 600_000,
   pauseMsMin: 10_000,
   pauseMsMax: 7_200_000,
@@ -161,14 +161,14 @@ export class Provisioner {
       type: "order",
       id: this.#id,
       newest,
-      waitSeconds: Math.ceil((this.#settings.patienceMs + extraMs) / 1_000),
+      waitSeconds: Math.ceil((this.#settings.timeoutMs + extraMs) / 1_000),
       isOver,
     };
   }
 
   async #add(present: readonly ClusterNodeStatus[], owed: readonly LeftMachine[]): Promise<void> {
     const { provider } = this.#options;
-    const { patienceMs } = this.#settings;
+    const { timeoutMs } = this.#settings;
     // The time for the machine begins when the provider has ended. If the cluster does not hear it, or has the new node by now, that does no harm.
     const say = (isOver: boolean): Promise<unknown> =>
       this.#options.ask(this.#orderOf(present, isOver)).catch(() => undefined);
@@ -182,7 +182,7 @@ export class Provisioner {
     // Each call may have started a machine that costs money. So the next one waits, whatever was wrong with this one.
     if (name !== undefined && present.some((node) => node.name === name)) {
       const text = `${provider.name} add printed ${name}, which was in the cluster before: it has to print the name of the new node, or nothing`;
-      throw new ProviderFailure(text, patienceMs);
+      throw new ProviderFailure(text, timeoutMs);
     }
     // The provider uses the name again, so the former machine is gone.
     const former = owed.find((machine) => machine.name === name);
@@ -250,7 +250,7 @@ export class Provisioner {
 
   /** What takes longer than a request may is asked for again. */
   async #repeat(request: ClusterRequest): Promise<void> {
-    const untilMs = this.#options.clock.monotonicMs() + this.#settings.patienceMs;
+    const untilMs = this.#options.clock.monotonicMs() + this.#settings.timeoutMs;
     for (;;) {
       try {
         await this.#options.ask(request);
@@ -265,13 +265,13 @@ export class Provisioner {
   }
 
   #broken(text: string): ProviderFailure {
-    const { patienceMs } = this.#settings;
-    return new ProviderFailure(`${text} after ${Math.round(patienceMs / 1000)} s`, patienceMs);
+    const { timeoutMs } = this.#settings;
+    return new ProviderFailure(`${text} after ${Math.round(timeoutMs / 1000)} s`, timeoutMs);
   }
 
   /** Undefined: it was not so in time. */
   async #until<T>(find: (nodes: readonly ClusterNodeStatus[]) => T | undefined): Promise<T | undefined> {
-    const untilMs = this.#options.clock.monotonicMs() + this.#settings.patienceMs;
+    const untilMs = this.#options.clock.monotonicMs() + this.#settings.timeoutMs;
     for (;;) {
       const status = await this.#options.status().catch(() => undefined);
       const found = status === undefined ? undefined : find(status.nodes);

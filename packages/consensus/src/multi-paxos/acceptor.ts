@@ -27,14 +27,14 @@ export function onPrepare(state: PaxosState, from: MemberId, message: Prepare): 
   }
   const reply = tell(state, message);
   // A promise must survive a crash; otherwise this member could still accept lower ballots.
-  if (state.mutation === "promise-not-durable") state.send(from, reply);
+  if (state.failpoint === "promise-not-durable") state.send(from, reply);
   else state.answer(from, reply);
 }
 
 function tell(state: PaxosState, { ballot, from }: Prepare): Promised {
   const { log, accepted } = state;
   const answer = { type: "promised", ballot, from, last: log.last, chosen: log.committed, accepted } as const;
-  const saysEmpty = state.mutation === "trimmed-acceptor-says-empty";
+  const saysEmpty = state.failpoint === "trimmed-acceptor-says-empty";
   // Trimmed slots must not be reported as empty: the candidate would treat them as free.
   if (from <= log.start.index && !saysEmpty) {
     return { ...answer, through: moved(from, -1), start: log.start.index, entries: [] };
@@ -61,12 +61,12 @@ function hear(state: PaxosState, from: MemberId, ballot: Term, freeFrom: LogInde
   const { role } = state;
   const known = state.pending ?? state.accepted;
   const contradicts = ballot === known.ballot && freeFrom !== known.freeFrom;
-  if (!state.owns(from, ballot) || freeFrom < 1 || (contradicts && state.mutation === undefined)) {
+  if (!state.owns(from, ballot) || freeFrom < 1 || (contradicts && state.failpoint === undefined)) {
     state.drop();
     return false;
   }
   if (ballot < state.promised) {
-    if (state.mutation === "accepts-below-promise") return true;
+    if (state.failpoint === "accepts-below-promise") return true;
     // The sender was deposed, or the ballot promised since then never got a leader. In both cases it must learn of the
     // higher ballot.
     state.answer(from, { type: "rejected", ballot, promised: state.promised });
@@ -156,7 +156,7 @@ function answerAccept(state: PaxosState, from: MemberId, message: Accept): void 
   }
   if (state.writes) {
     const accepted = { type: "accepted", ballot, first, last, match: held, barrier } as const;
-    if (state.mutation === "accept-not-durable") state.send(from, accepted);
+    if (state.failpoint === "accept-not-durable") state.send(from, accepted);
     else state.outbox.sendAfter(from, accepted);
   } else if (state.pending !== undefined) {
     // Received, but not accepted yet: the leader should continue sending.
@@ -180,7 +180,7 @@ function isWellFormed(state: PaxosState, message: Accept): boolean {
   if (expected < 1) return false;
   let before: number = 1;
   for (const { index, term, kind } of message.entries) {
-    const isProposed = term === message.ballot || (state.mutation === "ballot-without-node" && term >= message.ballot);
+    const isProposed = term === message.ballot || (state.failpoint === "ballot-without-node" && term >= message.ballot);
     // Learned entries come before proposed ones.
     const isLearned = term >= 1 && term < message.ballot && index <= message.chosen && before < message.ballot;
     before = term;

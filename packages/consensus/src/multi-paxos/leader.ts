@@ -155,7 +155,7 @@ function isFull(state: PaxosState, records: readonly Uint8Array[]): boolean {
 function append(state: PaxosState, leader: Leader, entries: readonly Entry[]): void {
   state.write(entries);
   leader.acknowledgements.extendTo(state.log.last);
-  if (state.mutation === "leader-counts-itself-early") {
+  if (state.failpoint === "leader-counts-itself-early") {
     leader.acknowledgements.add(state.bitOf(state.member), moved(state.log.committed, 1), state.log.last);
   }
   sendToAll(state, leader);
@@ -166,7 +166,7 @@ function append(state: PaxosState, leader: Leader, entries: readonly Entry[]): v
  * caller to a successor that may never exist, but it is certain that nothing was proposed.
  */
 function refuseBehindSeal(state: PaxosState, request: RequestId): boolean {
-  if (state.log.sealIndex === undefined || state.mutation === "proposes-behind-seal") return false;
+  if (state.log.sealIndex === undefined || state.failpoint === "proposes-behind-seal") return false;
   state.outbox.reply(request, state.log.sealedAt === undefined ? "dropped" : "sealed", undefined);
   return true;
 }

@@ -22,7 +22,7 @@ import { installed, onAccept, onChosen, onHeartbeat, onPrepare, onSnapshotNeeded
 import { ballotLeapMax } from "./ballot.ts";
 import { countOwn, onAccepted, onHeartbeatReply, onPeerUnreachable, propose, seal, tickLeader } from "./leader.ts";
 import type { PaxosMessage } from "./messages.ts";
-import type { MultiPaxosMutation } from "./mutation.ts";
+import type { MultiPaxosFailpoint } from "./failpoint.ts";
 import { concludePhase1, onPromised, onRejected, onTakeOver, takeOver, tickCandidate } from "./proposer.ts";
 import { readBarrier } from "./reads.ts";
 import type { Leader } from "./role.ts";
@@ -38,7 +38,7 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
   #toldLeader: MemberId | undefined;
   #toldConfiguration: LogStart["configuration"];
 
-  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly mutation?: MultiPaxosMutation }) {
+  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
     this.#state = new PaxosState(options);
     this.#toldTerm = this.#state.promised;
     this.#toldConfiguration = this.#state.log.start.configuration;

@@ -19,7 +19,7 @@ const idleRoundsMax = 2;
 
 /** Chooses a ballot higher than all it knows, promises it to itself, and asks all other voters to promise it. */
 export function campaign(state: PaxosState): void {
-  const ordinal = state.mutation === "ballot-without-node" ? 0 : state.voters.indexOf(state.member);
+  const ordinal = state.failpoint === "ballot-without-node" ? 0 : state.voters.indexOf(state.member);
   if (ordinal < 0) invariant(false, `${state.member} campaigns, but has no vote`);
   const ballot = state.election.takeOver(state.promised, ordinal);
   if (state.role.role !== "follower") state.becomeFollower(undefined);
@@ -47,7 +47,7 @@ function ask(state: PaxosState, role: Candidate): void {
 function askFor(state: PaxosState, to: MemberId, answer: Answer | undefined): void {
   const from = moved(higher(answer?.covered ?? (0 as LogIndex), state.log.committed), 1);
   const message = { type: "prepare", ballot: state.promised, from } as const;
-  if (state.mutation === "promise-not-durable") state.send(to, message);
+  if (state.failpoint === "promise-not-durable") state.send(to, message);
   // Its own promise must be durable first: after a crash it must not use this ballot again.
   else state.answer(to, message);
 }
@@ -77,7 +77,7 @@ export function onPromised(state: PaxosState, role: Candidate, from: MemberId, m
   answer.covered = higher(answer.covered, message.through);
   answer.chosen = higher(answer.chosen, message.chosen);
   answer.accepted = message.accepted;
-  if (answer.covered < message.last && state.mutation !== "phase-1-takes-half-an-answer") {
+  if (answer.covered < message.last && state.failpoint !== "phase-1-takes-half-an-answer") {
     askFor(state, from, answer);
     return;
   }
@@ -116,11 +116,11 @@ function onTrimmed(state: PaxosState, answer: Answer, from: MemberId, message: P
 function isWellFormed(state: PaxosState, message: Promised): boolean {
   if (message.from < 1 || message.through < message.from - 1 || message.chosen > message.last) return false;
   const { accepted } = message;
-  if (accepted.ballot >= message.ballot && state.mutation !== "ballot-without-node") return false;
+  if (accepted.ballot >= message.ballot && state.failpoint !== "ballot-without-node") return false;
   let before = message.from - 1;
   for (const { index, term, kind } of message.entries) {
     if (index <= before || index > message.through || kind === "configuration") return false;
-    if (term < 1 || (term >= message.ballot && state.mutation !== "ballot-without-node")) return false;
+    if (term < 1 || (term >= message.ballot && state.failpoint !== "ballot-without-node")) return false;
     before = index;
   }
   return true;
@@ -128,10 +128,10 @@ function isWellFormed(state: PaxosState, message: Promised): boolean {
 
 /** The candidate's own promise counts only once it is durable, like any other. */
 export function concludePhase1(state: PaxosState, role: Candidate): void {
-  const ownCounts = state.mutation === "promise-not-durable" || state.log.completedToken >= role.ownPromiseToken;
+  const ownCounts = state.failpoint === "promise-not-durable" || state.log.completedToken >= role.ownPromiseToken;
   let count = ownCounts ? 1 : 0;
   for (const { isComplete } of role.answers.values()) count += isComplete ? 1 : 0;
-  const needed = state.mutation === "phase-1-quorum-too-small" ? state.quorums.phase1 - 1 : state.quorums.phase1;
+  const needed = state.failpoint === "phase-1-quorum-too-small" ? state.quorums.phase1 - 1 : state.quorums.phase1;
   if (!ownCounts || count < needed) return;
   becomeLeader(state, role.answers, recover(state, role));
 }

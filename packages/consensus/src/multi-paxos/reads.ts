@@ -13,7 +13,7 @@ export function readBarrier(state: PaxosState, leader: Leader, request: RequestI
     state.refuse(request, "overloaded");
     return;
   }
-  if (state.mutation === "barrier-without-quorum") {
+  if (state.failpoint === "barrier-without-quorum") {
     state.outbox.push({ type: "barrierReady", request, index: state.log.committed });
     return;
   }
@@ -26,10 +26,10 @@ export function readBarrier(state: PaxosState, leader: Leader, request: RequestI
  * chosen long ago.
  */
 export function askBarrier(state: PaxosState, leader: Leader): void {
-  const { log, mutation } = state;
+  const { log, failpoint } = state;
   const isRecovered = log.committed >= leader.recoveredUpTo || log.sealedAt !== undefined;
-  if (!leader.reads.gathers || !(isRecovered || mutation === "read-before-recovered")) return;
-  leader.reads.ask(log.committed, mutation === "barrier-reused");
+  if (!leader.reads.gathers || !(isRecovered || failpoint === "read-before-recovered")) return;
+  leader.reads.ask(log.committed, failpoint === "barrier-reused");
   // A single voter is its own quorum: no other member could lead.
   confirmBarriers(state, leader);
   if (leader.reads.asks) broadcastBarrier(state, leader);

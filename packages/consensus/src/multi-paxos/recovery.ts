@@ -40,7 +40,7 @@ interface Recovered {
 
 function gather(state: PaxosState, role: Candidate): Recovered {
   const { log } = state;
-  const ignoresOthers = state.mutation === "own-value-although-one-was-reported";
+  const ignoresOthers = state.failpoint === "own-value-although-one-was-reported";
   const values = new Map<LogIndex, Entry>();
   let chosen = log.committed;
   let accepted: AcceptedBallot = state.accepted;
@@ -56,7 +56,7 @@ function gather(state: PaxosState, role: Candidate): Recovered {
     if (own !== undefined) report(state, values, own);
   }
   let last = chosen;
-  const keepsStale = state.mutation === "stale-higher-slots-kept";
+  const keepsStale = state.failpoint === "stale-higher-slots-kept";
   for (const [index, { term }] of values) {
     // The order rule: the leader of the highest ballot found nothing in this slot, so no value of a lower ballot can
     // have been chosen there.
@@ -71,14 +71,14 @@ function report(state: PaxosState, values: Map<LogIndex, Entry>, entry: Entry): 
   if (entry.index <= state.log.committed) return;
   const before = values.get(entry.index);
   const isHigher = before === undefined || entry.term > before.term;
-  const wins = state.mutation === "reported-lower-ballot-wins" ? before === undefined || !isHigher : isHigher;
+  const wins = state.failpoint === "reported-lower-ballot-wins" ? before === undefined || !isHigher : isHigher;
   if (wins) values.set(entry.index, entry);
 }
 
 /** What the leader of a new ballot proposes for a slot. */
 function contentFor(state: PaxosState, reported: Entry | undefined): EntryContent | undefined {
-  if (reported === undefined) return state.mutation === "no-noop-fill" ? undefined : { kind: "noop" };
-  if (reported.kind === "seal" && state.mutation === "seal-forgotten-in-phase-1") return { kind: "noop" };
+  if (reported === undefined) return state.failpoint === "no-noop-fill" ? undefined : { kind: "noop" };
+  if (reported.kind === "seal" && state.failpoint === "seal-forgotten-in-phase-1") return { kind: "noop" };
   return reported.kind === "record" ? { kind: "record", data: reported.data } : { kind: reported.kind as "seal" };
 }
 

@@ -12,7 +12,7 @@ import { noBallot, ordinalsMax, proposerOf } from "./ballot.ts";
 import { Election } from "./election.ts";
 import { PaxosLog } from "./log.ts";
 import type { AcceptedBallot, PaxosMessage } from "./messages.ts";
-import type { MultiPaxosMutation } from "./mutation.ts";
+import type { MultiPaxosFailpoint } from "./failpoint.ts";
 import { type Quorums, quorumsOf } from "./quorums.ts";
 import type { RoleState } from "./role.ts";
 import { checkSettings, type MultiPaxosSettings } from "./settings.ts";
@@ -34,7 +34,7 @@ export class PaxosState {
   readonly member: MemberId;
   readonly settings: MultiPaxosSettings;
   readonly random: Random;
-  readonly mutation: MultiPaxosMutation | undefined;
+  readonly failpoint: MultiPaxosFailpoint | undefined;
   readonly log: PaxosLog;
   readonly outbox: Outbox<PaxosMessage> = new Outbox();
   readonly election: Election;
@@ -62,12 +62,12 @@ export class PaxosState {
   /** Answers may be sent only once this persist is durable: it holds the promise or log start that they report. */
   #gateToken = 0;
 
-  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly mutation?: MultiPaxosMutation }) {
+  constructor(options: CoreOptions<MultiPaxosSettings> & { readonly failpoint?: MultiPaxosFailpoint }) {
     checkSettings(options.settings);
     this.member = options.member;
     this.settings = options.settings;
     this.random = options.random;
-    this.mutation = options.mutation;
+    this.failpoint = options.failpoint;
     const { hardState, start, entries } = options.restored;
     this.log = new PaxosLog(options.restored);
     this.election = new Election(hardState.term, options.random, options.settings);
@@ -157,7 +157,7 @@ export class PaxosState {
   }
 
   owns(member: MemberId, ballot: Term): boolean {
-    if (this.mutation === "ballot-without-node") return this.#voters.includes(member);
+    if (this.failpoint === "ballot-without-node") return this.#voters.includes(member);
     return proposerOf(ballot, this.#voters) === member;
   }
 
@@ -200,7 +200,7 @@ export class PaxosState {
     let received = higher(pending.received, this.log.committed);
     while (entries.has(moved(received, 1))) received = moved(received, 1);
     pending.received = received;
-    if (moved(received, 1) < freeFrom && this.mutation !== "stale-higher-slots-kept") return;
+    if (moved(received, 1) < freeFrom && this.failpoint !== "stale-higher-slots-kept") return;
     this.acceptIn(ballot, freeFrom);
     const fresh = [...entries.values()].filter(({ index }) => index > this.log.committed);
     if (fresh.length > 0) this.write(fresh.sort((a, b) => a.index - b.index));
@@ -216,7 +216,7 @@ export class PaxosState {
     if (!(ballot > this.#accepted.ballot)) invariant(false, `accepts in ${ballot} after ${this.#accepted.ballot}`);
     const { log } = this;
     const stale = higher(freeFrom, moved(log.committed, 1));
-    if (log.last >= stale && this.mutation !== "stale-higher-slots-kept") {
+    if (log.last >= stale && this.failpoint !== "stale-higher-slots-kept") {
       log.truncateFrom(stale);
       this.outbox.persist().truncateFrom = stale;
     }
@@ -243,7 +243,7 @@ export class PaxosState {
   /** The latest leader reported this chosen position. */
   hearChosen(upTo: LogIndex): void {
     // It says nothing about values accepted under an earlier leader.
-    const pending = this.mutation === "chosen-in-another-ballot" ? undefined : this.#pending;
+    const pending = this.failpoint === "chosen-in-another-ballot" ? undefined : this.#pending;
     if (pending !== undefined) pending.told = higher(pending.told, upTo);
     else this.#told = higher(this.#told, upTo);
   }
@@ -256,7 +256,7 @@ export class PaxosState {
     while (log.sealedAt === undefined && chosen < this.#told) {
       const next = moved(chosen, 1);
       const term = log.entry(next)?.term;
-      if (term === undefined || (term !== ballot && this.mutation !== "chosen-in-another-ballot")) break;
+      if (term === undefined || (term !== ballot && this.failpoint !== "chosen-in-another-ballot")) break;
       chosen = next;
     }
     this.commitTo(chosen);
@@ -284,7 +284,7 @@ export class PaxosState {
   /** A state snapshot replaces everything up to `start.index`. */
   restart(start: LogStart): void {
     const persist = this.outbox.persist();
-    const kept = this.log.restart(start, persist.token, this.mutation === "install-forgets-accepted");
+    const kept = this.log.restart(start, persist.token, this.failpoint === "install-forgets-accepted");
     persist.restart = start;
     persist.append = kept;
     this.#delivered = start.index;

@@ -6,7 +6,7 @@
 import { invariant } from "@quipu/core";
 import { lower, moved } from "../entries.ts";
 import type { LogIndex } from "../quantities.ts";
-import type { RaftMutation } from "./mutation.ts";
+import type { RaftFailpoint } from "./failpoint.ts";
 
 interface Issued {
   readonly token: number;
@@ -15,15 +15,15 @@ interface Issued {
 }
 
 export class Durability {
-  readonly #mutation: RaftMutation | undefined;
+  readonly #failpoint: RaftFailpoint | undefined;
   #underWay: Issued[] = [];
   #persisted: LogIndex;
   #completedToken = 0;
   #issuedToken = 0;
 
-  constructor(persisted: LogIndex, mutation: RaftMutation | undefined) {
+  constructor(persisted: LogIndex, failpoint: RaftFailpoint | undefined) {
     this.#persisted = persisted;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
   }
 
   /** Every entry up to this one is durable in its current version. */
@@ -46,7 +46,7 @@ export class Durability {
   truncatedFrom(from: LogIndex): void {
     const kept = moved(from, -1);
     this.#persisted = lower(this.#persisted, kept);
-    if (this.#mutation === "stale-acknowledgement") return;
+    if (this.#failpoint === "stale-acknowledgement") return;
     for (const issued of this.#underWay) issued.end = lower(issued.end, kept);
   }
 

@@ -53,7 +53,7 @@ function campaign(state: RaftState, transfer: boolean): void {
     votes: new Map(),
     ownVoteToken: state.outbox.persist().token,
   };
-  const early = state.mutation === "vote-not-persisted";
+  const early = state.failpoint === "vote-not-persisted";
   // A candidate has voted for itself, and that vote must be durable too.
   for (const to of otherVoters(state)) {
     if (early) state.send(to, request(state, state.term, false, transfer));
@@ -99,7 +99,7 @@ export function onRequestPreVote(state: RaftState, from: MemberId, message: Requ
 
 /** Answers a vote request in the request's own term. */
 export function onRequestVote(state: RaftState, from: MemberId, message: RequestVote): void {
-  const free = state.vote === undefined ? state.leader === undefined : state.mutation === "two-votes-per-term";
+  const free = state.vote === undefined ? state.leader === undefined : state.failpoint === "two-votes-per-term";
   const granted = state.vote === from || (free && isUpToDate(state, message));
   const reply: VoteReply = { type: "voteReply", term: state.term, preVote: false, granted };
   if (!granted) {
@@ -109,7 +109,7 @@ export function onRequestVote(state: RaftState, from: MemberId, message: Request
   if (state.vote !== from) state.setHardState(state.term, from);
   if (state.role.role === "follower") state.role.elapsedTicks = 0;
   // A vote that is lost in a crash could be given again, to another candidate (Raft §5.2).
-  if (state.mutation === "vote-not-persisted") state.send(from, reply);
+  if (state.failpoint === "vote-not-persisted") state.send(from, reply);
   else state.answer(from, reply);
 }
 
@@ -118,7 +118,7 @@ export function onRequestVote(state: RaftState, from: MemberId, message: Request
  * §5.4.1).
  */
 function isUpToDate(state: RaftState, message: RequestVote): boolean {
-  if (state.mutation === "vote-ignores-log") return true;
+  if (state.failpoint === "vote-ignores-log") return true;
   const { last, lastTerm } = state.log;
   return message.lastTerm > lastTerm || (message.lastTerm === lastTerm && message.lastIndex >= last);
 }

@@ -53,7 +53,7 @@ function isWellFormed(message: AppendEntries): boolean {
 /** The first entry of the message that is missing in the log or differs there; undefined: the log has them all. */
 function firstMissing(state: RaftState, message: AppendEntries): LogIndex | undefined {
   const { log } = state;
-  if (state.mutation === "truncate-matching-suffix") {
+  if (state.failpoint === "truncate-matching-suffix") {
     const from = moved(message.previousIndex, 1);
     return from > log.committed && from <= log.last
       ? from
@@ -91,11 +91,11 @@ function accept(state: RaftState, from: MemberId, message: AppendEntries, append
   // Committed entries are the same in every leader's log.
   const end = moved(message.previousIndex, message.entries.length);
   const match = end > log.committed ? end : log.committed;
-  const beyond = state.mutation === "commit-beyond-match";
+  const beyond = state.failpoint === "commit-beyond-match";
   state.commitTo(lower(message.commit, beyond ? log.last : lower(match, log.last)));
   const { term, barrier } = message;
   if (appended) {
-    const early = state.mutation === "acknowledge-before-persist";
+    const early = state.failpoint === "acknowledge-before-persist";
     if (early) state.send(from, { type: "appendAccepted", term, match, barrier });
     // True once the persist of this step is durable; a later persist cannot change that within this term.
     else state.outbox.sendAfter(from, { type: "appendAccepted", term, match, barrier });

@@ -173,7 +173,7 @@ export function propose(state: RaftState, leader: Leader, request: RequestId, re
  * appended.
  */
 function refuseBehindSeal(state: RaftState, request: RequestId): boolean {
-  if (state.log.sealIndex === undefined || state.mutation === "seal-not-final") return false;
+  if (state.log.sealIndex === undefined || state.failpoint === "seal-not-final") return false;
   state.outbox.reply(request, state.log.sealedAt === undefined ? "dropped" : "sealed", undefined);
   return true;
 }

@@ -9,7 +9,7 @@ import { invariant } from "@quipu/core";
 import type { Entry, LogStart, RestoredState } from "../contract.ts";
 import { entryBytes, moved } from "../entries.ts";
 import type { Configuration, LogIndex, Term } from "../quantities.ts";
-import type { RaftMutation } from "./mutation.ts";
+import type { RaftFailpoint } from "./failpoint.ts";
 
 interface PlacedConfiguration {
   readonly index: LogIndex;
@@ -17,7 +17,7 @@ interface PlacedConfiguration {
 }
 
 export class RaftLog {
-  readonly #mutation: RaftMutation | undefined;
+  readonly #failpoint: RaftFailpoint | undefined;
   #start: LogStart;
   /** Entry i is at `start.index + 1 + i`. */
   #entries: Entry[] = [];
@@ -30,8 +30,8 @@ export class RaftLog {
   #retainedBytes = 0;
   #uncommittedBytes = 0;
 
-  constructor(restored: RestoredState, mutation: RaftMutation | undefined) {
-    this.#mutation = mutation;
+  constructor(restored: RestoredState, failpoint: RaftFailpoint | undefined) {
+    this.#failpoint = failpoint;
     this.#start = restored.start;
     this.#committed = restored.start.index;
     this.#configurations = [{ index: restored.start.index, configuration: restored.start.configuration }];
@@ -83,7 +83,7 @@ export class RaftLog {
   }
 
   get sealedAt(): LogIndex | undefined {
-    if (this.#mutation === "seal-not-final") return undefined;
+    if (this.#failpoint === "seal-not-final") return undefined;
     return this.#sealIndex !== undefined && this.#sealIndex <= this.#committed ? this.#sealIndex : undefined;
   }
 
@@ -159,7 +159,7 @@ export class RaftLog {
     }
     this.#entries.length = keep;
     if (this.#sealIndex !== undefined && this.#sealIndex >= from) this.#sealIndex = undefined;
-    if (this.#mutation === "configuration-kept-after-truncation") return;
+    if (this.#failpoint === "configuration-kept-after-truncation") return;
     this.#configurations = this.#configurations.filter((placed, at) => at === 0 || placed.index < from);
   }
 
@@ -205,7 +205,7 @@ export class RaftLog {
   restart(start: LogStart): void {
     invariant(start.index > this.#committed, `restarts at ${start.index}, but ${this.#committed} is committed`);
     // The configuration comes from the snapshot, never from the log that it replaces.
-    const forgets = this.#mutation === "restart-forgets-configuration";
+    const forgets = this.#failpoint === "restart-forgets-configuration";
     this.#start = forgets ? { ...start, configuration: this.configuration } : start;
     this.#entries = [];
     this.#configurations = [{ index: start.index, configuration: this.#start.configuration }];

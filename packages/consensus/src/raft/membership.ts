@@ -33,10 +33,10 @@ export function changeMembers(
 function mayChange(state: RaftState, leader: Leader): boolean {
   // Without a committed entry in the leader's own term, an unknown change of an earlier leader could still win, and the
   // quorums of the two changes might not overlap (Ongaro, raft-dev 2015).
-  const opened = state.log.committed >= leader.openedAt || state.mutation === "change-before-own-term-commit";
+  const opened = state.log.committed >= leader.openedAt || state.failpoint === "change-before-own-term-commit";
   // After a seal a change would never be committed, but would still be in force. Reading the log to its end could then
   // require a member that can no longer be admitted.
-  if (state.log.sealIndex !== undefined && state.mutation !== "seal-not-final") return false;
+  if (state.log.sealIndex !== undefined && state.failpoint !== "seal-not-final") return false;
   // One change at a time, including one that an earlier leader left unfinished (thesis §4.1).
   return opened && state.log.configurationIndex <= state.log.committed;
 }

@@ -40,7 +40,7 @@ import {
 } from "./leader.ts";
 import { changeMembers } from "./membership.ts";
 import type { AppendEntries, Heartbeat, RaftMessage, RequestVote, SnapshotNeeded } from "./messages.ts";
-import type { RaftMutation } from "./mutation.ts";
+import type { RaftFailpoint } from "./failpoint.ts";
 import { readBarrier } from "./reads.ts";
 import type { Leader } from "./role.ts";
 import type { RaftSettings } from "./settings.ts";
@@ -60,7 +60,7 @@ export class Raft implements ConsensusCore<RaftMessage> {
   #toldLeader: MemberId | undefined;
   #toldConfiguration: Configuration;
 
-  constructor(options: CoreOptions<RaftSettings> & { readonly mutation?: RaftMutation }) {
+  constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint }) {
     this.#state = new RaftState(options);
     this.#toldTerm = this.#state.term;
     this.#toldConfiguration = this.#state.log.configuration;

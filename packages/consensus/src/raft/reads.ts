@@ -12,7 +12,7 @@ export function readBarrier(state: RaftState, leader: Leader, request: RequestId
     state.refuse(request, "overloaded");
     return;
   }
-  if (state.mutation === "read-without-quorum") {
+  if (state.failpoint === "read-without-quorum") {
     state.outbox.push({ type: "barrierReady", request, index: state.log.committed });
     return;
   }
@@ -25,9 +25,9 @@ export function readBarrier(state: RaftState, leader: Leader, request: RequestId
  * leader may not know what is committed (thesis §6.4, step 1).
  */
 export function askBarrier(state: RaftState, leader: Leader): void {
-  const early = state.mutation === "read-before-own-term-commit";
+  const early = state.failpoint === "read-before-own-term-commit";
   if (!leader.reads.gathers || (state.log.committed < leader.openedAt && !early)) return;
-  leader.reads.ask(state.log.committed, state.mutation === "barrier-reused");
+  leader.reads.ask(state.log.committed, state.failpoint === "barrier-reused");
   // A single voter is its own quorum: no other member could have been elected.
   confirmBarriers(state, leader);
   if (leader.reads.asks) broadcastBarrier(state, leader);

@@ -104,7 +104,7 @@ export function broadcastBarrier(state: RaftState, leader: Leader): void {
 
 function sendHeartbeat(state: RaftState, leader: Leader, to: MemberId, progress: Progress): void {
   // Not above the member's match: its entries there may come from another leader (§5.3).
-  const known = state.mutation === "commit-beyond-match" ? state.log.last : progress.match;
+  const known = state.failpoint === "commit-beyond-match" ? state.log.last : progress.match;
   const commit = lower(state.log.committed, known);
   state.send(to, { type: "heartbeat", term: state.term, commit, barrier: leader.reads.number });
 }
@@ -133,7 +133,7 @@ export function announceCommit(state: RaftState, leader: Leader): void {
 
 /** Commits what a quorum has durably; returns true if the position advanced. */
 export function countCommitted(state: RaftState, leader: Leader): boolean {
-  const early = state.mutation === "leader-counts-itself-early";
+  const early = state.failpoint === "leader-counts-itself-early";
   const own = early ? state.log.last : state.durability.persisted;
   const index = quorumIndex(state.quorum, (member) =>
     member === state.member ? own : (leader.progress.get(member)?.match ?? 0),
@@ -141,7 +141,7 @@ export function countCommitted(state: RaftState, leader: Leader): boolean {
   if (index <= state.log.committed) return false;
   // Only entries of the leader's own term are committed by counting (Raft §5.4.2, figure 8); this commits all entries
   // before them.
-  const countsAny = state.mutation === "commit-old-term-by-counting";
+  const countsAny = state.failpoint === "commit-old-term-by-counting";
   if (state.log.termAt(index) !== state.term && !countsAny) return false;
   state.commitTo(index);
   return true;

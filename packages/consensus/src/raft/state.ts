@@ -10,7 +10,7 @@ import type { Configuration, LogIndex, MemberId, Term } from "../quantities.ts";
 import { Durability } from "./durability.ts";
 import { RaftLog } from "./log.ts";
 import type { RaftMessage } from "./messages.ts";
-import type { RaftMutation } from "./mutation.ts";
+import type { RaftFailpoint } from "./failpoint.ts";
 import type { RoleState } from "./role.ts";
 import { checkSettings, type RaftSettings } from "./settings.ts";
 
@@ -18,7 +18,7 @@ export class RaftState {
   readonly member: MemberId;
   readonly settings: RaftSettings;
   readonly random: Random;
-  readonly mutation: RaftMutation | undefined;
+  readonly failpoint: RaftFailpoint | undefined;
   readonly log: RaftLog;
   readonly durability: Durability;
   readonly outbox: Outbox<RaftMessage> = new Outbox();
@@ -33,14 +33,14 @@ export class RaftState {
   /** Answers may be sent only once this persist is durable: it holds the term or log start that they report. */
   #gateToken = 0;
 
-  constructor(options: CoreOptions<RaftSettings> & { readonly mutation?: RaftMutation }) {
+  constructor(options: CoreOptions<RaftSettings> & { readonly failpoint?: RaftFailpoint }) {
     checkSettings(options.settings);
     this.member = options.member;
     this.settings = options.settings;
     this.random = options.random;
-    this.mutation = options.mutation;
-    this.log = new RaftLog(options.restored, options.mutation);
-    this.durability = new Durability(this.log.last, options.mutation);
+    this.failpoint = options.failpoint;
+    this.log = new RaftLog(options.restored, options.failpoint);
+    this.durability = new Durability(this.log.last, options.failpoint);
     this.#term = options.restored.hardState.term;
     this.#vote = options.restored.hardState.vote;
     this.#delivered = this.log.start.index;
@@ -69,8 +69,8 @@ export class RaftState {
   /** The configuration whose majorities decide: the one in force. */
   get quorum(): Configuration {
     const configuration = this.log.configuration;
-    if (this.mutation === "joint-quorum-of-new-only") return { ...configuration, outgoing: [] };
-    if (this.mutation === "learner-counted") {
+    if (this.failpoint === "joint-quorum-of-new-only") return { ...configuration, outgoing: [] };
+    if (this.failpoint === "learner-counted") {
       return { ...configuration, voters: [...configuration.voters, ...configuration.learners] };
     }
     return configuration;
@@ -87,7 +87,7 @@ export class RaftState {
 
   setHardState(term: Term, vote: MemberId | undefined): void {
     invariant(term >= this.#term, `term went back: ${this.#term} -> ${term}`);
-    const mayVote = this.#vote === undefined || this.mutation === "two-votes-per-term";
+    const mayVote = this.#vote === undefined || this.failpoint === "two-votes-per-term";
     invariant(term > this.#term || mayVote, `second vote in term ${term}: ${this.#vote} -> ${vote}`);
     this.#term = term;
     this.#vote = vote;

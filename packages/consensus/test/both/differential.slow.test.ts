@@ -9,7 +9,7 @@ import {
   type MemberId,
   memberId,
   MultiPaxos,
-  type MultiPaxosMutation,
+  type MultiPaxosFailpoint,
   type RestoredState,
 } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
@@ -162,8 +162,8 @@ function raft(seed: number): Outcome {
   );
 }
 
-function multiPaxos(seed: number, mutation?: MultiPaxosMutation): Outcome {
-  const bug = mutation === undefined ? {} : { mutation };
+function multiPaxos(seed: number, failpoint?: MultiPaxosFailpoint): Outcome {
+  const bug = failpoint === undefined ? {} : { failpoint };
   return outcomeOf(
     seed,
     (member, restored, random) =>

@@ -7,7 +7,7 @@ import {
   type MemberId,
   memberId,
   MultiPaxos,
-  type MultiPaxosMutation,
+  type MultiPaxosFailpoint,
   type MultiPaxosSettings,
   type PaxosMessage,
 } from "@quipu/consensus";
@@ -44,16 +44,16 @@ export function newCluster(given: {
   readonly size: number;
   readonly seed?: number;
   readonly settings?: Partial<MultiPaxosSettings>;
-  readonly mutation?: MultiPaxosMutation | undefined;
+  readonly failpoint?: MultiPaxosFailpoint | undefined;
   readonly watch?: (event: ClusterEvent) => void;
 }): PaxosCluster {
   const chance = new SeededRandom(given.seed ?? 1);
   const settings = { ...defaultMultiPaxosSettings, ...given.settings };
-  const { mutation } = given;
+  const { failpoint } = given;
   const cluster = new PaxosCluster({
     create: (member, restored) => {
       const random = new SeededRandom(chance.uint32());
-      return new MultiPaxos({ member, random, settings, restored, ...(mutation === undefined ? {} : { mutation }) });
+      return new MultiPaxos({ member, random, settings, restored, ...(failpoint === undefined ? {} : { failpoint }) });
     },
     watch: given.watch ?? (() => {}),
     write: writtenSlots,

@@ -1,9 +1,9 @@
 /**
  * Random exploration: no seed fails with the real core, and each deliberate bug makes some seed fail soon. If the test code
- * missed bugs, a mutation would survive its number of seeds.
+ * missed bugs, a failpoint would survive its number of seeds.
  */
 import { describe, expect, test } from "vitest";
-import type { MultiPaxosMutation } from "../../src/multi-paxos/mutation.ts";
+import type { MultiPaxosFailpoint } from "../../src/multi-paxos/failpoint.ts";
 import { explore } from "./exploration.ts";
 
 const steps = 3000;
@@ -13,7 +13,7 @@ const seeds = 150;
  * Number of seeds within which each bug must be detected: about four times what was needed when this was written, at least
  * 40.
  */
-const mutations: Readonly<Record<MultiPaxosMutation, number>> = {
+const failpoints: Readonly<Record<MultiPaxosFailpoint, number>> = {
   "own-value-although-one-was-reported": 40,
   "no-noop-fill": 60,
   "promise-not-durable": 40,
@@ -53,13 +53,13 @@ describe("exploration", () => {
     expect(explore(8, steps).traceHash).not.toBe(explore(7, steps).traceHash);
   });
 
-  test.each(Object.entries(mutations) as [MultiPaxosMutation, number][])(
+  test.each(Object.entries(failpoints) as [MultiPaxosFailpoint, number][])(
     "%s is seen within %i seeds",
-    (mutation, max) => {
+    (failpoint, max) => {
       for (let seed = 1; seed <= max; seed++) {
-        if (explore(seed, steps, mutation).failure !== undefined) return;
+        if (explore(seed, steps, failpoint).failure !== undefined) return;
       }
-      expect.unreachable(`${mutation} was not seen`);
+      expect.unreachable(`${failpoint} was not seen`);
     },
   );
 });

@@ -9,7 +9,7 @@ import {
   type MemberId,
   memberId,
   MultiPaxos,
-  type MultiPaxosMutation,
+  type MultiPaxosFailpoint,
   type MultiPaxosSettings,
 } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
@@ -54,9 +54,9 @@ export interface ExplorationResult {
   readonly traceHash: number;
 }
 
-/** Explores one seed. Only the seed and the mutation determine what happens. */
-export function explore(seed: number, steps: number, mutation?: MultiPaxosMutation): ExplorationResult {
-  const exploration = new Exploration(seed, mutation);
+/** Explores one seed. Only the seed and the failpoint determine what happens. */
+export function explore(seed: number, steps: number, failpoint?: MultiPaxosFailpoint): ExplorationResult {
+  const exploration = new Exploration(seed, failpoint);
   let step = 0;
   let failure: string | undefined;
   try {
@@ -81,7 +81,7 @@ class Exploration {
   #requests = 0;
   #records = 0;
 
-  constructor(seed: number, mutation: MultiPaxosMutation | undefined) {
+  constructor(seed: number, failpoint: MultiPaxosFailpoint | undefined) {
     const random = new SeededRandom(seed);
     this.#random = random;
     this.#chances = actions.map((action) => {
@@ -101,7 +101,7 @@ class Exploration {
           random: own,
           settings,
           restored,
-          ...(mutation === undefined ? {} : { mutation }),
+          ...(failpoint === undefined ? {} : { failpoint }),
         });
       },
       watch: (event) => this.#watch(event),

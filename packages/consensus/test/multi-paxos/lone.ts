@@ -15,7 +15,7 @@ import {
   type MemberId,
   memberId,
   MultiPaxos,
-  type MultiPaxosMutation,
+  type MultiPaxosFailpoint,
   type MultiPaxosSettings,
   type PaxosMessage,
   type Term,
@@ -42,7 +42,7 @@ export interface LoneOptions {
   readonly entries?: readonly Entry[];
   readonly start?: { readonly index: number; readonly ballot: Ballot };
   readonly settings?: Partial<MultiPaxosSettings>;
-  readonly mutation?: MultiPaxosMutation | undefined;
+  readonly failpoint?: MultiPaxosFailpoint | undefined;
 }
 
 export class Lone {
@@ -54,11 +54,17 @@ export class Lone {
   constructor(options: LoneOptions = {}) {
     this.member = memberId(options.member ?? 1);
     const settings = { ...defaultMultiPaxosSettings, ...options.settings };
-    const { mutation } = options;
+    const { failpoint } = options;
     this.#cluster = new PaxosCluster({
       create: (member, restored) => {
         const random = new SeededRandom(1);
-        return new MultiPaxos({ member, random, settings, restored, ...(mutation === undefined ? {} : { mutation }) });
+        return new MultiPaxos({
+          member,
+          random,
+          settings,
+          restored,
+          ...(failpoint === undefined ? {} : { failpoint }),
+        });
       },
       watch: (event) => {
         if (event.type === "effect") this.#effects.push(event.effect);

@@ -2,7 +2,7 @@
  * The order rule: an abandoned record does not appear after records that were proposed later. Multi-Paxos with independent
  * slots does not guarantee this: an old value that one acceptor has in a higher slot may still be chosen (decision 0013).
  */
-import { type LogIndex, type MemberId, memberId, type MultiPaxosMutation, type PaxosMessage } from "@quipu/consensus";
+import { type LogIndex, type MemberId, memberId, type MultiPaxosFailpoint, type PaxosMessage } from "@quipu/consensus";
 import { describe, expect, test } from "vitest";
 import { deliveredTexts, leaderOf, newCluster, type PaxosCluster, propose } from "./cluster.ts";
 import { PaxosInvariants } from "./invariants.ts";
@@ -28,9 +28,9 @@ function electAmong(cluster: PaxosCluster, leader: MemberId, other: MemberId): v
  * Leader 1 leaves "old" in slot 2 on its own disk only. Member 2 does not see it, and chooses another value in slot 1. Then 1
  * and 3 continue.
  */
-function schedule(mutation?: MultiPaxosMutation): string[] {
+function schedule(failpoint?: MultiPaxosFailpoint): string[] {
   const invariants = new PaxosInvariants();
-  const cluster = newCluster({ size: 3, mutation, watch: (event) => invariants.watch(event) });
+  const cluster = newCluster({ size: 3, failpoint, watch: (event) => invariants.watch(event) });
   electAmong(cluster, one, two);
   // Messages to 2 and 3 are lost. With a single persist, slot 1 would also be missing on its own disk.
   propose(cluster, one, "given up");

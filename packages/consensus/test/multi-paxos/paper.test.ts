@@ -1,16 +1,16 @@
 /**
- * The conditions of "Paxos Made Simple" (Lamport 2001), one by one. Each test also runs with a mutation that removes the
+ * The conditions of "Paxos Made Simple" (Lamport 2001), one by one. Each test also runs with a failpoint that removes the
  * rule, and must fail then.
  */
 import { describe, expect, test } from "vitest";
-import type { MultiPaxosMutation } from "../../src/multi-paxos/mutation.ts";
+import type { MultiPaxosFailpoint } from "../../src/multi-paxos/failpoint.ts";
 import { accept, ballot, Lone, prepare, sentOf, slot } from "./lone.ts";
 
 /** Checks that the rule holds, and that the same check fails without it. */
 function rule(
   name: string,
-  without: MultiPaxosMutation,
-  check: (mutation: MultiPaxosMutation | undefined) => void,
+  without: MultiPaxosFailpoint,
+  check: (failpoint: MultiPaxosFailpoint | undefined) => void,
 ): void {
   test(name, () => {
     check(undefined);
@@ -29,8 +29,8 @@ describe("Paxos Made Simple", () => {
   rule(
     "P1a an acceptor can accept a proposal numbered n iff it has not responded to a prepare request having a number greater than n",
     "accepts-below-promise",
-    (mutation) => {
-      const one = new Lone({ mutation });
+    (failpoint) => {
+      const one = new Lone({ failpoint });
       expect(one.ask(3, prepare([2, 2]))).toMatchObject({ type: "promised" });
       expect(one.ask(2, accept([1, 1], 1, ["a"]))).toMatchObject({ type: "rejected", promised: ballot([2, 2]) });
       expect(one.ask(3, accept([2, 2], 1, ["b"]))).toMatchObject({ type: "accepted" });
@@ -48,9 +48,9 @@ describe("Paxos Made Simple", () => {
   rule(
     "P2 different proposals have different numbers: two proposers never share a ballot",
     "ballot-without-node",
-    (mutation) => {
+    (failpoint) => {
       const ballots = [1, 2, 3].map((member) => {
-        const one = new Lone({ member, mutation });
+        const one = new Lone({ member, failpoint });
         one.campaign();
         return one.view.term;
       });
@@ -61,10 +61,10 @@ describe("Paxos Made Simple", () => {
   rule(
     "P2a if a proposal with value v is chosen, then every higher-numbered proposal accepted has value v",
     "phase-1-quorum-too-small",
-    (mutation) => {
+    (failpoint) => {
       // Members 2 and 3 have chosen "a" in slot 1; 1 knows nothing. It must not propose before it has an answer of one of
       // them.
-      const one = new Lone({ promised: [4, 2], mutation });
+      const one = new Lone({ promised: [4, 2], failpoint });
       one.campaign();
       expect(one.view.role).toBe("candidate");
       one.receive(2, one.promised({ entries: [slot(1, [1, 1], "a")] }));
@@ -75,8 +75,8 @@ describe("Paxos Made Simple", () => {
   rule(
     "P2b if a proposal with value v is chosen, then every higher-numbered proposal issued by any proposer has value v",
     "own-value-although-one-was-reported",
-    (mutation) => {
-      const one = new Lone({ promised: [4, 2], entries: [slot(1, [1, 0], "own")], mutation });
+    (failpoint) => {
+      const one = new Lone({ promised: [4, 2], entries: [slot(1, [1, 0], "own")], failpoint });
       one.campaign();
       const sent = one.receive(2, one.promised({ entries: [slot(1, [2, 1], "chosen")] }));
       expect(one.slots).toEqual(["chosen"]);
@@ -88,8 +88,8 @@ describe("Paxos Made Simple", () => {
   rule(
     "P2c v is the value of the highest-numbered proposal among all proposals accepted by the acceptors in S",
     "reported-lower-ballot-wins",
-    (mutation) => {
-      const one = new Lone({ voters: [1, 2, 3, 4, 5], promised: [4, 2], mutation });
+    (failpoint) => {
+      const one = new Lone({ voters: [1, 2, 3, 4, 5], promised: [4, 2], failpoint });
       one.campaign();
       one.receive(2, one.promised({ entries: [slot(1, [1, 1], "low")], accepted: { ballot: [1, 1], freeFrom: 1 } }));
       const entries = [slot(1, [2, 2], "high")];
@@ -105,8 +105,8 @@ describe("Paxos Made Simple", () => {
     expect(one.slots).toEqual(["mine"]);
   });
 
-  rule("§3 a gap below a slot with a value is filled with a no-op", "no-noop-fill", (mutation) => {
-    const one = new Lone({ promised: [4, 2], mutation });
+  rule("§3 a gap below a slot with a value is filled with a no-op", "no-noop-fill", (failpoint) => {
+    const one = new Lone({ promised: [4, 2], failpoint });
     one.campaign();
     one.receive(2, one.promised({ entries: [slot(3, [1, 1], "c")] }));
     expect(one.slots).toEqual(["<noop>", "<noop>", "c"]);
@@ -115,8 +115,8 @@ describe("Paxos Made Simple", () => {
   rule(
     "§2.5 a promise is remembered in stable storage before the response is sent",
     "promise-not-durable",
-    (mutation) => {
-      const one = new Lone({ mutation });
+    (failpoint) => {
+      const one = new Lone({ failpoint });
       const from = one.view.configuration.voters[1] as never;
       expect(one.input({ type: "receive", from, message: prepare([1, 1]) })).toEqual([]);
       expect(sentOf(one.persist(), "promised")).toHaveLength(1);
@@ -124,8 +124,8 @@ describe("Paxos Made Simple", () => {
     },
   );
 
-  rule("§2.5 so is what it accepts", "accept-not-durable", (mutation) => {
-    const one = new Lone({ mutation });
+  rule("§2.5 so is what it accepts", "accept-not-durable", (failpoint) => {
+    const one = new Lone({ failpoint });
     const from = one.view.configuration.voters[1] as never;
     expect(one.input({ type: "receive", from, message: accept([1, 1], 1, ["a"]) })).toEqual([]);
     expect(sentOf(one.persist(), "accepted")).toHaveLength(1);
@@ -193,8 +193,8 @@ describe("Paxos Made Simple", () => {
   rule(
     "§3 a new leader runs phase 1 for every slot above those it knows: an incomplete answer does not count",
     "phase-1-takes-half-an-answer",
-    (mutation) => {
-      const one = new Lone({ promised: [4, 2], mutation });
+    (failpoint) => {
+      const one = new Lone({ promised: [4, 2], failpoint });
       one.campaign();
       const ask = one.receive(2, one.promised({ entries: [slot(1, [1, 1], "a")], last: 2, through: 1 }));
       expect(one.view.role).toBe("candidate");

@@ -1,7 +1,7 @@
 /** Cores as the tests make them: small limits, chance that a test decides. */
 import type { MemberId, RestoredState } from "@quipu/consensus";
 import { invariant, type Random } from "@quipu/core";
-import type { RaftMutation } from "../../src/raft/mutation.ts";
+import type { RaftFailpoint } from "../../src/raft/failpoint.ts";
 import { Raft } from "../../src/raft/raft.ts";
 import { defaultRaftSettings, type RaftSettings } from "../../src/raft/settings.ts";
 
@@ -41,7 +41,7 @@ export function newRaft(given: {
   readonly random: Random;
   readonly settings: RaftSettings;
   readonly restored: RestoredState;
-  readonly mutation?: RaftMutation;
+  readonly failpoint?: RaftFailpoint;
 }): Raft {
   return new Raft(given);
 }

@@ -3,15 +3,15 @@
  * stopped seeing, a bug would survive its seeds.
  */
 import { describe, expect, test } from "vitest";
-import type { RaftMutation } from "../../src/raft/mutation.ts";
+import type { RaftFailpoint } from "../../src/raft/failpoint.ts";
 import { explore } from "./exploration.ts";
 
 const steps = 3000;
 const seeds = 150;
 
 /** Each bug must be found within this many seeds: four times what the slowest took when this was written. */
-const mutationSeedsMax = 40;
-const mutations: Readonly<Record<RaftMutation, true>> = {
+const failpointSeedsMax = 40;
+const failpoints: Readonly<Record<RaftFailpoint, true>> = {
   "vote-not-persisted": true,
   "acknowledge-before-persist": true,
   "leader-counts-itself-early": true,
@@ -50,10 +50,10 @@ describe("exploration", () => {
     expect(explore(8, steps).traceHash).not.toBe(explore(7, steps).traceHash);
   });
 
-  test.each(Object.keys(mutations) as RaftMutation[])("finds the deliberate bug %s", (mutation) => {
-    for (let seed = 1; seed <= mutationSeedsMax; seed++) {
-      if (explore(seed, steps, mutation).failure !== undefined) return;
+  test.each(Object.keys(failpoints) as RaftFailpoint[])("finds the deliberate bug %s", (failpoint) => {
+    for (let seed = 1; seed <= failpointSeedsMax; seed++) {
+      if (explore(seed, steps, failpoint).failure !== undefined) return;
     }
-    expect.unreachable(`no seed up to ${mutationSeedsMax} found ${mutation}`);
+    expect.unreachable(`no seed up to ${failpointSeedsMax} found ${failpoint}`);
   });
 });

@@ -7,7 +7,7 @@
  */
 import { type Entry, logIndex, type LogStart, type MemberId, memberId } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
-import type { RaftMutation } from "../../src/raft/mutation.ts";
+import type { RaftFailpoint } from "../../src/raft/failpoint.ts";
 import { Cluster, type ClusterEvent, type Flight, bootstrapState, newcomerState, type Seat } from "./cluster.ts";
 import { newRaft, type Settings, settingsOf } from "./cores.ts";
 import { describeView } from "./describe.ts";
@@ -74,9 +74,9 @@ export interface ExplorationResult {
   readonly traceHash: number;
 }
 
-/** Explores one seed. Nothing but the seed and the mutation decides what happens. */
-export function explore(seed: number, steps: number, mutation?: RaftMutation): ExplorationResult {
-  const exploration = new Exploration(seed, mutation);
+/** Explores one seed. Nothing but the seed and the failpoint decides what happens. */
+export function explore(seed: number, steps: number, failpoint?: RaftFailpoint): ExplorationResult {
+  const exploration = new Exploration(seed, failpoint);
   let step = 0;
   let failure: string | undefined;
   try {
@@ -117,7 +117,7 @@ class Exploration {
   #requests = 0;
   #records = 0;
 
-  constructor(seed: number, mutation: RaftMutation | undefined) {
+  constructor(seed: number, failpoint: RaftFailpoint | undefined) {
     const random = new SeededRandom(seed);
     this.#random = random;
     const isGentle = random.chance(1, 4);
@@ -134,7 +134,7 @@ class Exploration {
     this.#cluster = new Cluster({
       create: (member, restored) => {
         const own = new SeededRandom(random.uint32());
-        return newRaft({ member, random: own, settings, restored, ...(mutation === undefined ? {} : { mutation }) });
+        return newRaft({ member, random: own, settings, restored, ...(failpoint === undefined ? {} : { failpoint }) });
       },
       watch: (event) => this.#watch(event),
     });

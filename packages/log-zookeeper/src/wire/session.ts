@@ -14,7 +14,7 @@ export interface SessionOptions {
   /** Requested timeout; the server may change it. */
   readonly sessionTimeoutMs: number;
   /** How long a request waits for a connection, and then again for its answer. */
-  readonly patienceMs: number;
+  readonly timeoutMs: number;
   readonly onEvent: (path: string) => void;
   /** A new connection is open: watches must be set again. */
   readonly onConnected: () => void;
@@ -72,8 +72,8 @@ export class Session {
         refuse: (cause) => reject(new Unanswered(cause, false)),
         timer: setTimeout(() => {
           this.#waiting.delete(waiting);
-          waiting.refuse(`no connection in ${this.#options.patienceMs} ms; ${this.#lastCause}`);
-        }, this.#options.patienceMs),
+          waiting.refuse(`no connection in ${this.#options.timeoutMs} ms; ${this.#lastCause}`);
+        }, this.#options.timeoutMs),
       };
       this.#waiting.add(waiting);
     });
@@ -96,7 +96,7 @@ export class Session {
   }
 
   #connect(): void {
-    const { endpoints, credentials, patienceMs, onEvent } = this.#options;
+    const { endpoints, credentials, timeoutMs, onEvent } = this.#options;
     const endpoint = endpoints[this.#nextEndpoint % endpoints.length] as Endpoint;
     this.#nextEndpoint++;
     this.#connection = new Connection({
@@ -105,7 +105,7 @@ export class Session {
       lastSeen: this.#lastSeen,
       credentials,
       connectTimeoutMs,
-      answerTimeoutMs: patienceMs,
+      answerTimeoutMs: timeoutMs,
       onOpen: (state) => this.#opened(state),
       onSeen: (transaction) => {
         if (transaction > this.#lastSeen) this.#lastSeen = transaction;

@@ -62,7 +62,7 @@ export function externalServiceConformance(name: string, makeSubject: () => Prom
     }
   };
   describe(`port of external engines: ${name}`, () => {
-    lives(withClients);
+    incarnations(withClients);
     appends(withClients);
     reads(withClients);
     seals(withClients);
@@ -73,7 +73,7 @@ export function externalServiceConformance(name: string, makeSubject: () => Prom
   });
 }
 
-function lives(withClients: WithClients): void {
+function incarnations(withClients: WithClients): void {
   test("createLog makes an empty log; openLog finds it, from another client, too", () =>
     withClients(async ({ one, other }) => {
       await one.createLog("a");

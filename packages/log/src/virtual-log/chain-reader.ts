@@ -1,7 +1,7 @@
 /** One reader of a virtual log: reads the segments in order and moves to the next one where a segment ends. */
 import { lsn, type Lsn } from "@quipu/core";
 import type { LogDelivery, Subscription } from "../loglet.ts";
-import type { VirtualLogMutation } from "./mutation.ts";
+import type { VirtualLogFailpoint } from "./failpoint.ts";
 import type { OpenSegment } from "./open-segment.ts";
 
 /** `look` is called about once a second. */
@@ -20,20 +20,20 @@ export class ChainReader implements Subscription {
   /** The reader's position at the last look, and for how many looks it has not moved. */
   #lookedAt = 0;
   #looks = 0;
-  readonly #mutation: VirtualLogMutation | undefined;
+  readonly #failpoint: VirtualLogFailpoint | undefined;
 
   constructor(
     segments: () => readonly OpenSegment[],
     from: Lsn,
     onDelivery: (delivery: LogDelivery) => void,
     onClose: (reader: ChainReader) => void,
-    mutation: VirtualLogMutation | undefined,
+    failpoint: VirtualLogFailpoint | undefined,
   ) {
     this.#segments = segments;
     this.#next = from;
     this.#onDelivery = onDelivery;
     this.#onClose = onClose;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
   }
 
   /**
@@ -69,7 +69,7 @@ export class ChainReader implements Subscription {
   /** Subscribes to the segment that holds the next position, if the reader is not there already. */
   follow(): void {
     while (!this.#closed) {
-      const isEarly = this.#mutation === "reader-crosses-early" && this.#segment !== undefined;
+      const isEarly = this.#failpoint === "reader-crosses-early" && this.#segment !== undefined;
       const segment = this.#segments().find(({ end }) => end === undefined || (!isEarly && end > this.#next));
       if (segment === undefined || segment === this.#segment) return;
       this.#subscription?.close();

@@ -1,7 +1,7 @@
 /** The ports and settings of a virtual log. */
 import type { Chain, LogletEngine, LogletName, MetadataStore } from "../loglet.ts";
 import type { ChainMembers } from "./chain-members.ts";
-import type { VirtualLogMutation } from "./mutation.ts";
+import type { VirtualLogFailpoint } from "./failpoint.ts";
 
 export interface VirtualLogOptions {
   readonly metadata: MetadataStore;
@@ -20,5 +20,5 @@ export interface VirtualLogOptions {
   /** Called when this node has adopted a new chain. */
   readonly onChain?: (chain: Chain) => void;
   /** Tests only. */
-  readonly mutation?: VirtualLogMutation;
+  readonly failpoint?: VirtualLogFailpoint;
 }

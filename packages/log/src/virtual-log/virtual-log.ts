@@ -141,7 +141,7 @@ class ChainedLog implements VirtualLog {
       from,
       onDelivery,
       (closed) => this.#readers.delete(closed),
-      this.#options.mutation,
+      this.#options.failpoint,
     );
     this.#readers.add(reader);
     // `read` must return before the first delivery, and `follow` may deliver a gap at once.
@@ -231,7 +231,7 @@ class ChainedLog implements VirtualLog {
     const [first] = this.#segments;
     if (first?.isTrimmed !== true && first?.isNeededNoMore(members) !== true) return;
     await this.#exclusively(async () => {
-      const isLoose = this.#options.mutation === "dropped-on-own-checkpoint";
+      const isLoose = this.#options.failpoint === "dropped-on-own-checkpoint";
       const needed = this.#segments.findIndex(
         (segment) => !(isLoose ? segment.isTrimmed : segment.isNeededNoMore(members)),
       );
@@ -386,16 +386,16 @@ class ChainedLog implements VirtualLog {
   }
 
   async #finalTail(segment: OpenSegment): Promise<Lsn> {
-    const { mutation } = this.#options;
-    if (mutation !== "tail-before-seal" && mutation !== "extended-without-seal") return segment.seal();
+    const { failpoint } = this.#options;
+    if (failpoint !== "tail-before-seal" && failpoint !== "extended-without-seal") return segment.seal();
     const { tail } = await segment.tail();
-    if (mutation === "tail-before-seal") await segment.seal();
+    if (failpoint === "tail-before-seal") await segment.seal();
     return tail;
   }
 
   async #store(chain: Chain, unchanged?: string): Promise<boolean> {
-    const { metadata, key, mutation } = this.#options;
-    const seen = mutation === "chain-not-conditional" ? (await metadata.get(key))?.version : undefined;
+    const { metadata, key, failpoint } = this.#options;
+    const seen = failpoint === "chain-not-conditional" ? (await metadata.get(key))?.version : undefined;
     return metadata.compareAndSet(key, seen ?? chain.version - 1, encodeChain(chain), unchanged);
   }
 

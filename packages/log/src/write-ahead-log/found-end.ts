@@ -13,7 +13,7 @@
 import { crc32 } from "node:zlib";
 import type { Disk, DiskFile } from "@quipu/core";
 import { frameHeaderBytes, frameKind, sectorBytes, writeFrameHeader } from "./format.ts";
-import type { LogMutation } from "./mutation.ts";
+import type { LogFailpoint } from "./failpoint.ts";
 import type { Recovered } from "./recovery.ts";
 import { type Segment, writeAllAndSync } from "./segment.ts";
 
@@ -22,10 +22,10 @@ export async function openActive(
   disk: Disk,
   segment: Segment,
   recovered: Recovered,
-  mutation: LogMutation | undefined,
+  failpoint: LogFailpoint | undefined,
 ): Promise<DiskFile> {
   const file = await disk.open(segment.path, { create: "no" });
-  if (mutation === "found-end-only-synced") await file.sync();
+  if (failpoint === "found-end-only-synced") await file.sync();
   else if (recovered.tornBytes > 0) await wipeTorn(file, segment, recovered);
   else await writeAgain(file, segment, recovered.unprovenFrame);
   return file;

@@ -1,7 +1,7 @@
 /** The ports and limits of a write-ahead log, with the reasons for the limits. */
 import { type Clock, type Disk, invariant, type Random } from "@quipu/core";
 import { entryHeaderBytes, sectorBytes } from "./format.ts";
-import type { LogMutation } from "./mutation.ts";
+import type { LogFailpoint } from "./failpoint.ts";
 
 export interface WriteAheadLogLimits {
   /** Size of a segment file, filled with zeros before use: two of them always exist. */
@@ -64,7 +64,7 @@ export interface WriteAheadLogOptions {
    */
   readonly onSegmentBegun?: () => void;
   /** Tests only. */
-  readonly mutation?: LogMutation;
+  readonly failpoint?: LogFailpoint;
 }
 
 /** A segment must hold its head, the largest frame and the reserve; otherwise an append might never fit. */

@@ -1,7 +1,7 @@
 /** Selects the live records of groups from frames that are scanned in order, and skips overwritten ones. */
 import { invariant } from "@quipu/core";
 import { type Entry, entryKind, forEachEntry, paddedBytes, readFrameHeader } from "./format.ts";
-import type { LogMutation } from "./mutation.ts";
+import type { LogFailpoint } from "./failpoint.ts";
 import type { Segment } from "./segment.ts";
 import { startPosition } from "./segment-index.ts";
 
@@ -17,17 +17,17 @@ export class RecordCollector {
   readonly #next: Map<number, number>;
   readonly #stretches: Map<number, Stretch> = new Map();
   readonly #onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void;
-  readonly #mutation: LogMutation | undefined;
+  readonly #failpoint: LogFailpoint | undefined;
 
   /** `onRecords` gets the records of one group in one frame, in index order; the bytes are views of the frame. */
   constructor(
     from: ReadonlyMap<number, number>,
     onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void,
-    mutation?: LogMutation,
+    failpoint?: LogFailpoint,
   ) {
     this.#next = new Map(from);
     this.#onRecords = onRecords;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
   }
 
   /** The next index of `group`. */
@@ -54,7 +54,7 @@ export class RecordCollector {
   #take(segment: Segment, frameAt: number, { group, index, payload }: Entry): void {
     const run = segment.index.runWith(group, index);
     const stretch = this.#stretches.get(group);
-    if (this.#mutation === "overwritten-record-read") {
+    if (this.#failpoint === "overwritten-record-read") {
       if ((this.#next.get(group) ?? 0) + (stretch?.records.length ?? 0) !== index) return;
     } else if (run === undefined || frameAt < startPosition(run)) return;
     if (stretch === undefined) {

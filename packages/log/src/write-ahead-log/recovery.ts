@@ -23,7 +23,7 @@ import {
   segmentNumber,
 } from "./format.ts";
 import { type GroupState, LogTables } from "./log-tables.ts";
-import type { LogMutation } from "./mutation.ts";
+import type { LogFailpoint } from "./failpoint.ts";
 import { corrupt, readFully, type Segment, segmentPath } from "./segment.ts";
 import { SegmentIndex } from "./segment-index.ts";
 import { readSyncedEnd, type SyncedEnd } from "./synced-end.ts";
@@ -59,7 +59,7 @@ class Recovery {
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #frameBytesMax: number;
-  readonly #mutation: LogMutation | undefined;
+  readonly #failpoint: LogFailpoint | undefined;
   readonly #tables: LogTables = new LogTables();
   readonly #segments: Segment[] = this.#tables.segments;
   /** For each group in the oldest head: live records below this index were in segments that have been removed. */
@@ -75,8 +75,8 @@ class Recovery {
   #syncedEnd: SyncedEnd | undefined;
   #buffer: ArrayBuffer = new ArrayBuffer(0);
 
-  constructor(disk: Disk, directory: string, frameBytesMax: number, mutation: LogMutation | undefined) {
-    this.#mutation = mutation;
+  constructor(disk: Disk, directory: string, frameBytesMax: number, failpoint: LogFailpoint | undefined) {
+    this.#failpoint = failpoint;
     this.#disk = disk;
     this.#directory = directory;
     this.#frameBytesMax = frameBytesMax;
@@ -84,7 +84,7 @@ class Recovery {
 
   async run(): Promise<Recovered> {
     const numbers = await this.#segmentNumbers();
-    if (this.#mutation !== "synced-end-ignored") {
+    if (this.#failpoint !== "synced-end-ignored") {
       this.#syncedEnd = await readSyncedEnd(this.#disk, this.#directory);
     }
     let unused: UnusedSegment | undefined;
@@ -270,7 +270,7 @@ class Recovery {
     const words = new Int32Array(bytes.buffer, 0, bytes.length / 4);
     const end = position + paddedBytes(lengthBytes);
     if (end > bytes.length) throw corrupt(segment.path, position, "the frame is longer than the segment");
-    if (this.#mutation === "torn-tail-rule-in-mid-file") return { position, tornBytes: end - position };
+    if (this.#failpoint === "torn-tail-rule-in-mid-file") return { position, tornBytes: end - position };
     let torn = false;
     for (let at = position; at < end && !torn; at += sectorBytes) torn = sectorIsZero(words, at);
     if (!torn) throw corrupt(segment.path, position, "the frame's checksum does not match");
@@ -327,7 +327,7 @@ class Recovery {
         this.#takeTruncation(segment, frameAt, group, index);
         return;
       case entryKind.restart:
-        if (this.#mutation === "restart-keeps-old-records" && this.#forgetsToDrop(group, index)) return;
+        if (this.#failpoint === "restart-keeps-old-records" && this.#forgetsToDrop(group, index)) return;
         this.#tables.restart(group, index);
         this.#goneBelow.delete(group);
         return;
@@ -339,7 +339,7 @@ class Recovery {
   #takeRecord(segment: Segment, frameAt: number, group: number, index: number): void {
     const { nextIndex } = this.#tables.ensure(group);
     if (index !== nextIndex) {
-      if (index < nextIndex && forgetsReplacements(this.#mutation)) return;
+      if (index < nextIndex && forgetsReplacements(this.#failpoint)) return;
       throw corrupt(segment.path, frameAt, `group ${group} continues at ${index} where ${nextIndex} is next`);
     }
     this.#tables.append(group, index, index, segment, frameAt);
@@ -355,7 +355,7 @@ class Recovery {
 
   #takeTruncation(segment: Segment, frameAt: number, group: number, from: number): void {
     const { firstIndex, nextIndex } = this.#tables.ensure(group);
-    if (this.#mutation === "truncation-forgotten-at-recovery") return;
+    if (this.#failpoint === "truncation-forgotten-at-recovery") return;
     if (from < firstIndex || from > nextIndex) {
       throw corrupt(segment.path, frameAt, `group ${group} is cut at ${from}, not in ${firstIndex} to ${nextIndex}`);
     }
@@ -416,9 +416,9 @@ function sameState(left: GroupState, right: GroupState): boolean {
   return one.length === two.length && one.every((byte, i) => byte === two[i]);
 }
 
-/** Tests only: these mutations keep replaced records, so their replacements appear to exist already. */
-function forgetsReplacements(mutation: LogMutation | undefined): boolean {
-  return mutation === "truncation-forgotten-at-recovery" || mutation === "restart-keeps-old-records";
+/** Tests only: these failpoints keep replaced records, so their replacements appear to exist already. */
+function forgetsReplacements(failpoint: LogFailpoint | undefined): boolean {
+  return failpoint === "truncation-forgotten-at-recovery" || failpoint === "restart-keeps-old-records";
 }
 
 function sectorIsZero(words: Int32Array, position: number): boolean {
@@ -432,7 +432,7 @@ export function recover(
   disk: Disk,
   directory: string,
   frameBytesMax: number,
-  mutation?: LogMutation,
+  failpoint?: LogFailpoint,
 ): Promise<Recovered> {
-  return new Recovery(disk, directory, frameBytesMax, mutation).run();
+  return new Recovery(disk, directory, frameBytesMax, failpoint).run();
 }

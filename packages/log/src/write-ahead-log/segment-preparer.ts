@@ -4,7 +4,7 @@
  * is written, and a file with a segment's name always has its full size.
  */
 import { type Clock, type Disk, type DiskFile, invariant } from "@quipu/core";
-import type { LogMutation } from "./mutation.ts";
+import type { LogFailpoint } from "./failpoint.ts";
 import type { WriteAheadLogLimits, WriteAheadLogOptions } from "./options.ts";
 import type { UnusedSegment } from "./recovery.ts";
 import { isDiskFull, segmentPath, writeAllAndSync } from "./segment.ts";
@@ -30,7 +30,7 @@ export class SegmentPreparer {
   readonly #directory: string;
   readonly #segmentBytes: number;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  readonly #mutation: LogMutation | undefined;
+  readonly #failpoint: LogFailpoint | undefined;
   #next: Promise<PreparedSegment | undefined> | undefined;
   #nextNumber: number;
   #fullSinceMs: number | undefined;
@@ -43,13 +43,13 @@ export class SegmentPreparer {
     clock: Pick<Clock, "monotonicMs">,
     nextNumber: number,
     ready: PreparedSegment | undefined,
-    mutation?: LogMutation,
+    failpoint?: LogFailpoint,
   ) {
     this.#disk = disk;
     this.#directory = directory;
     this.#segmentBytes = segmentBytes;
     this.#clock = clock;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
     this.#nextNumber = nextNumber;
     if (ready !== undefined) {
       invariant(ready.number === nextNumber, `prepared segment ${ready.number} where ${nextNumber} is next`);
@@ -113,7 +113,7 @@ export class SegmentPreparer {
       }
       const path = segmentPath(this.#directory, number);
       await this.#disk.rename(unfinished, path);
-      if (this.#mutation !== "directory-not-synced") await this.#disk.syncDirectory(this.#directory);
+      if (this.#failpoint !== "directory-not-synced") await this.#disk.syncDirectory(this.#directory);
       // Reopen it under its final name, which error messages will show.
       await file.close();
       file = await this.#disk.open(path, { create: "no" });
@@ -137,19 +137,19 @@ export async function makePreparer(
   number: number,
   unused: UnusedSegment | undefined,
 ): Promise<SegmentPreparer> {
-  const { disk, directory, clock, mutation } = options;
+  const { disk, directory, clock, failpoint } = options;
   let ready: PreparedSegment | undefined;
   if (unused !== undefined) {
     const path = segmentPath(directory, number);
     const { sizeBytes, zero } = unused;
     if (zero && sizeBytes === limits.segmentBytes) {
       // The process that renamed the file may have been killed before it synced the directory.
-      if (mutation !== "directory-not-synced") await disk.syncDirectory(directory);
+      if (failpoint !== "directory-not-synced") await disk.syncDirectory(directory);
       ready = { number, path, sizeBytes, file: await disk.open(path, { create: "no" }) };
     } else {
       await disk.remove(path);
       await disk.syncDirectory(directory);
     }
   }
-  return new SegmentPreparer(disk, directory, limits.segmentBytes, clock, number, ready, mutation);
+  return new SegmentPreparer(disk, directory, limits.segmentBytes, clock, number, ready, failpoint);
 }

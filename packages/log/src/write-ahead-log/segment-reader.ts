@@ -3,7 +3,7 @@
  */
 import { type Disk, DiskError, type DiskFile, invariant } from "@quipu/core";
 import { openFrameBody, paddedBytes, readFrameHeader, sectorBytes } from "./format.ts";
-import type { LogMutation } from "./mutation.ts";
+import type { LogFailpoint } from "./failpoint.ts";
 import { RecordCollector } from "./record-collector.ts";
 import { corrupt, readFully, type Segment } from "./segment.ts";
 import { positionFor } from "./segment-index.ts";
@@ -56,11 +56,11 @@ export interface GroupsToRead {
   readonly ranges: ReadonlyMap<number, { readonly from: number; readonly to: number }>;
   /** Gets each group's records in index order, in pieces, as copies. */
   readonly onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void;
-  readonly mutation: LogMutation | undefined;
+  readonly failpoint: LogFailpoint | undefined;
 }
 
 /** Reads several groups in one pass. They must not be written to or trimmed in the meantime. */
-export async function readGroups({ disk, segments, ranges, onRecords, mutation }: GroupsToRead): Promise<void> {
+export async function readGroups({ disk, segments, ranges, onRecords, failpoint }: GroupsToRead): Promise<void> {
   const from = new Map([...ranges].map(([group, range]) => [group, range.from]));
   // Copy the records, because the owner keeps them: otherwise one small record would keep a whole chunk in memory.
   const copyOut = (group: number, first: number, records: readonly Uint8Array[]): void =>
@@ -69,7 +69,7 @@ export async function readGroups({ disk, segments, ranges, onRecords, mutation }
       first,
       records.map((record) => record.slice()),
     );
-  const collector = new RecordCollector(from, copyOut, mutation);
+  const collector = new RecordCollector(from, copyOut, failpoint);
   for (const segment of segments) await scanSegment(disk, segment, from, collector);
   for (const [group, { to }] of ranges) {
     const next = collector.next(group);

@@ -9,8 +9,8 @@ import { FrameBuilder } from "./frame-builder.ts";
 import { frameKind } from "./format.ts";
 import type { GroupWrite } from "./group-write.ts";
 import type { LogTables } from "./log-tables.ts";
-import type { LogMutation } from "./mutation.ts";
-import { writeMutated } from "./mutated-write.ts";
+import type { LogFailpoint } from "./failpoint.ts";
+import { writeMutated } from "./failpoint-write.ts";
 import {
   checkLimits,
   reserveBytes,
@@ -49,7 +49,7 @@ export class WriteAheadLog {
   readonly #random: Random;
   readonly #limits: WriteAheadLogLimits;
   readonly #onFatal: (error: unknown) => void;
-  readonly #mutation: LogMutation | undefined;
+  readonly #failpoint: LogFailpoint | undefined;
   readonly #onSegmentBegun: () => void;
   readonly #tables: LogTables;
   readonly #queue: WriteQueue;
@@ -83,7 +83,7 @@ export class WriteAheadLog {
     this.#random = options.random;
     this.#onFatal = options.onFatal;
     this.#onSegmentBegun = options.onSegmentBegun ?? ((): void => undefined);
-    this.#mutation = options.mutation;
+    this.#failpoint = options.failpoint;
     this.#limits = limits;
     this.#tables = recovered.tables;
     this.#queue = new WriteQueue(this.#tables, limits, options.gather ?? (() => Promise.resolve()));
@@ -102,7 +102,7 @@ export class WriteAheadLog {
     checkLimits(limits);
     const { disk, directory } = options;
     await ensureDirectory(disk, directory);
-    const recovered = await recover(disk, directory, limits.frameBytesMax, options.mutation);
+    const recovered = await recover(disk, directory, limits.frameBytesMax, options.failpoint);
     const active = recovered.tables.segments.at(-1);
     const preparer = await makePreparer(options, limits, (active?.number ?? 0) + 1, recovered.unused);
     if (active === undefined) {
@@ -113,7 +113,7 @@ export class WriteAheadLog {
       await log.#ready(options);
       return log;
     }
-    const file = await openActive(disk, active, recovered, options.mutation);
+    const file = await openActive(disk, active, recovered, options.failpoint);
     if (recovered.tornBytes > 0) {
       options.onTornTail?.({ path: active.path, offset: active.endPosition, bytes: recovered.tornBytes });
     }
@@ -293,7 +293,7 @@ export class WriteAheadLog {
         segments: [...this.#tables.segments],
         ranges,
         onRecords,
-        mutation: this.#mutation,
+        failpoint: this.#failpoint,
       });
     } catch (error) {
       this.fail(error);
@@ -375,7 +375,7 @@ export class WriteAheadLog {
       this.#writing = frame;
       this.#inFlight = writes;
       const position = active.endPosition;
-      if (this.#mutation === "write-split-in-two-frames") await this.#writeSplit(frame, active);
+      if (this.#failpoint === "write-split-in-two-frames") await this.#writeSplit(frame, active);
       // A write without any effect still waits for its turn.
       else if (!frame.empty) await this.#write(frame, frameKind.entries, active);
       this.#publish(active, position);
@@ -388,8 +388,8 @@ export class WriteAheadLog {
   async #write(frame: FrameBuilder, kind: number, segment: Segment): Promise<void> {
     const { bytes, checksum } = frame.close(kind, this.durableFrames + 1, this.#frameChecksum, segment);
     const { path, endPosition } = segment;
-    if (this.#mutation === undefined) await writeAllAndSync(this.#file, path, bytes, endPosition);
-    else await writeMutated(this.#mutation, this.#file, path, bytes, endPosition);
+    if (this.#failpoint === undefined) await writeAllAndSync(this.#file, path, bytes, endPosition);
+    else await writeMutated(this.#failpoint, this.#file, path, bytes, endPosition);
     segment.endPosition += bytes.length;
     this.durableFrames++;
     this.#frameChecksum = checksum;

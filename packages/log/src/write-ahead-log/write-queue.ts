@@ -31,7 +31,7 @@ export interface QueuedWrite {
   readonly done: Completion;
 }
 
-/** Which entries of a write go into a frame. Always "all", except under a mutation. */
+/** Which entries of a write go into a frame. Always "all", except under a failpoint. */
 export type EntryChoice = "all" | "hard state" | "all but hard state";
 
 /** Writes that are refused because the disk is full, and the groups whose later writes depend on them. */

@@ -9,7 +9,7 @@ export interface NodePorts {
   /** Opens a disk with `directory` as its root. */
   openDisk(directory: string): WatchedDisk;
   /** Tests only: makes chosen commands throw while they are applied. */
-  readonly failpoint?: MachineOptions["failpoint"];
+  readonly beforeApply?: MachineOptions["beforeApply"];
 }
 
 /** `onSync`: called with the duration of each fdatasync. */

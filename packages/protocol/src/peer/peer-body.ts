@@ -88,7 +88,7 @@ export function writePeerBody(writer: ByteWriter, message: OtherMessage): void {
       writeQuiesce(writer, message);
       return;
     case "nodeHeartbeat":
-      writeRandomId(writer, message.life);
+      writeRandomId(writer, message.incarnation);
       return;
     case "wallTime":
       writer.varint(message.wallMs);
@@ -159,7 +159,7 @@ export function readPeerBody(reader: ByteReader, type: OtherMessage["type"]): Ot
     case "quiesceReply":
       return { type, group: reader.u32(), term: readTerm(reader), attempt: readPositive(reader) };
     case "nodeHeartbeat":
-      return { type, life: readRandomId(reader) };
+      return { type, incarnation: readRandomId(reader) };
     case "wallTime":
       return { type, wallMs: reader.varint() };
     case "links":

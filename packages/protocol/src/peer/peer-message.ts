@@ -147,7 +147,7 @@ export interface Wake {
 export interface NodeHeartbeat {
   readonly type: "nodeHeartbeat";
   /** Identifies the process of a node; below 2^48. */
-  readonly life: number;
+  readonly incarnation: number;
 }
 
 /** The sender's wall clock: log time follows the clocks of most voters. */

@@ -399,7 +399,7 @@ class ClusterRuntime implements NodeRuntime {
       ...(writeTimes === undefined ? {} : { writeTimes }),
       ...(gate === undefined ? {} : { gate }),
       settings: {
-        ...(ports.failpoint === undefined ? {} : { machine: { failpoint: ports.failpoint } }),
+        ...(ports.beforeApply === undefined ? {} : { machine: { beforeApply: ports.beforeApply } }),
         checkpoints: { intervalMs: checkpointSeconds * 1000 },
         replica: this.#isPrivate ? clockLimitsOf(configuration) : sharedLimitsOf(configuration),
         raft: { admits: (number) => this.#admitted.admits(number) },

@@ -9,7 +9,7 @@ import type { RegisteredNode } from "../api/node-registry.ts";
 import { formatAddress } from "../config/cluster-settings.ts";
 
 /** Some attempts to connect. */
-const patienceMs = 2_000;
+const timeoutMs = 2_000;
 
 interface Choice {
   readonly candidates: readonly PeerAddress[];
@@ -68,7 +68,7 @@ export class PeerAddresses {
       this.#choices.set(name, choice);
     }
     if (isReachable) choice.sinceMs = nowMs;
-    else if (nowMs - choice.sinceMs >= patienceMs) {
+    else if (nowMs - choice.sinceMs >= timeoutMs) {
       choice.at = (choice.at + 1) % candidates.length;
       choice.sinceMs = nowMs;
     }

@@ -15,7 +15,7 @@ export interface DiskFigures {
 /** A large store has hundreds of files, so they are not counted for each request. */
 const freshMs = 5_000;
 /** A disk that hangs must not keep the other metrics from being read. */
-const patienceMs = 500;
+const timeoutMs = 500;
 /** Parts of the data directory that have their own label; all else is `other`, as logs that were put aside. */
 const parts: ReadonlySet<string> = new Set(["wal", "store"]);
 /** Of `Stats.blocks`, on every system. */
@@ -44,7 +44,7 @@ export class DiskUsage {
     }
     if (this.#looking === undefined) return;
     let cancel = (): void => undefined;
-    const patience = new Promise<void>((resolve) => (cancel = this.#clock.setTimer(patienceMs, resolve)));
+    const patience = new Promise<void>((resolve) => (cancel = this.#clock.setTimer(timeoutMs, resolve)));
     await Promise.race([this.#looking, patience]);
     cancel();
   }

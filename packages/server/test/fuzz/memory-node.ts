@@ -6,7 +6,7 @@ import { type Log, silentLog } from "@quipu/platform/process/log";
 import { keySlot, slotCount, SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, machinesOf } from "@quipu/shard";
 import { SimulatedDisk, SimulatedKeyValueStore } from "@quipu/simulator";
-import type { CounterMachine, CounterMutation } from "@quipu/state";
+import type { CounterMachine, CounterFailpoint } from "@quipu/state";
 import { storedEntries, type StoredEntry } from "@quipu/state/testing";
 import type { RedisClusterView } from "../../src/resp/base/cluster-view.ts";
 import { embeddedRespServer, type RespServer } from "../../src/resp/resp-server.ts";
@@ -110,11 +110,11 @@ export interface MemoryNodeOptions {
   readonly requestBytesMax: number;
   /** Gets what the node throws, or logs as an error. The node stops working when it has an entry. */
   readonly thrown: unknown[];
-  readonly mutation: CounterMutation | undefined;
+  readonly failpoint: CounterFailpoint | undefined;
 }
 
 /** What a node has between a start and a crash. */
-interface Life {
+interface Incarnation {
   readonly node: ClusterNode;
   readonly clusterHandler: ClusterHandler;
   readonly plain: RespServer;
@@ -131,7 +131,7 @@ export class MemoryNode {
   #disk = new SimulatedDisk({ random: this.#random, complete: queueMicrotask });
   #store = new SimulatedKeyValueStore({ random: this.#random, complete: queueMicrotask });
   #clock: SteppedClock;
-  #life: Life | undefined;
+  #incarnation: Incarnation | undefined;
   readonly #entries = new WeakMap<CounterMachine, { at: string; entries: readonly StoredEntry[] }>();
 
   constructor(options: MemoryNodeOptions) {
@@ -143,9 +143,9 @@ export class MemoryNode {
     return this.#clock.nowMs;
   }
 
-  get #up(): Life {
-    if (this.#life === undefined) throw new Error("the node has not started");
-    return this.#life;
+  get #up(): Incarnation {
+    if (this.#incarnation === undefined) throw new Error("the node has not started");
+    return this.#incarnation;
   }
 
   get machines(): readonly CounterMachine[] {
@@ -172,15 +172,15 @@ export class MemoryNode {
 
   /** Starts the node, or kills it and starts it again. */
   async start(): Promise<void> {
-    const { shards, requestBytesMax, thrown, mutation } = this.#options;
-    const isFirst = this.#life === undefined;
+    const { shards, requestBytesMax, thrown, failpoint } = this.#options;
+    const isFirst = this.#incarnation === undefined;
     if (!isFirst) [this.#disk, this.#store] = [this.#disk.crash("all"), this.#store.crash("all")];
     const clock = (this.#clock = new SteppedClock(this.nowMs));
     const random = this.#random;
     const node = new ClusterNode({
       ...{ disk: this.#disk, store: this.#store, clock, random, cluster: 7, node: 1, initialEngine: "local" },
       ...(isFirst ? { shards } : {}),
-      mutations: mutation === undefined ? {} : { counters: mutation },
+      failpoints: failpoint === undefined ? {} : { counters: failpoint },
       bootstrap: { type: "found", initialMembers: [1] },
       settings: {
         ...logSettings(requestBytesMax),
@@ -216,7 +216,7 @@ export class MemoryNode {
         return clusterHandler.handler;
       },
     });
-    this.#life = {
+    this.#incarnation = {
       node,
       clusterHandler,
       plain,

@@ -1,6 +1,6 @@
 /** Runs a scenario on a node with one shard, on a node with several, and on Redis, and checks every step. */
 import { QuipuError } from "@quipu/core";
-import { CounterMachine, type CounterMutation } from "@quipu/state";
+import { CounterMachine, type CounterFailpoint } from "@quipu/state";
 import type { StoredEntry, StoredKey } from "@quipu/state/testing";
 import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
 import type { Coverage } from "./coverage.ts";
@@ -36,7 +36,7 @@ export interface RunOptions {
   /** False: the scenario does not end with a replay and a loaded checkpoint. */
   readonly hasEnding?: boolean;
   /** A deliberate bug, to test the checks. */
-  readonly mutation?: CounterMutation;
+  readonly failpoint?: CounterFailpoint;
 }
 
 export interface FailedRun {
@@ -319,7 +319,7 @@ class Run {
       nowMs: this.#redis === undefined ? startMs : Date.now(),
       requestBytesMax,
       thrown,
-      mutation: options.mutation,
+      failpoint: options.failpoint,
     };
     this.#single = new CheckedNode("one shard", new MemoryNode({ ...common, shards: 1 }));
     const sharded = new MemoryNode({ ...common, shards: scenario.shards });

@@ -5,7 +5,7 @@ import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { SnapshotLink } from "../snapshot/settings.ts";
 import { type ComparisonOptions, type DivergenceReport, StateComparison } from "./comparison.ts";
 import { FeatureLevels } from "./feature-levels.ts";
-import type { Difference } from "./hash-book.ts";
+import type { Difference } from "./recent-hashes.ts";
 
 export type { DivergenceReport } from "./comparison.ts";
 

@@ -11,7 +11,7 @@ import type { Clock, Lsn } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import type { PeerMessage, StateHash, StateHashes } from "@quipu/protocol";
 import { type Moment, occasionOf } from "./agreed-positions.ts";
-import { type Difference, HashBook, type Verdict } from "./hash-book.ts";
+import { type Difference, RecentHashes, type Verdict } from "./recent-hashes.ts";
 
 /** A difference, for logs and metrics. */
 export interface DivergenceReport extends Difference {
@@ -52,7 +52,7 @@ const hashesPerMessage = 8;
 /** Hashing this many entries takes one or two milliseconds; larger hashes are not computed every second. */
 const cheapEntriesMax = 16_384;
 /** An undecided difference is reported after this many rounds, when the third replica had time to send its hash. */
-const patienceRounds = 5;
+const timeoutRounds = 5;
 
 interface Life {
   readonly machine: CounterMachine;
@@ -66,7 +66,7 @@ interface Life {
 
 export class StateComparison {
   readonly #options: ComparisonOptions;
-  readonly #book = new HashBook();
+  readonly #recentHashes = new RecentHashes();
   #life: Life | undefined;
   #cancelTimer: (() => void) | undefined;
   #verdict: Verdict = { type: "unknown" };
@@ -85,7 +85,7 @@ export class StateComparison {
   /** Called when a replica with this state starts to apply the log. Ignores all hashes of earlier replicas of this node. */
   begin(machine: CounterMachine, incarnation: number): void {
     this.end();
-    this.#book.begin();
+    this.#recentHashes.begin();
     this.#verdict = { type: "unknown" };
     this.#undecidedRounds = 0;
     this.#agreements = 0;
@@ -112,7 +112,7 @@ export class StateComparison {
 
   /** A difference for which no majority decides which state is correct. */
   get undecided(): Difference | undefined {
-    return this.#undecidedRounds >= patienceRounds && this.#verdict.type === "undecided" ? this.#verdict : undefined;
+    return this.#undecidedRounds >= timeoutRounds && this.#verdict.type === "undecided" ? this.#verdict : undefined;
   }
 
   /** Called after the machine has applied the record at this position. */
@@ -131,7 +131,7 @@ export class StateComparison {
   onMessage(from: MemberId, message: StateHashes): void {
     if (message.shard !== this.#options.shard) return;
     this.#options.onFeatureLevel(from, message.featureLevelMax);
-    const isFirst = this.#book.addOther(from, message.incarnation, message.hashes);
+    const isFirst = this.#recentHashes.addOther(from, message.incarnation, message.hashes);
     this.#judge();
     if (!isFirst || this.#life === undefined) return;
     // Answer a newly started replica at once: it may be waiting to learn the feature levels of all members.
@@ -145,7 +145,7 @@ export class StateComparison {
    */
   #take({ machine }: Life): void {
     if (machine.hasBacklog || machine.isDividing) return;
-    this.#book.addOwn(machine.appliedLsn, machine.stateHash());
+    this.#recentHashes.addOwn(machine.appliedLsn, machine.stateHash());
     this.#judge();
   }
 
@@ -169,17 +169,20 @@ export class StateComparison {
     const isSettled = life.idleRounds >= eagerRounds && this.#verdict.type === "agreed";
     this.#roundLater(isSettled ? idleRoundMs : roundMs);
     // The shard is idle, so all replicas that have applied everything are at this position too.
-    if (appliedLsn === life.roundPosition && this.#book.newestOwn < appliedLsn) this.#take(life);
+    if (appliedLsn === life.roundPosition && this.#recentHashes.newestOwn < appliedLsn) this.#take(life);
     life.roundPosition = appliedLsn;
     if (this.#verdict.type !== "undecided") this.#undecidedRounds = 0;
-    else if (++this.#undecidedRounds === patienceRounds) this.#report("undecided", this.#verdict, []);
+    else if (++this.#undecidedRounds === timeoutRounds) this.#report("undecided", this.#verdict, []);
     // A report of this round may have ended the replica.
     if (this.#life !== life) return;
     this.#send(life);
     this.#options.onRound();
   }
 
-  #send({ machine, incarnation }: Life, hashes: readonly StateHash[] = this.#book.newest(hashesPerMessage)): void {
+  #send(
+    { machine, incarnation }: Life,
+    hashes: readonly StateHash[] = this.#recentHashes.newest(hashesPerMessage),
+  ): void {
     const { shard, link } = this.#options;
     const { featureLevelMax } = machine;
     const message = { type: "stateHash", shard, incarnation, featureLevelMax, hashes } as const;
@@ -189,7 +192,7 @@ export class StateComparison {
   #judge(): void {
     const configuration = this.#options.configuration();
     if (configuration === undefined || this.#life === undefined) return;
-    const verdict = this.#book.judge(configuration, this.#options.link.member);
+    const verdict = this.#recentHashes.judge(configuration, this.#options.link.member);
     this.#verdict = verdict;
     if (verdict.type === "diverged") {
       // Send this hash to the others, so that they can report the difference too. This replica sends nothing after it ends.

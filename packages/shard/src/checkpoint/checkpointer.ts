@@ -20,7 +20,7 @@ import {
 import type { VirtualLog } from "@quipu/log";
 import type { CounterMachine, FrozenChanges } from "@quipu/state";
 import { isForOperator, isTemporary } from "../common/log-errors.ts";
-import type { CheckpointerMutation } from "../common/mutation.ts";
+import type { CheckpointerFailpoint } from "../common/failpoint.ts";
 import { putLogStart } from "./log-start.ts";
 import { putStateHash, stateRange } from "./state-keys.ts";
 
@@ -49,7 +49,7 @@ export interface CheckpointerOptions {
     readonly stored: Uint8Array | undefined;
   };
   /** Tests only. */
-  readonly mutation?: CheckpointerMutation;
+  readonly failpoint?: CheckpointerFailpoint;
 }
 
 export interface CheckpointSettings {
@@ -115,7 +115,7 @@ export class Checkpointer {
   readonly #isHeld: () => boolean;
   readonly #onGivenUp: (error: QuipuError) => void;
   readonly #settings: CheckpointSettings;
-  readonly #mutation: CheckpointerMutation | undefined;
+  readonly #failpoint: CheckpointerFailpoint | undefined;
   readonly #trimLimit: () => number;
   readonly #logStart: CheckpointerOptions["logStart"];
   #storedLogStart: Uint8Array | undefined;
@@ -157,7 +157,7 @@ export class Checkpointer {
     this.#onGivenUp = options.onGivenUp ?? ((): void => {});
     this.#logStart = options.logStart;
     this.#storedLogStart = options.logStart?.stored;
-    this.#mutation = options.mutation;
+    this.#failpoint = options.failpoint;
     this.#trimLimit = options.trimLimit ?? ((): number => Number.POSITIVE_INFINITY);
     this.#settings = { ...defaultCheckpointSettings, ...options.settings };
     this.#lastMs = options.clock.monotonicMs();
@@ -331,20 +331,20 @@ export class Checkpointer {
       // A split leaves entries to sweep.
       if (!this.#machine.isDividing) await this.#hashChanges();
     }
-    const batch = this.#mutation === "position-not-atomic-with-state" ? this.#tornBatch() : this.#store.batch();
+    const batch = this.#failpoint === "position-not-atomic-with-state" ? this.#tornBatch() : this.#store.batch();
     const frozen = this.#machine.freezeChanges();
     const stateHash = this.#machine.stateHash();
     const logStart = this.#logStart?.at(frozen.position);
     let written = false;
     try {
       await this.#fill(frozen, batch);
-      if (this.#mutation !== "no-state-hash") putStateHash(batch, frozen.position, stateHash);
+      if (this.#failpoint !== "no-state-hash") putStateHash(batch, frozen.position, stateHash);
       if (this.#logStart !== undefined) putLogStart(batch, this.#logStart.member, logStart, true);
       if (this.#isAbandoned) {
         await batch.abandon();
         throw new QuipuError("STATE_DIVERGED", "this state is not to be stored");
       }
-      if (this.#mutation === "trim-before-store-sync") await this.#log.trim(frozen.position);
+      if (this.#failpoint === "trim-before-store-sync") await this.#log.trim(frozen.position);
       // Synced before the log is cut: the store is then the only place that holds what was cut.
       await batch.write({ sync: true });
       written = true;

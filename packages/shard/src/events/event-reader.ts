@@ -4,7 +4,7 @@
  */
 import type { Lsn, QuipuError } from "@quipu/core";
 import type { SplitCommand } from "@quipu/state";
-import type { EventMutation } from "../common/mutation.ts";
+import type { EventFailpoint } from "../common/failpoint.ts";
 import type { ShardPositions } from "../requests/caller.ts";
 import {
   type ChangeEvent,
@@ -36,7 +36,7 @@ export interface ReaderHost {
   /** The cluster to which the positions belong. */
   readonly cluster?: string | undefined;
   /** A deliberate bug. */
-  readonly mutation?: EventMutation | undefined;
+  readonly failpoint?: EventFailpoint | undefined;
 }
 
 export class EventReader {
@@ -77,7 +77,7 @@ export class EventReader {
     }
     const items = this.#queue.splice(0, this.#pageLength(count));
     for (const [at, item] of items.entries()) {
-      const isLast = !isSameRecord(item, items[at + 1]) || this.#host.mutation === "position-inside-record";
+      const isLast = !isSameRecord(item, items[at + 1]) || this.#host.failpoint === "position-inside-record";
       if (isLast) this.#taken.set(item.shard, item.position);
       if (item.type !== "mark") events.push({ event: item, resumeAt: isLast ? this.#takenText : undefined });
     }
@@ -88,7 +88,7 @@ export class EventReader {
   #pageLength(count: number): number {
     let events = 0;
     for (const [at, item] of this.#queue.entries()) {
-      const isInside = isSameRecord(item, this.#queue[at - 1]) && this.#host.mutation !== "position-inside-record";
+      const isInside = isSameRecord(item, this.#queue[at - 1]) && this.#host.failpoint !== "position-inside-record";
       if (events >= count && !isInside) return at;
       if (item.type !== "mark") events++;
     }
@@ -145,7 +145,7 @@ export class EventReader {
     const after = known.find((position) => position !== undefined) ?? beginning;
     this.#seen.set(shard, Math.max(after, applied));
     if (!this.#taken.has(shard)) this.#taken.set(shard, after);
-    if (after >= applied || this.#host.mutation === "missed-changes-not-told") return undefined;
+    if (after >= applied || this.#host.failpoint === "missed-changes-not-told") return undefined;
     // What came after an earlier beginning is found again.
     this.#queue = this.#queue.filter((item) => item.shard !== shard || item.position <= after);
     this.#catchingUp.set(shard, after);

@@ -9,7 +9,7 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import { keySlot, type ShardMap } from "@quipu/routing";
 import { type CounterMachine, isWithinShare, OwnerUsage } from "@quipu/state";
-import type { EventMutation } from "../common/mutation.ts";
+import type { EventFailpoint } from "../common/failpoint.ts";
 import type { BusyKey } from "../replica/key-sampler.ts";
 import { EventReader, type ReaderHost } from "./event-reader.ts";
 import type { EventPosition, EventQuery } from "./event.ts";
@@ -20,7 +20,7 @@ import { ShardEvents } from "./shard-events.ts";
 /** While there are readers. */
 const lookMs = 50;
 /** A replica that copies its state is back after that time, or the readers go to another node. */
-const patienceMs = 5_000;
+const timeoutMs = 5_000;
 
 /** The replicas of a node. */
 export interface WatchedShards {
@@ -37,7 +37,7 @@ export interface KeyEventsOptions {
   /** Undefined while the node does not serve. */
   readonly shards: () => WatchedShards | undefined;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
-  readonly mutation?: EventMutation | undefined;
+  readonly failpoint?: EventFailpoint | undefined;
 }
 
 export class KeyEvents implements ReaderHost {
@@ -116,8 +116,8 @@ export class KeyEvents implements ReaderHost {
 
   // ReaderHost
 
-  get mutation(): EventMutation | undefined {
-    return this.#options.mutation;
+  get failpoint(): EventFailpoint | undefined {
+    return this.#options.failpoint;
   }
 
   get cluster(): string | undefined {
@@ -194,7 +194,7 @@ export class KeyEvents implements ReaderHost {
   #endWithout(map: ShardMap): void {
     const nowMs = this.#options.clock.monotonicMs();
     for (const [shard, sinceMs] of this.#missingSinceMs) {
-      if (nowMs - sinceMs < patienceMs) continue;
+      if (nowMs - sinceMs < timeoutMs) continue;
       for (const reader of [...this.#readers]) if (isNeeded(map, shard, reader.query)) reader.end(noReplica(shard));
     }
   }

@@ -9,7 +9,7 @@ import { ByteReader, type Clock, DecodeError, type Int64, type Lsn, QuipuError, 
 import type { VirtualLog } from "@quipu/log";
 import { type ShardRequest, forwardedBytesMax } from "@quipu/protocol";
 import { type Operation, type OutcomeValue, readRecordId, type RecordId } from "@quipu/state";
-import type { ForwardingMutation } from "../common/mutation.ts";
+import type { ForwardingFailpoint } from "../common/failpoint.ts";
 import { defaultForwardingLimits, type ForwardingLimits } from "../replica/forwarding-limits.ts";
 import { placeText, type RememberedListener, type RememberedRecords } from "../replica/remembered-records.ts";
 import type { Caller, HandlerRequest, ReplicaHandler } from "../requests/caller.ts";
@@ -28,7 +28,7 @@ export interface ForwardingServiceOptions {
   /** Who leads the log of a shard, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
   readonly host?: Partial<ForwardingLimits>;
-  readonly forwardingMutation?: ForwardingMutation;
+  readonly forwardingFailpoint?: ForwardingFailpoint;
 }
 
 /** Who is to be answered. */
@@ -93,7 +93,7 @@ export class ForwardingService implements RememberedListener {
       return;
     }
     const admission = this.#forwarders.admit(forwarder, ticket, request);
-    if (admission === "repeated" && this.#options.forwardingMutation !== "guest-request-handled-twice") return;
+    if (admission === "repeated" && this.#options.forwardingFailpoint !== "guest-request-handled-twice") return;
     if (admission === "unknown") {
       // An earlier process of this node may have handled it.
       this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the host was restarted"), true);
@@ -202,10 +202,10 @@ export class ForwardingService implements RememberedListener {
       this.#answer(asker, { type: "reads", outcomes });
     });
     const handler = this.#handler;
-    const mutation = this.#options.forwardingMutation;
+    const failpoint = this.#options.forwardingFailpoint;
     const ifReserved = waits ? undefined : "refuse";
     for (const [tag, operation] of operations.entries()) {
-      if (mutation === "host-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
+      if (failpoint === "host-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
       else if (after === undefined) handler.submit(caller, tag, { type: "read", operation, ifReserved });
       else handler.submit(caller, tag, { type: "readAfter", position: after, operation });
     }

@@ -13,7 +13,7 @@ import type { Appended } from "@quipu/log";
 import { featureLevelOf, readRecordId } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { notInTime } from "../common/log-errors.ts";
-import type { RemoteShardMutation } from "../common/mutation.ts";
+import type { RemoteShardFailpoint } from "../common/failpoint.ts";
 import { Applier } from "../replica/applier.ts";
 import { BatchQueue } from "../replica/batch-queue.ts";
 import type { Batch } from "../replica/batch.ts";
@@ -61,7 +61,7 @@ export interface RemoteShardOptions {
   readonly remoteShardLimits?: Partial<RemoteShardLimits> | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
-  readonly mutation?: RemoteShardMutation | undefined;
+  readonly failpoint?: RemoteShardFailpoint | undefined;
 }
 
 /** Several million counters, on a busy node. */
@@ -328,7 +328,7 @@ export class RemoteShard implements ShardHandler {
     invariant(record !== undefined && id !== undefined, "a guest appends one record at a time");
     const { number } = id;
     const isNewest = this.#batcher.proposer.unresolved.at(-1)?.number === number;
-    if (this.#options.mutation === "new-host-gets-newest-record" && !isNewest) return appended(number);
+    if (this.#options.failpoint === "new-host-gets-newest-record" && !isNewest) return appended(number);
     // It came while an earlier one was repeated.
     if (!this.#results.has(number)) {
       const { answer, host } = await this.#link.ask({ type: "record", record });
@@ -357,7 +357,7 @@ export class RemoteShard implements ShardHandler {
       this.#options.onReplaced();
       throw unknown("a later writer of this node has begun");
     }
-    if (answer.type === "forgotten" && this.#options.mutation === "forgotten-means-refused") {
+    if (answer.type === "forgotten" && this.#options.failpoint === "forgotten-means-refused") {
       throw new QuipuError("OVERLOADED", "the host does not know the record");
     }
     const forgottenBy = this.#forgottenBy.get(number) ?? new Set();

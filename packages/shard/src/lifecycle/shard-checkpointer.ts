@@ -18,7 +18,7 @@ export interface ShardCheckpointerParts {
 }
 
 export function shardCheckpointer(options: ShardOptions, parts: ShardCheckpointerParts): Checkpointer {
-  const { store, log, clock, link, checkpoints, isStoreMissing, onGivenUp, checkpointerMutation, splits } = options;
+  const { store, log, clock, link, checkpoints, isStoreMissing, onGivenUp, checkpointerFailpoint, splits } = options;
   const { replication, storedLogStart, ...own } = parts;
   const logStart = {
     member: link.member,
@@ -33,6 +33,6 @@ export function shardCheckpointer(options: ShardOptions, parts: ShardCheckpointe
     ...(isStoreMissing === undefined ? {} : { isStoreMissing }),
     ...(splits === undefined ? {} : { isHeld: splits.isHeld }),
     ...(onGivenUp === undefined ? {} : { onGivenUp }),
-    ...(checkpointerMutation === undefined ? {} : { mutation: checkpointerMutation }),
+    ...(checkpointerFailpoint === undefined ? {} : { failpoint: checkpointerFailpoint }),
   });
 }

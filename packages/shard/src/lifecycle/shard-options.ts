@@ -6,7 +6,12 @@ import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state"
 import type { DivergenceReport } from "../agreement/agreement.ts";
 import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
-import type { CheckpointerMutation, ForwardingMutation, ReplicaMutation, ShardMutation } from "../common/mutation.ts";
+import type {
+  CheckpointerFailpoint,
+  ForwardingFailpoint,
+  ReplicaFailpoint,
+  ShardFailpoint,
+} from "../common/failpoint.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
 import type { GroupCommit } from "../replica/group-commit.ts";
 import type { VotersClocks } from "../replica/log-clock.ts";
@@ -81,8 +86,8 @@ export interface ShardOptions {
   /** A broken invariant or a failed disk: the owner ends the process. The shard has already stopped. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: ShardMutation;
-  readonly replicaMutation?: ReplicaMutation;
-  readonly checkpointerMutation?: CheckpointerMutation;
-  readonly forwardingMutation?: ForwardingMutation;
+  readonly failpoint?: ShardFailpoint;
+  readonly replicaFailpoint?: ReplicaFailpoint;
+  readonly checkpointerFailpoint?: CheckpointerFailpoint;
+  readonly forwardingFailpoint?: ForwardingFailpoint;
 }

@@ -14,7 +14,7 @@ export interface ShardStatus {
   readonly appliedLsn: Lsn;
   readonly identity: WriterIdentity | undefined;
   /** Replicas started so far. */
-  readonly lives: number;
+  readonly incarnations: number;
   readonly snapshotsInstalled: number;
   /** Fetched, but they did not decode, or their state did not hash to what they say. */
   readonly snapshotsRejected: number;

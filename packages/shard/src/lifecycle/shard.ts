@@ -18,7 +18,7 @@ import type { Checkpointer } from "../checkpoint/checkpointer.ts";
 import { loadLogStart } from "../checkpoint/log-start.ts";
 import { loadMachine, rejectState } from "../checkpoint/state-store.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
-import type { ReplicaMutation } from "../common/mutation.ts";
+import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import { Room } from "../common/room.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
 import { drainInTime } from "../replica/drain.ts";
@@ -68,7 +68,7 @@ export class Shard {
   #storedLogStart: Uint8Array | undefined;
   /** The snapshot under construction. */
   #making: { readonly position: Lsn; readonly recordBytesBefore: number } | undefined;
-  #lives = 0;
+  #incarnations = 0;
   #snapshotsInstalled = 0;
   #snapshotsRejected = 0;
   #storesRejected = 0;
@@ -96,7 +96,7 @@ export class Shard {
       this.isServing ? this.#replica?.remembered : undefined,
     );
     const common = { shard, link, clock, settings: this.#settings };
-    const isUnchecked = options.mutation === "snapshot-chunk-unchecked";
+    const isUnchecked = options.failpoint === "snapshot-chunk-unchecked";
     this.#chunks = new ReceivedChunks(options.store);
     this.#fetcher = new SnapshotFetcher({ ...common, random, isUnchecked, begin: () => this.#chunks.begin() });
     this.#source = new SnapshotSource({
@@ -145,7 +145,7 @@ export class Shard {
       entriesLoaded: this.#entriesLoaded,
       appliedLsn: this.machine.appliedLsn,
       identity: this.#identity,
-      lives: this.#lives,
+      incarnations: this.#incarnations,
       snapshotsInstalled: this.#snapshotsInstalled,
       snapshotsRejected: this.#snapshotsRejected,
       storesRejected: this.#storesRejected,
@@ -266,7 +266,7 @@ export class Shard {
     const identity = await this.#room.forWork(nextIdentity);
     if (this.#wanted !== undefined || this.#isStopped) return;
     this.#identity = identity;
-    this.#lives += 1;
+    this.#incarnations += 1;
     this.#phase = "replaying";
     const replica = this.#newReplica(identity, installed !== undefined);
     this.#replica = replica;
@@ -354,25 +354,25 @@ export class Shard {
   }
 
   #newReplica(identity: WriterIdentity, isAboveSnapshot: boolean): Replica {
-    const { log, clock, random, nextIdentity, replica: limits, groupCommit, replicaMutation } = this.#options;
+    const { log, clock, random, nextIdentity, replica: limits, groupCommit, replicaFailpoint } = this.#options;
     const {
       votersClocks,
       writeTimes,
       gate,
       onRecord,
       host: forwardingLimits,
-      forwardingMutation,
+      forwardingFailpoint,
       splits,
     } = this.#options;
     const { shard, voided } = this.#options;
-    const offByOne: ReplicaMutation = "snapshot-position-off-by-one";
-    const mutation = this.#options.mutation === offByOne && isAboveSnapshot ? offByOne : replicaMutation;
+    const offByOne: ReplicaFailpoint = "snapshot-position-off-by-one";
+    const failpoint = this.#options.failpoint === offByOne && isAboveSnapshot ? offByOne : replicaFailpoint;
     return new Replica({
       log,
       machine: this.machine,
       clock,
       identity,
-      ...{ votersClocks, writeTimes, gate, onRecord, forwardingLimits, forwardingMutation, onSplit: splits?.applied },
+      ...{ votersClocks, writeTimes, gate, onRecord, forwardingLimits, forwardingFailpoint, onSplit: splits?.applied },
       seed: random.uint32(),
       isShared: this.#isShared,
       awaitsFeatureLevel: this.#isShared,
@@ -385,7 +385,7 @@ export class Shard {
       ...(this.#isOnlyCopy ? {} : { onGap: (upTo) => this.#lacks(undefined, upTo) }),
       ...(limits === undefined ? {} : { limits }),
       ...(groupCommit === undefined ? {} : { groupCommit }),
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
     });
   }
 
@@ -512,11 +512,11 @@ export class Shard {
   }
 
   async #install(fetched: FetchedSnapshot): Promise<void> {
-    const { store, link, clock, mutation } = this.#options;
+    const { store, link, clock, failpoint } = this.#options;
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
     const options = {
-      ...{ store, member: link.member, replication, clock, settings: this.#settings, room: this.#room, mutation },
+      ...{ store, member: link.member, replication, clock, settings: this.#settings, room: this.#room, failpoint },
       isStopped: () => this.#isStopped,
     };
     const machine = this.#newMachine();

@@ -6,7 +6,7 @@
 import { type Clock, InternalError, QuipuError } from "@quipu/core";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { unknownToMembers } from "../common/log-errors.ts";
-import type { ReplicaMutation } from "../common/mutation.ts";
+import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type {
   AddRequest,
   Caller,
@@ -36,7 +36,7 @@ export interface BatcherOptions {
   readonly applier: Applier;
   readonly knownLevel: Pick<KnownLevel, "knows">;
   readonly groupCommit?: GroupCommit | undefined;
-  readonly mutation?: ReplicaMutation | undefined;
+  readonly failpoint?: ReplicaFailpoint | undefined;
   /** Stamps the batch and gives it to the proposer, which has room. */
   readonly write: (batch: Batch) => void;
   /** This node has no state to read from: reads in order are commands of the record. */
@@ -85,8 +85,8 @@ export class Batcher implements Admitted {
       },
       inFlight: (change: number): void => options.groupCommit?.count(change),
     };
-    const { log, clock, identity, limits, mutation } = options;
-    this.proposer = new Proposer(log, clock, identity, limits, hooks, mutation);
+    const { log, clock, identity, limits, failpoint } = options;
+    this.proposer = new Proposer(log, clock, identity, limits, hooks, failpoint);
   }
 
   get overloaded(): boolean {

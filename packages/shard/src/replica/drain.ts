@@ -14,8 +14,8 @@ export async function drainInTime(
   isAlone: boolean | undefined,
 ): Promise<void> {
   let cancel = (): void => undefined;
-  const patienceMs = isAlone === true ? drainAloneMsMax : drainMsMax;
-  const patience = new Promise<void>((resolve) => (cancel = clock.setTimer(patienceMs, resolve)));
+  const timeoutMs = isAlone === true ? drainAloneMsMax : drainMsMax;
+  const patience = new Promise<void>((resolve) => (cancel = clock.setTimer(timeoutMs, resolve)));
   await Promise.race([replica.drain(), patience]);
   cancel(); // Otherwise, the timer would keep the process from ending.
 }

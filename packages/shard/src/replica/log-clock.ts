@@ -18,7 +18,7 @@
  * approaches the median of the voters' clocks, on all nodes alike.
  */
 import type { Clock } from "@quipu/core";
-import type { ReplicaMutation } from "../common/mutation.ts";
+import type { ReplicaFailpoint } from "../common/failpoint.ts";
 
 /** A wall clock that was set is approached by running this much faster or slower: an hour takes ten, a wrong minute six seconds. */
 const slewDivisor = 10;
@@ -62,7 +62,7 @@ export interface VotersClocks {
 export interface LogClockOptions {
   readonly clock: Clock;
   readonly votersClocks?: VotersClocks | undefined;
-  readonly mutation?: ReplicaMutation;
+  readonly failpoint?: ReplicaFailpoint;
 }
 
 /** What the stamp of a record takes. */
@@ -96,7 +96,7 @@ export class LogClock {
   /**
    * `floorMs`: log time as it stands, 0 in a new log; stamps begin above it, so that time goes on after a restart. `probationMs`: how long
    * a clock that is far ahead of it has to run evenly before it is believed. `voters`: absent where no other node is heard.
-   * `isGullible`: the mutation "wall-clock-believed".
+   * `isGullible`: the failpoint "wall-clock-believed".
    */
   constructor(clock: Clock, floorMs: number, probationMs: number, voters?: VotersClocks, isGullible: boolean = false) {
     this.#clock = clock;
@@ -116,8 +116,8 @@ export class LogClock {
 
   /** Of a replica with these options. */
   static of(options: LogClockOptions, floorMs: number, probationMs: number): LogClock {
-    const { clock, votersClocks, mutation } = options;
-    return new LogClock(clock, floorMs, probationMs, votersClocks, mutation === "wall-clock-believed");
+    const { clock, votersClocks, failpoint } = options;
+    return new LogClock(clock, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
   }
 
   /**

@@ -10,7 +10,7 @@ import type { VirtualLog } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
 import { type CounterMachine, type RecordId, withoutCommands } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
-import type { ReplicaMutation } from "../common/mutation.ts";
+import type { ReplicaFailpoint } from "../common/failpoint.ts";
 import type { Batch } from "./batch.ts";
 import type { LogClock } from "./log-clock.ts";
 import type { ReplicaOptions, WriterIdentity } from "./replica-options.ts";
@@ -39,7 +39,7 @@ export class Proposer {
   /** Lower once other nodes write to the log too. */
   recordsInFlightMax: number;
   readonly #hooks: ProposerHooks;
-  readonly #mutation: ReplicaMutation | undefined;
+  readonly #failpoint: ReplicaFailpoint | undefined;
   /** Unresolved records in the order of their numbers, which are consecutive. */
   readonly #unresolved: Batch[] = [];
   #nextNumber = 1;
@@ -62,7 +62,7 @@ export class Proposer {
     identity: WriterIdentity,
     limits: ReplicaLimits,
     hooks: ProposerHooks,
-    mutation?: ReplicaMutation,
+    failpoint?: ReplicaFailpoint,
   ) {
     this.#log = log;
     this.#clock = clock;
@@ -70,7 +70,7 @@ export class Proposer {
     this.#limits = limits;
     this.recordsInFlightMax = limits.recordsInFlightMax;
     this.#hooks = hooks;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
   }
 
   /**
@@ -253,7 +253,7 @@ export class Proposer {
   #repeat(): void {
     this.#retryTimer = undefined;
     this.#failure = undefined;
-    if (this.#mutation === "resubmit-with-new-number") this.#renumber();
+    if (this.#failpoint === "resubmit-with-new-number") this.#renumber();
     for (const batch of this.#unresolved) this.#append(batch);
     this.#hooks.ready();
   }

@@ -39,7 +39,7 @@ export class RememberedRecords {
   /** Commands of guests that wait behind a transaction. */
   readonly #waiting = new Set<string>();
 
-  /** `isNumberIgnored`: the mutation "guest-outcomes-without-number". */
+  /** `isNumberIgnored`: the failpoint "guest-outcomes-without-number". */
   constructor(machine: CounterMachine, limits: ForwardingLimits, isNumberIgnored: boolean = false) {
     this.#machine = machine;
     this.#limits = limits;

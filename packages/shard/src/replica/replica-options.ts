@@ -3,7 +3,7 @@ import type { Clock, Lsn } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ApplyFailure, CounterMachine } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
-import type { ForwardingMutation, ReplicaMutation } from "../common/mutation.ts";
+import type { ForwardingFailpoint, ReplicaFailpoint } from "../common/failpoint.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
@@ -34,7 +34,7 @@ export interface ReplicaOptions {
   readonly limits?: Partial<ReplicaLimits>;
   /** What it remembers for nodes without a replica. */
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
-  readonly forwardingMutation?: ForwardingMutation | undefined;
+  readonly forwardingFailpoint?: ForwardingFailpoint | undefined;
   /** Of the hash tables of open batches, unknown to clients. Influences speed only. */
   readonly seed?: number;
   /** Of all shards of the node: says when records leave. Absent: at the end of each turn. */
@@ -73,7 +73,7 @@ export interface ReplicaOptions {
   /** A broken invariant or a lost log: the owner ends the process. The replica has already stopped. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: ReplicaMutation;
+  readonly failpoint?: ReplicaFailpoint;
 }
 
 export interface ReplicaStatistics {

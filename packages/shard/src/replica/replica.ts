@@ -94,12 +94,12 @@ export class Replica implements ReplicaHandler {
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
     options.machine.tellTime(() => Math.max(this.#logClock.nowMs(), this.#logClock.clockMs()));
-    const { log, clock, identity, groupCommit, mutation } = options;
+    const { log, clock, identity, groupCommit, failpoint } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(
       options.machine,
       forwardingLimits,
-      options.forwardingMutation === "guest-outcomes-without-number",
+      options.forwardingFailpoint === "guest-outcomes-without-number",
     );
     const heldReads = new HeldReads(options.machine, clock, () => this.#batcher.checkDrained());
     const nowMs = (): number => clock.monotonicMs();
@@ -114,7 +114,7 @@ export class Replica implements ReplicaHandler {
       knownLevel: this.#knownLevel,
       groupCommit,
       gate: options.gate,
-      mutation,
+      failpoint,
       write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
       isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
       late: (text) => notInTime(log, text),
@@ -122,11 +122,11 @@ export class Replica implements ReplicaHandler {
       onRefused: () => this.#ticker.schedule(refusedTickDelayMs),
     });
     const tail = (): Promise<{ readonly tail: Lsn }> =>
-      mutation === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
+      failpoint === "read-ignores-tail" ? Promise.resolve({ tail: lsn(0) }) : log.tail();
     const late = (text: string): QuipuError => notInTime(log, text);
     const { appliedLsn } = options.machine;
     this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
-    this.#nextPosition = appliedLsn + (mutation === "snapshot-position-off-by-one" ? 2 : 1);
+    this.#nextPosition = appliedLsn + (failpoint === "snapshot-position-off-by-one" ? 2 : 1);
     this.#ticker = new Ticker({
       clock,
       machine: options.machine,

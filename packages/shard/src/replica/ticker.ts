@@ -43,7 +43,7 @@ export interface TickerOptions {
 export class Ticker {
   readonly #options: Omit<TickerOptions, "shared">;
   #shared: TickerOptions["shared"];
-  #patienceMs = 0;
+  #timeoutMs = 0;
   #cancel: (() => void) | undefined;
   #dueMs = Number.POSITIVE_INFINITY;
   #isRunning = false;
@@ -57,7 +57,7 @@ export class Ticker {
   /** From now on, other nodes write to the log too. */
   share(shared: NonNullable<TickerOptions["shared"]>): void {
     this.#shared = shared;
-    this.#patienceMs = (shared.turn % turns) * turnMs;
+    this.#timeoutMs = (shared.turn % turns) * turnMs;
   }
 
   start(): void {
@@ -74,7 +74,7 @@ export class Ticker {
     const { clock, machine, tick } = this.#options;
     const claims = !this.#leavesToOthers;
     const { logTimeMs } = machine;
-    clock.setTimer(this.#patienceMs, () => {
+    clock.setTimer(this.#timeoutMs, () => {
       if (this.#isRunning && machine.logTimeMs === logTimeMs) tick(claims);
     });
   }
@@ -96,7 +96,7 @@ export class Ticker {
     if (dueMs >= this.#dueMs || !this.#isRunning) return;
     this.#cancel?.();
     this.#dueMs = dueMs;
-    const delayMs = Math.min(Math.max(dueMs - nowMs(), delayMinMs), waitMsMax) + this.#patienceMs;
+    const delayMs = Math.min(Math.max(dueMs - nowMs(), delayMinMs), waitMsMax) + this.#timeoutMs;
     this.#cancel = clock.setTimer(delayMs, () => this.#fire());
   }
 
@@ -105,7 +105,7 @@ export class Ticker {
     this.#dueMs = Number.POSITIVE_INFINITY;
     const { machine, nowMs, tick } = this.#options;
     // Under load the next record comes long before our turn.
-    if (machine.nextDueMs + this.#patienceMs > nowMs()) this.schedule();
+    if (machine.nextDueMs + this.#timeoutMs > nowMs()) this.schedule();
     else if (this.#leavesToOthers || !tick(true)) this.schedule(notNowMs);
   }
 }

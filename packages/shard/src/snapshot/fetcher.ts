@@ -229,7 +229,7 @@ export class SnapshotFetcher {
     const nowMs = clock.monotonicMs();
     // The disk is slow, not the member.
     if (fetch.asked.size === 0) fetch.silentSinceMs = nowMs;
-    if (nowMs - fetch.silentSinceMs >= settings.peerPatienceMs) this.#nextPeer(fetch);
+    if (nowMs - fetch.silentSinceMs >= settings.peerTimeoutMs) this.#nextPeer(fetch);
     for (const [offset, { atMs, times }] of fetch.asked) {
       if (nowMs - atMs < settings.chunkTimeoutMs * Math.min(2 ** times, timeoutFactorMax)) continue;
       this.#counts.repeats += 1;

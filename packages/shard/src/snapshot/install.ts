@@ -14,7 +14,7 @@ import type { StoredLogStart } from "../checkpoint/log-start.ts";
 import { replaceState } from "../checkpoint/replacement.ts";
 import { SnapshotReader } from "../checkpoint/snapshot-format.ts";
 import { readChunks, removeChunks } from "../checkpoint/stored-chunks.ts";
-import type { ShardMutation } from "../common/mutation.ts";
+import type { ShardFailpoint } from "../common/failpoint.ts";
 import type { Room } from "../common/room.ts";
 import type { FetchedSnapshot } from "./fetcher.ts";
 import type { SnapshotSettings } from "./settings.ts";
@@ -31,7 +31,7 @@ export interface InstallOptions {
   /** True: what is not done yet is left to the next start. */
   readonly isStopped?: () => boolean;
   /** For tests only. */
-  readonly mutation?: ShardMutation | undefined;
+  readonly failpoint?: ShardFailpoint | undefined;
 }
 
 /**
@@ -41,10 +41,13 @@ export interface InstallOptions {
 export async function loadSnapshot(
   fetched: FetchedSnapshot,
   machine: CounterMachine,
-  options: Pick<InstallOptions, "store" | "clock" | "settings" | "mutation">,
+  options: Pick<InstallOptions, "store" | "clock" | "settings" | "failpoint">,
 ): Promise<void> {
   const { store, clock, settings } = options;
-  const reader = new SnapshotReader(readChunks(store, fetched.chunks), options.mutation === "snapshot-chunk-unchecked");
+  const reader = new SnapshotReader(
+    readChunks(store, fetched.chunks),
+    options.failpoint === "snapshot-chunk-unchecked",
+  );
   const { position, stateHash } = await reader.head();
   let loaded = 0;
   for (let entries = await reader.next(); entries !== undefined; entries = await reader.next()) {
@@ -56,7 +59,7 @@ export async function loadSnapshot(
   // The snapshot will be in the store before anything changes.
   machine.finishLoad("store");
   for (; machine.hasBacklog; await turn(clock)) machine.workOffBacklog(settings.entriesPerSlice);
-  if (options.mutation === "snapshot-chunk-unchecked") return;
+  if (options.failpoint === "snapshot-chunk-unchecked") return;
   if (position !== fetched.position || machine.appliedLsn !== position) {
     const found = `${position} and a state at ${machine.appliedLsn}`;
     throw new QuipuError("STORE_CORRUPT", `a snapshot of position ${fetched.position} has position ${found}`);
@@ -67,18 +70,18 @@ export async function loadSnapshot(
   }
 }
 
-const withoutPatience: Pick<Room, "forWork"> = { forWork: (action) => action() };
+const withoutTimeout: Pick<Room, "forWork"> = { forWork: (action) => action() };
 
 /** Durably replaces the state in the store with the snapshot, then updates the log. Resolves to false if it was stopped before. */
 export async function installSnapshot(fetched: FetchedSnapshot, options: InstallOptions): Promise<boolean> {
-  const { store, member, replication, mutation, isStopped, room = withoutPatience } = options;
+  const { store, member, replication, failpoint, isStopped, room = withoutTimeout } = options;
   const { chunks, logStart } = fetched;
-  if (mutation === "install-before-store-sync") {
+  if (failpoint === "install-before-store-sync") {
     await replication.installed(logStart);
     return await replaceState(store, { chunks, member, logStart }, { isUnsynced: true });
   }
   // From its first batch on, the replacement has to be completed. Another snapshot would take its chunks away.
-  const isUnchecked = mutation === "snapshot-chunk-unchecked";
+  const isUnchecked = failpoint === "snapshot-chunk-unchecked";
   if (!(await room.forWork(() => replaceState(store, { chunks, member, logStart }, { isStopped, isUnchecked }))))
     return false;
   await replication.installed(logStart);

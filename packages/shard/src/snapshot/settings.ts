@@ -25,7 +25,7 @@ export interface SnapshotSettings {
   /**
    * If a member sends nothing for this long, the fetcher turns to another. The member may have to create the snapshot first.
    */
-  readonly peerPatienceMs: number;
+  readonly peerTimeoutMs: number;
   /**
    * While a member fetches a snapshot, the log after it is kept, up to this many bytes of records, so that the member can
    * continue from there. Otherwise, a transfer that takes longer than the pause between two checkpoints would never succeed.
@@ -45,7 +45,7 @@ export const defaultSnapshotSettings: SnapshotSettings = {
   chunkBytes: 256 * 1024,
   windowChunks: 8,
   chunkTimeoutMs: 1_000,
-  peerPatienceMs: 5_000,
+  peerTimeoutMs: 5_000,
   // Half of the log that the raft engine keeps for a follower.
   heldLogBytesMax: 128 * mebibyte,
   entriesPerSlice: 2_000,

@@ -22,7 +22,7 @@ const staggerMs = 400;
 /** Transactions that one node completes at a time. After a node has died, its transactions need several rounds. */
 const underWayMax = 512;
 /** How long the node repeats steps to a shard that does not answer. */
-const patienceMs = 2_000;
+const timeoutMs = 2_000;
 /**
  * Then it pauses before the next try, each time twice as long. Otherwise thousands of transactions of one shard without
  * a majority would leave no room for others.
@@ -108,7 +108,7 @@ export class Recovery {
 
   async #carryOn(shard: number, entry: TransactionInProgress): Promise<void> {
     const { steps, clock, random } = this.#options;
-    const untilMs = clock.monotonicMs() + patienceMs;
+    const untilMs = clock.monotonicMs() + timeoutMs;
     const options: CarryOnOptions = { steps, clock, random, untilMs, isPreparedHere: entry.state === "prepared" };
     const { transaction, protocol, slot: here } = entry;
     const isPrimary = steps.shardOf(transaction.primarySlot) === shard;

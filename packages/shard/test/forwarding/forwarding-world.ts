@@ -7,7 +7,7 @@ import { type Random, SeededRandom } from "@quipu/core";
 import { decodePeerFrame, encodePeerFrame, type PeerMessage } from "@quipu/protocol";
 import { CounterMachine } from "@quipu/state";
 import type { ReplicaLimits } from "../../src/common/limits.ts";
-import type { RemoteShardMutation, ForwardingMutation } from "../../src/common/mutation.ts";
+import type { RemoteShardFailpoint, ForwardingFailpoint } from "../../src/common/failpoint.ts";
 import { RemoteShard } from "../../src/forwarding/remote-shard.ts";
 import { ForwardingService } from "../../src/forwarding/forwarding-service.ts";
 import { Replica, type SnapshotLink } from "../../src/mod.ts";
@@ -27,8 +27,8 @@ export interface ForwardingWorldOptions {
   readonly limits?: Partial<ReplicaLimits>;
   readonly remoteShardLimits?: Partial<RemoteShardLimits>;
   readonly forwardingLimits?: Partial<ForwardingLimits>;
-  readonly forwardingMutation?: ForwardingMutation;
-  readonly remoteShardMutation?: RemoteShardMutation;
+  readonly forwardingFailpoint?: ForwardingFailpoint;
+  readonly remoteShardFailpoint?: RemoteShardFailpoint;
 }
 
 /** A node with a replica. */
@@ -82,7 +82,7 @@ export class ForwardingWorld {
 
   /** The node's host, over all lives of its replica. */
   #serve(node: HostNode): void {
-    const { forwardingLimits, forwardingMutation } = this.#options;
+    const { forwardingLimits, forwardingFailpoint } = this.#options;
     const options = {
       shard,
       link: this.link(node.member),
@@ -94,7 +94,7 @@ export class ForwardingWorld {
       },
       leaderOf: () => this.leader,
       ...(forwardingLimits === undefined ? {} : { host: forwardingLimits }),
-      ...(forwardingMutation === undefined ? {} : { forwardingMutation }),
+      ...(forwardingFailpoint === undefined ? {} : { forwardingFailpoint }),
     };
     const host = new ForwardingService(options, handlerOf(node), () => node.replica?.remembered);
     this.#hosts.set(node.member, host);
@@ -104,7 +104,7 @@ export class ForwardingWorld {
 
   /** A new process, which reads the whole log. */
   async start(node: HostNode): Promise<void> {
-    const { forwardingMutation, forwardingLimits, limits } = this.#options;
+    const { forwardingFailpoint, forwardingLimits, limits } = this.#options;
     node.log.connected = true;
     const replica = new Replica({
       log: node.log,
@@ -113,7 +113,7 @@ export class ForwardingWorld {
       identity: { node: node.member, incarnation: ++node.incarnation },
       isShared: true,
       forwardingLimits,
-      forwardingMutation,
+      forwardingFailpoint,
       ...(limits === undefined ? {} : { limits }),
       onFatal: (error) => this.fatal.push(error),
     });
@@ -141,7 +141,7 @@ export class ForwardingWorld {
 
   remoteShard(number = 0, incarnation = 1): RemoteShard {
     const member = memberId(firstForwarder + number);
-    const { limits, remoteShardLimits, remoteShardMutation } = this.#options;
+    const { limits, remoteShardLimits, remoteShardFailpoint } = this.#options;
     return new RemoteShard({
       shard,
       link: this.link(member),
@@ -155,7 +155,7 @@ export class ForwardingWorld {
       onReplaced: () => this.fatal.push(new Error(`guest ${member} was replaced`)),
       limits,
       remoteShardLimits,
-      mutation: remoteShardMutation,
+      failpoint: remoteShardFailpoint,
     });
   }
 

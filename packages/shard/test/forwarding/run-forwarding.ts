@@ -118,7 +118,7 @@ export interface RunOptions extends ForwardingWorldOptions {
   readonly forwardersEnd?: number;
   /** Of 100 steps: a host loses its connection to the log, or has it again. */
   readonly cuts?: number;
-  /** The mutation: the new process writes under the incarnation of the old one. */
+  /** The failpoint: the new process writes under the incarnation of the old one. */
   readonly reusesIncarnation?: boolean;
 }
 

@@ -11,7 +11,7 @@ import {
   type StoredBackup,
 } from "@quipu/backup";
 import { DiskError, QuipuError, type Random } from "@quipu/core";
-import type { BackupMutation } from "@quipu/shard";
+import type { BackupFailpoint } from "@quipu/shard";
 import type { TransactionInProgress } from "@quipu/state";
 import type { ClusterHost } from "./host.ts";
 import { MemoryBackup } from "./memory-archive.ts";
@@ -66,11 +66,11 @@ export async function backUp(hosts: readonly ClusterHost[], random: Random): Pro
 }
 
 /** The shards as a backup shows them, without open transactions. */
-export async function restored(backup: StoredBackup, mutation?: BackupMutation): Promise<readonly RestoredMachine[]> {
+export async function restored(backup: StoredBackup, failpoint?: BackupFailpoint): Promise<readonly RestoredMachine[]> {
   const machines: RestoredMachine[] = [];
   const clock = { endOfTurn: (callback: () => void): void => queueMicrotask(callback) };
   for (const shard of backup.description.shards) {
-    const options = { backup, shard, clock, initialMember: 0xffff, ageMs: 0, skip: 0, forgotten: [], mutation };
+    const options = { backup, shard, clock, initialMember: 0xffff, ageMs: 0, skip: 0, forgotten: [], failpoint };
     for await (const machine of restoreMachines(options)) machines.push(machine);
   }
   settle(machines);

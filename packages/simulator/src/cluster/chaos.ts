@@ -7,8 +7,8 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { strayMs, strayUsMax } from "../clock.ts";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
-import type { ConsensusBook } from "./book.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
+import type { ConsensusChecker } from "./checker.ts";
 import type { ClusterHost } from "./host.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { GroupUnderTest } from "./node-under-test.ts";
@@ -22,7 +22,7 @@ export interface ChaosOptions {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   readonly hosts: readonly ClusterHost[];
-  readonly bookOf: (group: number) => ConsensusBook | undefined;
+  readonly checkerOf: (group: number) => ConsensusChecker | undefined;
   /** The metadata group, and those that take what is appended. */
   readonly openGroups: () => readonly number[];
   /** Whether the node is to have a part of the group. */
@@ -98,7 +98,7 @@ export class Chaos {
     scheduler.schedule(swarm.chaosEveryUs, undefined, () => {
       if (!isOn()) return;
       // A node that is alone is down for many steps.
-      if (swarm.nodes > 1 || hosts[0]?.life.alive === true) this.#step();
+      if (swarm.nodes > 1 || hosts[0]?.incarnation.alive === true) this.#step();
       this.start();
     });
   }
@@ -231,18 +231,18 @@ export class Chaos {
 
   /** Of a group whose members can change. */
   #raftLeader(): Leader | undefined {
-    const { random, openGroups, bookOf } = this.#options;
-    const groups = openGroups().filter((group) => bookOf(group)?.engine === "raft");
+    const { random, openGroups, checkerOf } = this.#options;
+    const groups = openGroups().filter((group) => checkerOf(group)?.engine === "raft");
     return this.#leaderOf(groups[random.below(Math.max(1, groups.length))] ?? 0);
   }
 
   #leaderOf(number: number, isForRepair = false): Leader | undefined {
-    const { bookOf, hosts } = this.#options;
-    const member = bookOf(number)?.leader()?.member;
+    const { checkerOf, hosts } = this.#options;
+    const member = checkerOf(number)?.leader()?.member;
     if (member === undefined) return undefined;
     const host = hosts.find(({ node }) => node === nodeOf(member));
     const group = host?.process?.groups.find((other) => other.group === number);
-    const isUp = isForRepair ? host?.life.alive === true : host?.isReachable === true;
+    const isUp = isForRepair ? host?.incarnation.alive === true : host?.isReachable === true;
     return host === undefined || group === undefined || !isUp || host.isPaused ? undefined : { host, group };
   }
 
@@ -330,14 +330,14 @@ export class Chaos {
 
   #pause(host: ClusterHost): void {
     const { random, swarm, scheduler } = this.#options;
-    if (!host.life.alive || host.isPaused) return;
+    if (!host.incarnation.alive || host.isPaused) return;
     host.met("paused");
-    const life: ProcessLife = host.life;
+    const incarnation: ProcessIncarnation = host.incarnation;
     host.pause();
     // Short ones are the frequent ones.
     const longest = random.chance(1, 2) ? swarm.pauseUsMax : Math.max(1, Math.floor(swarm.pauseUsMax / 20));
     scheduler.schedule(pauseUsMin + random.below(longest), undefined, () => {
-      if (host.life === life) host.resume();
+      if (host.incarnation === incarnation) host.resume();
     });
   }
 
@@ -363,9 +363,9 @@ export class Chaos {
     host.reconfigure(draw(), shard);
     if (random.chance(1, 4)) this.#anyHost().reconfigure(draw(), shard);
     if (!random.chance(1, 4)) return;
-    const { life } = host;
+    const { incarnation } = host;
     scheduler.schedule(random.below(switchUsMax), undefined, () => {
-      if (!isOn() || host.life !== life || !life.alive) return;
+      if (!isOn() || host.incarnation !== incarnation || !incarnation.alive) return;
       host.met("killed during a switch");
       host.crash("during a switch");
     });

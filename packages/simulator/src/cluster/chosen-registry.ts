@@ -4,7 +4,7 @@
  */
 import type { Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
-import type { CommittedLog } from "./book.ts";
+import type { CommittedLog } from "./checker.ts";
 import { isSameContent } from "./entry-registry.ts";
 
 interface Chosen {

@@ -6,24 +6,24 @@ import { type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Appended, Chain, LogDelivery, LogletName, Subscription, Tail, VirtualLog } from "@quipu/log";
 import { check } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import { isSameBytes } from "../text.ts";
-import type { AppendBook } from "./append-book.ts";
-import type { ChainBook } from "./chain-book.ts";
+import type { AppendChecker } from "./append-checker.ts";
+import type { ChainChecker } from "./chain-checker.ts";
 import type { EngineFaults } from "./engine-faults.ts";
 
 export interface ClusterLogOptions {
   readonly inner: VirtualLog;
   readonly history: RecordHistory;
   readonly scheduler: Scheduler;
-  readonly life: ProcessLife;
+  readonly incarnation: ProcessIncarnation;
   readonly random: Random;
   readonly deliveryDelayUsMax: number;
   /** Undefined: the engine does as it is told. */
   readonly faults: EngineFaults | undefined;
   /** What is committed, whoever knows it. */
-  readonly chain: ChainBook;
-  readonly appends: AppendBook;
+  readonly chain: ChainChecker;
+  readonly appends: AppendChecker;
   /** The node says that its state up to there is durable. */
   readonly checkpointed: (upTo: number) => void;
   /** Up to where the state would be in this node's store after a crash right now. */
@@ -47,13 +47,13 @@ export class ClusterLog implements VirtualLog {
 
   /** Acknowledged means committed, and appends of one caller stand in the order of the calls. */
   append(records: readonly Uint8Array[]): Promise<Appended> {
-    const { inner, life, guard, chain, appends, faults } = this.#options;
+    const { inner, incarnation, guard, chain, appends, faults } = this.#options;
     const call = ++this.#calls;
     appends.called(records);
     const appending = faults === undefined ? inner.append(records) : faults.append(inner, records);
     appending.then(
       ({ first, last }) => {
-        if (!life.alive) return;
+        if (!incarnation.alive) return;
         guard(() => {
           for (let position = first as number; position <= last; position++) {
             const record = chain.recordAt(position);
@@ -69,7 +69,7 @@ export class ClusterLog implements VirtualLog {
       },
       (error: unknown) => {
         const isRefused = error instanceof QuipuError && error.outcome === "definite";
-        if (life.alive && isRefused) guard(() => appends.refused(records));
+        if (incarnation.alive && isRefused) guard(() => appends.refused(records));
       },
     );
     return appending;
@@ -96,19 +96,19 @@ export class ClusterLog implements VirtualLog {
   }
 
   read(from: Lsn, onDelivery: (delivery: LogDelivery) => void): Subscription {
-    const { inner, scheduler, life, random, deliveryDelayUsMax, guard } = this.#options;
+    const { inner, scheduler, incarnation, random, deliveryDelayUsMax, guard } = this.#options;
     let closed = false;
     let next: number = from;
     const waiting: LogDelivery[] = [];
     const subscription = inner.read(from, (delivery) => {
-      if (!life.alive) return;
+      if (!incarnation.alive) return;
       guard(() => (next = this.#delivered(next, delivery)));
       if (deliveryDelayUsMax === 0) {
         onDelivery(delivery);
         return;
       }
       waiting.push(delivery);
-      scheduler.schedule(random.below(deliveryDelayUsMax), life, () => {
+      scheduler.schedule(random.below(deliveryDelayUsMax), incarnation, () => {
         const due = waiting.shift();
         if (!closed && due !== undefined) onDelivery(due);
       });
@@ -150,8 +150,8 @@ export class ClusterLog implements VirtualLog {
 
   /** "The state up to here is durable on this node." */
   trim(upTo: Lsn): Promise<void> {
-    const { inner, life, guard, history, stateUpTo, wouldLose, checkpointed } = this.#options;
-    if (life.alive) {
+    const { inner, incarnation, guard, history, stateUpTo, wouldLose, checkpointed } = this.#options;
+    if (incarnation.alive) {
       guard(() => {
         const stored = stateUpTo();
         check(stored >= upTo, "trimmed-too-far", () => `trimmed to ${upTo}, the state on disk ends at ${stored}`);

@@ -1,7 +1,7 @@
 /** What a node of a cluster was doing when a fault met it: the columns of the coverage table. */
 import type { CoreView, MemberId } from "@quipu/consensus";
 import { CoverageTable } from "../coverage.ts";
-import type { ConsensusBook } from "./book.ts";
+import type { ConsensusChecker } from "./checker.ts";
 
 /** A node is in several of these at once. */
 export type ClusterState =
@@ -45,18 +45,20 @@ export class ClusterCoverage extends CoverageTable<ClusterState> {
 
 export interface SeenGroups {
   readonly groupsSeen: () => readonly number[];
-  readonly bookOf: (group: number) => ConsensusBook | undefined;
+  readonly checkerOf: (group: number) => ConsensusChecker | undefined;
 }
 
 /** Of all groups that the member has open. */
 export function statesInGroups(
   member: number | undefined,
-  { groupsSeen, bookOf }: SeenGroups,
+  { groupsSeen, checkerOf }: SeenGroups,
 ): readonly ClusterState[] {
   if (member === undefined) return [];
   return groupsSeen().flatMap((group) => {
-    const book = bookOf(group)?.member(member as MemberId);
-    return book?.isAlive === true && book.view !== undefined ? statesOf(book.view, book.isHardStateDurable) : [];
+    const checker = checkerOf(group)?.member(member as MemberId);
+    return checker?.isAlive === true && checker.view !== undefined
+      ? statesOf(checker.view, checker.isHardStateDurable)
+      : [];
   });
 }
 

@@ -8,7 +8,7 @@ import { SimulatedClient } from "../model/client.ts";
 import type { History } from "../model/history.ts";
 import { Ledger } from "../model/ledger.ts";
 import { Workload } from "../model/workload.ts";
-import type { ProcessLife } from "../scheduler.ts";
+import type { ProcessIncarnation } from "../scheduler.ts";
 import type { ClusterHost } from "./host.ts";
 import type { Load, LoadOptions } from "./load.ts";
 import { Observations } from "./observations.ts";
@@ -26,7 +26,7 @@ const clientLatencyUs = 300;
 const resolveEveryUs = 20_000;
 /** While healing, clients send only a few requests at once, and wait for the slowest disks and links. */
 const resolvedAtOnceMax = 8;
-const healedPatienceUs = 5_000_000;
+const healedTimeoutUs = 5_000_000;
 
 export class CounterLoad implements Load {
   readonly #options: LoadOptions;
@@ -113,8 +113,8 @@ export class CounterLoad implements Load {
     this.#observations.check();
   }
 
-  disconnected(life: ProcessLife): void {
-    for (const seat of this.#seats) if (seat.handler?.life === life) this.#leave(seat);
+  disconnected(incarnation: ProcessIncarnation): void {
+    for (const seat of this.#seats) if (seat.handler?.incarnation === incarnation) this.#leave(seat);
   }
 
   #schedule(seat: Seat): void {
@@ -131,8 +131,8 @@ export class CounterLoad implements Load {
     const { client } = seat;
     // Not for good: where it turns out not to be quiet yet, there may be something to resolve again.
     if (wanted() === "none") return;
-    const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);
-    if (scheduler.nowUs - client.oldestSentUs > patienceUs) {
+    const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
+    if (scheduler.nowUs - client.oldestSentUs > timeoutUs) {
       seat.host.met("client's patience ends");
       this.#leave(seat);
       this.#move(seat);
@@ -156,11 +156,11 @@ export class CounterLoad implements Load {
 
   #handlerOf(seat: Seat): RemoteHandler | undefined {
     const { scheduler, random } = this.#options;
-    const { life, process } = seat.host;
-    if (seat.handler?.life === life) return seat.handler;
+    const { incarnation, process } = seat.host;
+    if (seat.handler?.incarnation === incarnation) return seat.handler;
     const handler = process?.handler;
     if (handler === undefined) return undefined;
-    seat.handler = new RemoteHandler({ handler, life, scheduler, random, latencyUs: clientLatencyUs });
+    seat.handler = new RemoteHandler({ handler, incarnation, scheduler, random, latencyUs: clientLatencyUs });
     return seat.handler;
   }
 

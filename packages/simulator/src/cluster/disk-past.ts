@@ -7,7 +7,7 @@ import type { SimulatedDisk } from "../disk.ts";
 import { check } from "../failure.ts";
 import type { SimulatedKeyValueStore } from "../key-value-store.ts";
 import { isWordOf } from "./frames.ts";
-import { storedRegister } from "./metadata-book.ts";
+import { storedRegister } from "./metadata-checker.ts";
 
 export interface DiskImage {
   readonly disk: SimulatedDisk;

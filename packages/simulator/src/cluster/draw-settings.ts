@@ -86,6 +86,6 @@ function drawMixed(random: Random, drawn: ClusterSwarm, { splits }: Features): P
     thinkUs: pick(5_000, 20_000, 60_000),
     chaosEveryUs: pick(20_000, 100_000),
     // Every log of every node ticks, so many nodes and short ticks use up a run's events.
-    ...(isAlone ? { patienceUs: 5_000_000 } : { nodes: pick(3, 3, 3, drawn.nodes), tickMs: 50 }),
+    ...(isAlone ? { timeoutUs: 5_000_000 } : { nodes: pick(3, 3, 3, drawn.nodes), tickMs: 50 }),
   };
 }

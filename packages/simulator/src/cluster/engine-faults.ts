@@ -4,7 +4,7 @@
  */
 import { QuipuError, type Random } from "@quipu/core";
 import type { Appended, VirtualLog } from "@quipu/log";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 
 /** Per 10,000 appends. */
 export interface EngineFaultRates {
@@ -17,7 +17,7 @@ export interface EngineFaultRates {
 export interface EngineFaultOptions {
   readonly rates: EngineFaultRates;
   readonly scheduler: Scheduler;
-  readonly life: ProcessLife;
+  readonly incarnation: ProcessIncarnation;
   readonly random: Random;
   readonly faulty: () => boolean;
   readonly met: (fault: string) => void;
@@ -74,9 +74,9 @@ export class EngineFaults {
   }
 
   #fail(error: QuipuError): Promise<Appended> {
-    const { scheduler, life, random } = this.#options;
+    const { scheduler, incarnation, random } = this.#options;
     return new Promise((_, reject) => {
-      scheduler.schedule(random.below(answerUsMax), life, () => reject(error));
+      scheduler.schedule(random.below(answerUsMax), incarnation, () => reject(error));
     });
   }
 }

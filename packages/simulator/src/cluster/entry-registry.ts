@@ -4,7 +4,7 @@
  */
 import type { Configuration, Entry } from "@quipu/consensus";
 import { check } from "../failure.ts";
-import type { CommittedLog } from "./book.ts";
+import type { CommittedLog } from "./checker.ts";
 import { isSameBytes } from "../text.ts";
 
 interface Registered {

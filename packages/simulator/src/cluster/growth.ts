@@ -5,7 +5,7 @@
 import { QuipuError, type Random } from "@quipu/core";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { ClusterHost } from "./host.ts";
 import { shuffled } from "./partitions.ts";
 import type { Standing } from "./standing.ts";
@@ -30,7 +30,7 @@ const lookEveryUs = 100_000;
 /** A node that was taken out runs on for at most this long. */
 const farewellUsMax = 1_000_000;
 /** The operators do not always wait until the last node is a full member: only for this part of the time with faults. */
-const patienceShare = 1 / 3;
+const timeoutShare = 1 / 3;
 
 export class Growth {
   readonly #options: GrowthOptions;
@@ -71,7 +71,7 @@ export class Growth {
   #look(sinceUs: number): void {
     const { scheduler, standing, hosts, guard, swarm } = this.#options;
     if (this.isOver) return;
-    const isPatient = scheduler.nowUs - sinceUs < swarm.chaosMsMax * 1000 * patienceShare;
+    const isPatient = scheduler.nowUs - sinceUs < swarm.chaosMsMax * 1000 * timeoutShare;
     if (this.#leaving === undefined && (standing.isFull(hosts) || !isPatient)) this.#choose();
     const [next] = this.#leaving ?? [];
     if (next !== undefined && this.#asked === undefined) guard(() => this.#ask(next));
@@ -88,11 +88,11 @@ export class Growth {
     const { leader, guard, scheduler, random, note } = this.#options;
     const host = leader();
     if (host?.process === undefined) return;
-    const { life } = host;
+    const { incarnation } = host;
     const request = {};
     this.#asked = request;
     const isAnswered = (): boolean => {
-      const isHeard = life.alive && this.#asked === request;
+      const isHeard = incarnation.alive && this.#asked === request;
       if (isHeard) this.#asked = undefined;
       return isHeard;
     };
@@ -113,7 +113,7 @@ export class Growth {
         });
       },
     );
-    this.#watch(request, life);
+    this.#watch(request, incarnation);
   }
 
   /** The cluster has answered that the node can be switched off. */
@@ -127,9 +127,9 @@ export class Growth {
   }
 
   /** A request ends with the process that carries it out. */
-  #watch(request: object, life: ProcessLife): void {
+  #watch(request: object, incarnation: ProcessIncarnation): void {
     if (this.#asked !== request) return;
-    if (!life.alive) this.#asked = undefined;
-    else this.#options.scheduler.schedule(lookEveryUs, undefined, () => this.#watch(request, life));
+    if (!incarnation.alive) this.#asked = undefined;
+    else this.#options.scheduler.schedule(lookEveryUs, undefined, () => this.#watch(request, incarnation));
   }
 }

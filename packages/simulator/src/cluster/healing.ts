@@ -8,9 +8,9 @@ import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import type { ArchivePlace } from "./archive-place.ts";
-import type { ConsensusBook } from "./book.ts";
+import type { ConsensusChecker } from "./checker.ts";
 import type { ClusterCoverage } from "./cluster-state.ts";
-import type { ChainBooks } from "./chain-books.ts";
+import type { ChainCheckers } from "./chain-checkers.ts";
 import type { Chaos } from "./chaos.ts";
 import type { Growth } from "./growth.ts";
 import type { ClusterHost } from "./host.ts";
@@ -33,8 +33,8 @@ export interface HealingOptions {
   readonly chaos: Chaos;
   readonly standing: Standing;
   readonly growth: Growth;
-  readonly chains: ChainBooks;
-  readonly bookOf: (group: number) => ConsensusBook | undefined;
+  readonly chains: ChainCheckers;
+  readonly checkerOf: (group: number) => ConsensusChecker | undefined;
   readonly histories: readonly RecordHistory[];
   readonly coverage: ClusterCoverage;
   readonly checkStates: (host: ClusterHost) => void;
@@ -198,9 +198,9 @@ export class Healing {
 
   /** No switch is under way, all go by the same chains, and what those do not name any more is gone from their disks. */
   #areChainsWhole(): boolean {
-    const { chains, histories, bookOf } = this.#options;
+    const { chains, histories, checkerOf } = this.#options;
     if (!chains.areBootstrapped) return true;
-    const isSealed = chains.lastGroups.some((group) => bookOf(group)?.registry.sealedAt !== undefined);
+    const isSealed = chains.lastGroups.some((group) => checkerOf(group)?.registry.sealedAt !== undefined);
     if (chains.isSwitching || isSealed) return false;
     const named = [...chains.openGroups, ...chains.sealedGroups];
     return this.#living.every(

@@ -7,15 +7,15 @@ import type { Chain } from "@quipu/log";
 import type { SimulatedDisk } from "../disk.ts";
 import { check } from "../failure.ts";
 import type { SimulatedKeyValueStore } from "../key-value-store.ts";
-import type { ConsensusBook } from "./book.ts";
-import type { ChainBooks } from "./chain-books.ts";
-import { durableMetadataPosition, generationOf, metadataGroup } from "./metadata-book.ts";
+import type { ConsensusChecker } from "./checker.ts";
+import type { ChainCheckers } from "./chain-checkers.ts";
+import { durableMetadataPosition, generationOf, metadataGroup } from "./metadata-checker.ts";
 import { durablePosition } from "./stored-position.ts";
 
 export interface HostStoresOptions {
   readonly node: number;
-  readonly chains: ChainBooks;
-  readonly bookOf: (group: number) => ConsensusBook | undefined;
+  readonly chains: ChainCheckers;
+  readonly checkerOf: (group: number) => ConsensusChecker | undefined;
   readonly note: (text: string) => void;
   /** The member that runs here, or ran last. */
   readonly member: () => MemberId | undefined;
@@ -47,10 +47,10 @@ export class HostStores {
 
   /** Groups that are on the disk. None goes while the cluster counts on this member of it. */
   hasGroups(made: readonly number[]): void {
-    const { chains, node, bookOf } = this.#options;
+    const { chains, node, checkerOf } = this.#options;
     const member = this.#options.member();
     for (const group of this.#groups.filter((each) => !made.includes(each))) {
-      const { voters = [], outgoing = [] } = bookOf(group)?.configuration ?? {};
+      const { voters = [], outgoing = [] } = checkerOf(group)?.configuration ?? {};
       const isNeeded = chains.openGroups.includes(group) && [...voters, ...outgoing].some((each) => each === member);
       check(!isNeeded, "placement", () => `node ${node} forgets group ${group}, in which member ${member} votes`);
     }

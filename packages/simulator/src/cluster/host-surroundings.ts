@@ -3,11 +3,11 @@ import type { Random } from "@quipu/core";
 import type { RecordHistory } from "../model/record-history.ts";
 import type { Scheduler } from "../scheduler.ts";
 import type { ArchivePlace } from "./archive-place.ts";
-import type { ConsensusBook, ObservedGroup } from "./book.ts";
+import type { ConsensusChecker, ObservedGroup } from "./checker.ts";
 import type { ClusterRegistry } from "./cluster-registry.ts";
 import type { ClusterState } from "./cluster-state.ts";
-import type { ChainBooks } from "./chain-books.ts";
-import type { ClusterMutationSet } from "./mutation-set.ts";
+import type { ChainCheckers } from "./chain-checkers.ts";
+import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { PlannerSurroundings } from "./planned-cluster.ts";
 import type { ClusterService } from "./service.ts";
@@ -19,10 +19,10 @@ export interface HostSurroundings {
   /** By shard. */
   readonly histories: readonly RecordHistory[];
   readonly swarm: ClusterSwarm;
-  readonly mutations: ClusterMutationSet;
-  readonly bookOf: (group: number) => ConsensusBook | undefined;
-  readonly makeBook: (group: number, engine: ObservedGroup["engine"]) => ConsensusBook;
-  readonly chains: ChainBooks;
+  readonly failpoints: ClusterFailpointSet;
+  readonly checkerOf: (group: number) => ConsensusChecker | undefined;
+  readonly makeChecker: (group: number, engine: ObservedGroup["engine"]) => ConsensusChecker;
+  readonly chains: ChainCheckers;
   readonly groupsSeen: () => readonly number[];
   readonly split: () => Random;
   /** The service beside the cluster, if there is one. */

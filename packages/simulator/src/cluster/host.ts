@@ -8,8 +8,8 @@ import type { Chain, VirtualLog } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
 import type { RecordHistory } from "../model/record-history.ts";
-import type { ProcessLife } from "../scheduler.ts";
-import type { ObservedGroup } from "./book.ts";
+import type { ProcessIncarnation } from "../scheduler.ts";
+import type { ObservedGroup } from "./checker.ts";
 import { ClusterFaults } from "./cluster-faults.ts";
 import { ClusterLog } from "./cluster-log.ts";
 import { type ClusterState, statesInGroups } from "./cluster-state.ts";
@@ -43,10 +43,10 @@ export class ClusterHost {
   readonly #rate: number;
   readonly disks: HostDisks;
   #process: NodeUnderTest | undefined;
-  #life: ProcessLife = { alive: false };
+  #incarnation: ProcessIncarnation = { alive: false };
   #phase: HostPhase = "down";
   #isInitialMember: boolean;
-  #lives = 0;
+  #incarnations = 0;
   #crashAfterEvent = false;
   #endedInOrder = false;
   #checkpointing = false;
@@ -93,7 +93,7 @@ export class ClusterHost {
     this.disks = new HostDisks({
       split,
       keeps: swarm.crashKeeps,
-      complete: (action) => void scheduler.schedule(this.#faults.latencyUs(), this.#life, action),
+      complete: (action) => void scheduler.schedule(this.#faults.latencyUs(), this.#incarnation, action),
       onSync: (path) => this.#time.onSync(path),
       onStore: (operation) => this.#faults.onStore(operation),
     });
@@ -101,7 +101,7 @@ export class ClusterHost {
     this.#stores = new HostStores({
       node,
       chains: around.chains,
-      bookOf: around.bookOf,
+      checkerOf: around.checkerOf,
       note: around.note,
       member: () => this.member as MemberId | undefined,
       disk: () => this.disks.disk,
@@ -113,12 +113,12 @@ export class ClusterHost {
     return this.#phase;
   }
 
-  get life(): ProcessLife {
-    return this.#life;
+  get incarnation(): ProcessIncarnation {
+    return this.#incarnation;
   }
 
   get isPaused(): boolean {
-    return this.#life.held !== undefined;
+    return this.#incarnation.held !== undefined;
   }
 
   get process(): NodeUnderTest | undefined {
@@ -127,7 +127,7 @@ export class ClusterHost {
 
   /** Clients may come: it has its state and is not stopping. */
   get isReachable(): boolean {
-    return this.#life.alive && this.#phase === "serving" && this.#process?.isServing === true;
+    return this.#incarnation.alive && this.#phase === "serving" && this.#process?.isServing === true;
   }
 
   /** Mean events between two power cuts. Some states are short: there power goes far more often, or it never would. */
@@ -138,11 +138,11 @@ export class ClusterHost {
 
   /** It reads its log, and answers reads meanwhile. Only a client without another node tries that. */
   get mayBeRead(): boolean {
-    return this.#loneDisk !== undefined && this.#life.alive && this.#phase === "starting";
+    return this.#loneDisk !== undefined && this.#incarnation.alive && this.#phase === "starting";
   }
 
-  get lives(): number {
-    return this.#lives;
+  get incarnations(): number {
+    return this.#incarnations;
   }
 
   /** The member that runs here, or ran last. */
@@ -161,8 +161,8 @@ export class ClusterHost {
   /** Its process may be killed, and its disk may fail. */
   get isFaulty(): boolean {
     if (this.#phase === "starting" && !this.#isStartFaulty) return false;
-    const isSpared = this.#lives >= this.#around.swarm.livesMax || this.#loneDisk?.isOnTrial === true;
-    return this.#life.alive && !isSpared && this.#around.faulty();
+    const isSpared = this.#incarnations >= this.#around.swarm.incarnationsMax || this.#loneDisk?.isOnTrial === true;
+    return this.#incarnation.alive && !isSpared && this.#around.faulty();
   }
 
   // Faults met
@@ -178,7 +178,7 @@ export class ClusterHost {
   }
 
   states(): readonly ClusterState[] {
-    if (!this.#life.alive) return ["down"];
+    if (!this.#incarnation.alive) return ["down"];
     if (!this.#around.faulty()) return ["healing"];
     const phase = this.#phase;
     return [
@@ -198,10 +198,10 @@ export class ClusterHost {
   // Life and death
 
   start(): void {
-    if (this.#life.alive || this.isRetired) return;
-    this.#lives += 1;
-    const life: ProcessLife = { alive: true };
-    this.#life = life;
+    if (this.#incarnation.alive || this.isRetired) return;
+    this.#incarnations += 1;
+    const incarnation: ProcessIncarnation = { alive: true };
+    this.#incarnation = incarnation;
     this.#phase = "starting";
     this.#stores.begins();
     this.#logs.length = 0;
@@ -213,57 +213,57 @@ export class ClusterHost {
     this.#faults.full = false;
     const { faultyStartPercent } = this.#around.swarm;
     this.#isStartFaulty = faultyStartPercent === 100 || this.#random.chance(faultyStartPercent, 100);
-    if (this.#lives > 1) this.#maybeDamage(isWhole);
+    if (this.#incarnations > 1) this.#maybeDamage(isWhole);
     this.disks.disk.fault = (operation) => this.#faults.onDisk(operation);
-    this.#around.note(`node ${this.node} starts, life ${this.#lives}`);
-    const process = this.#makeNode(life);
+    this.#around.note(`node ${this.node} starts, life ${this.#incarnations}`);
+    const process = this.#makeNode(incarnation);
     this.#process = process;
     process.start().then(
-      () => life.alive && this.#around.guard(() => this.#started()),
-      (error: unknown) => life.alive && this.#around.guard(() => this.#ended(error, "start")),
+      () => incarnation.alive && this.#around.guard(() => this.#started()),
+      (error: unknown) => incarnation.alive && this.#around.guard(() => this.#ended(error, "start")),
     );
   }
 
-  #makeNode(life: ProcessLife): NodeUnderTest {
-    const { scheduler, network, swarm, mutations, split, guard } = this.#around;
+  #makeNode(incarnation: ProcessIncarnation): NodeUnderTest {
+    const { scheduler, network, swarm, failpoints, split, guard } = this.#around;
     const initialMembers = Array.from({ length: swarm.initialMembers }, (_, i) => i + 1);
-    const clock = new SimulatedClock(scheduler, this.wall, life, split(), this.#rate);
+    const clock = new SimulatedClock(scheduler, this.wall, incarnation, split(), this.#rate);
     this.#service = this.#around.service?.connect(this.node, clock, split());
     return new WholeNode({
       disk: this.disks.disk,
       store: watched(this.disks.store, (isWriting) => (this.#checkpointing = isWriting)),
-      network: network.port(this.node, life, () => this.#beforeSend()),
+      network: network.port(this.node, incarnation, () => this.#beforeSend()),
       clock,
       random: split(),
       engines: this.#service === undefined ? {} : { external: this.#service.engine },
       archive: this.#around.archive?.connect(this.node, clock),
       node: this.node,
       bootstrap: this.#isInitialMember ? { type: "found", initialMembers } : { type: "join" },
-      ...{ swarm, mutations, planner: this.#around.planner, registry: this.#around.registry },
-      onFatal: (error) => life.alive && guard(() => this.#ended(error, "fatal")),
-      observeLog: (inner, shard) => this.#observeLog(life, inner, shard),
+      ...{ swarm, failpoints, planner: this.#around.planner, registry: this.#around.registry },
+      onFatal: (error) => incarnation.alive && guard(() => this.#ended(error, "fatal")),
+      observeLog: (inner, shard) => this.#observeLog(incarnation, inner, shard),
       observeGroup: (group, raft) => {
-        if (life.alive) guard(() => this.#observe(group, raft));
+        if (incarnation.alive) guard(() => this.#observe(group, raft));
       },
       diverged: (text) => {
-        if (life.alive) guard(() => check(false, "state-diverged", () => `node ${this.node}: ${text}`));
+        if (incarnation.alive) guard(() => check(false, "state-diverged", () => `node ${this.node}: ${text}`));
       },
       recovered: (shard) => {
-        if (life.alive) guard(() => this.#around.recovered(shard));
+        if (incarnation.alive) guard(() => this.#around.recovered(shard));
       },
     });
   }
 
-  #observeLog(life: ProcessLife, inner: VirtualLog, shard: number): VirtualLog {
+  #observeLog(incarnation: ProcessIncarnation, inner: VirtualLog, shard: number): VirtualLog {
     const { histories, scheduler, chains, swarm, split, guard } = this.#around;
     this.#logs[shard] = inner;
     return new ClusterLog({
       inner,
       history: histories[shard] as RecordHistory,
-      ...{ scheduler, life },
+      ...{ scheduler, incarnation },
       random: split(),
       deliveryDelayUsMax: swarm.deliveryDelayUsMax,
-      faults: this.#loneDisk === undefined ? undefined : this.#engineFaults(life, shard),
+      faults: this.#loneDisk === undefined ? undefined : this.#engineFaults(incarnation, shard),
       chain: chains.of(shard),
       appends: chains.appends,
       stateUpTo: () => durablePosition(this.disks.store, shard),
@@ -273,12 +273,12 @@ export class ClusterHost {
     });
   }
 
-  #engineFaults(life: ProcessLife, shard: number): EngineFaults {
+  #engineFaults(incarnation: ProcessIncarnation, shard: number): EngineFaults {
     const { scheduler, swarm, split, faulty } = this.#around;
     return new EngineFaults({
       rates: swarm,
       scheduler,
-      life,
+      incarnation,
       random: split(),
       faulty: () => this.isFaulty && this.isReachable,
       met: (fault) => this.met(fault),
@@ -290,9 +290,13 @@ export class ClusterHost {
   #observe(group: number, raft: ObservedGroup): void {
     // It finds less than it once had, which the books would take for the code's fault.
     if (this.past.isOf(raft.inspect().member)) return;
-    const book = this.#around.bookOf(group) ?? this.#around.makeBook(group, raft.engine);
-    check(book.engine === raft.engine, "chain", () => `group ${group} is of ${book.engine}, and of ${raft.engine}`);
-    const view = book.observe(raft, this.#time);
+    const checker = this.#around.checkerOf(group) ?? this.#around.makeChecker(group, raft.engine);
+    check(
+      checker.engine === raft.engine,
+      "chain",
+      () => `group ${group} is of ${checker.engine}, and of ${raft.engine}`,
+    );
+    const view = checker.observe(raft, this.#time);
     this.#stores.logBegins(group, view);
     if (this.#members.at(-1) !== view.member) {
       const isNew = this.#members.length === 0 || this.isDamaged;
@@ -316,15 +320,15 @@ export class ClusterHost {
   /** Power off. What was not synced is lost as the disk sees fit. */
   crash(why: string): void {
     this.#crashAfterEvent = false;
-    if (!this.#life.alive) return;
+    if (!this.#incarnation.alive) return;
     this.disks.crash();
     this.#down(`crash ${why}`);
   }
 
   /** Called after each event of the cluster: a crash that was to come behind an effect comes now. */
-  afterEvent(of: ProcessLife | undefined): void {
+  afterEvent(of: ProcessIncarnation | undefined): void {
     // What happens in another process changes nothing here.
-    if ((of ?? this.#life) === this.#life && this.#life.alive && !this.past.isPresent) {
+    if ((of ?? this.#incarnation) === this.#incarnation && this.#incarnation.alive && !this.past.isPresent) {
       this.#logs.forEach((log, shard) => this.#stores.goesBy(shard, log.chain()));
       if (this.#around.swarm.placements > 0) this.#stores.hasGroups(this.#process?.groupsMade ?? []);
     }
@@ -332,23 +336,23 @@ export class ClusterHost {
   }
 
   pause(): void {
-    if (!this.#life.alive || this.isPaused) return;
-    this.#around.scheduler.pause(this.#life);
+    if (!this.#incarnation.alive || this.isPaused) return;
+    this.#around.scheduler.pause(this.#incarnation);
   }
 
   resume(): void {
-    if (this.isPaused) this.#around.scheduler.resume(this.#life);
+    if (this.isPaused) this.#around.scheduler.resume(this.#incarnation);
   }
 
   /** An orderly stop. */
   stop(): void {
     const process = this.#process;
-    const life = this.#life;
-    if (process === undefined || !life.alive || this.#phase !== "serving") return;
+    const incarnation = this.#incarnation;
+    if (process === undefined || !incarnation.alive || this.#phase !== "serving") return;
     this.#phase = "stopping";
     process.stop().then(
-      () => life.alive && this.#around.guard(() => this.#stopped()),
-      (error: unknown) => life.alive && this.#around.guard(() => this.#ended(error, "stop")),
+      () => incarnation.alive && this.#around.guard(() => this.#stopped()),
+      (error: unknown) => incarnation.alive && this.#around.guard(() => this.#ended(error, "stop")),
     );
   }
 
@@ -367,11 +371,11 @@ export class ClusterHost {
   }
 
   checkpoint(): void {
-    const { process, life } = this;
+    const { process, incarnation } = this;
     if (process === undefined || this.#checkpointing || !this.isReachable || this.isPaused) return;
     this.#checkpointing = true;
     const over = (error?: unknown): void => {
-      if (!life.alive) return;
+      if (!incarnation.alive) return;
       this.#checkpointing = false;
       if (error === undefined || error instanceof DiskError || error instanceof QuipuError) return;
       this.#around.guard(() => this.#ended(error, "fatal"));
@@ -391,30 +395,30 @@ export class ClusterHost {
 
   /** An operator asks the node for something. */
   operate(name: string, action: (process: NodeUnderTest) => Promise<unknown>): void {
-    const { process, life } = this;
+    const { process, incarnation } = this;
     if (process === undefined || !this.isReachable || this.isPaused) return;
     this.met(name);
     action(process).then(
-      () => life.alive && this.met(`${name}: done`),
+      () => incarnation.alive && this.met(`${name}: done`),
       (error: unknown) =>
-        error instanceof QuipuError || this.#around.guard(() => life.alive && this.#ended(error, "fatal")),
+        error instanceof QuipuError || this.#around.guard(() => incarnation.alive && this.#ended(error, "fatal")),
     );
   }
 
   /** By shard: the chains by which it goes. */
   get chains(): readonly Chain[] {
-    return this.#life.alive ? this.#logs.map((log) => log.chain()) : [];
+    return this.#incarnation.alive ? this.#logs.map((log) => log.chain()) : [];
   }
 
   #down(why: string): void {
     this.#service?.close();
-    this.#life.alive = false;
-    this.#life.held = undefined;
+    this.#incarnation.alive = false;
+    this.#incarnation.held = undefined;
     this.#process = undefined;
     this.#phase = "down";
-    this.#around.network.disconnect(this.#life);
-    const { groupsSeen, bookOf } = this.#around;
-    if (this.member !== undefined) for (const group of groupsSeen()) bookOf(group)?.died(this.member as never);
+    this.#around.network.disconnect(this.#incarnation);
+    const { groupsSeen, checkerOf } = this.#around;
+    if (this.member !== undefined) for (const group of groupsSeen()) checkerOf(group)?.died(this.member as never);
     this.#around.note(`node ${this.node} is down: ${why}`);
     this.#around.down();
   }

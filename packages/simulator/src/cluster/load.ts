@@ -2,10 +2,10 @@
 import type { Random } from "@quipu/core";
 import type { CounterMachine } from "@quipu/state";
 import type { Effects } from "../effects.ts";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import type { Trace } from "../trace.ts";
 import type { ClusterHost } from "./host.ts";
-import type { ClusterMutationSet } from "./mutation-set.ts";
+import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
 export interface Load {
@@ -21,7 +21,7 @@ export interface Load {
   /** Called after each event of the cluster. */
   afterEvent(): void;
   /** The process behind these connections is gone. */
-  disconnected(life: ProcessLife): void;
+  disconnected(incarnation: ProcessIncarnation): void;
   /** A node has its state of that shard, and serves next. */
   checkRecovered(host: ClusterHost, shard: number): void;
   /** Nothing that clients began is under way in these states, one of each shard. */
@@ -38,7 +38,7 @@ export interface LoadOptions {
   readonly split: () => Random;
   readonly swarm: ClusterSwarm;
   /** Deliberate bugs. */
-  readonly mutations: ClusterMutationSet;
+  readonly failpoints: ClusterFailpointSet;
   readonly scheduler: Scheduler;
   readonly trace: Trace;
   readonly effects: Effects;

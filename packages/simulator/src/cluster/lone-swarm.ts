@@ -44,7 +44,7 @@ function drawSizes(pick: Pick1) {
     clients: pick(1, 2, 3, 5),
     pipelineMax: pick(1, 3, 8, 20),
     goes: pick(40, 120, 250),
-    livesMax: pick(2, 4, 8),
+    incarnationsMax: pick(2, 4, 8),
     coldKeys: pick(3, 12, 150),
     recordsInFlightMax: pick(1, 2, 3, 4),
     queuedItemsMax: pick(12, 1_000_000, 1_000_000),
@@ -83,7 +83,7 @@ const onlyOthersHave = {
   electionTicks: 5,
   heartbeatTicks: 4,
   // A client has no other node to go to.
-  patienceUs: Number.MAX_SAFE_INTEGER,
+  timeoutUs: Number.MAX_SAFE_INTEGER,
   restartUsMax: 50_000,
   // Else a start, which has many effects, would nearly always end in a fault, and no client would ever be served.
   faultyStartPercent: 25,

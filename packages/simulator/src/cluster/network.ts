@@ -5,9 +5,9 @@
  * name when it arrives gets it, whatever has happened to the process meanwhile.
  */
 import type { Network, Random } from "@quipu/core";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import { DamagedStream } from "./damaged-stream.ts";
-import type { LinkMutation } from "./mutation-set.ts";
+import type { LinkFailpoint } from "./failpoint-set.ts";
 import type { DirectedLink } from "./partitions.ts";
 import type { NetworkRates } from "./swarm.ts";
 
@@ -23,12 +23,12 @@ export interface SimulatedNetworkOptions {
   readonly onSend: (node: number, from: number, to: number, frame: Uint8Array) => void;
   /** Every frame as it arrives at a process that listens. */
   readonly onArrival: (node: number, from: number, frame: Uint8Array) => void;
-  readonly mutation?: LinkMutation | undefined;
+  readonly failpoint?: LinkFailpoint | undefined;
 }
 
 interface Listener {
   readonly node: number;
-  readonly life: ProcessLife;
+  readonly incarnation: ProcessIncarnation;
   readonly onFrame: (from: number, frame: Uint8Array) => boolean | void;
 }
 
@@ -84,32 +84,32 @@ export class SimulatedNetwork {
     return Math.max(0, ...[...this.#links.values()].map((link) => link.bytesUnderWay));
   }
 
-  /** What the process `life` on `node` reaches the others through. `beforeSend` may end that life. */
-  port(node: number, life: ProcessLife, beforeSend: () => void): Network {
+  /** What the process `incarnation` on `node` reaches the others through. `beforeSend` may end that life. */
+  port(node: number, incarnation: ProcessIncarnation, beforeSend: () => void): Network {
     let own = 0;
     return {
       listen: (member, onFrame) => {
         own = member;
         this.#nodes.set(member, node);
-        this.#listeners.set(member, { node, life, onFrame });
+        this.#listeners.set(member, { node, incarnation, onFrame });
       },
       send: (to, frame) => {
-        if (!life.alive) return;
+        if (!incarnation.alive) return;
         beforeSend();
-        if (life.alive) this.#send(node, own, to, frame);
+        if (incarnation.alive) this.#send(node, own, to, frame);
       },
       peers: () =>
         [...this.#listeners]
-          .filter(([member, listener]) => listener.life.alive && member !== own)
+          .filter(([member, listener]) => listener.incarnation.alive && member !== own)
           .map(([member]) => member)
           .sort((left, right) => left - right),
     };
   }
 
   /** Nobody answers under the names of this process any more. */
-  disconnect(life: ProcessLife): void {
+  disconnect(incarnation: ProcessIncarnation): void {
     for (const [member, listener] of this.#listeners) {
-      if (listener.life !== life) continue;
+      if (listener.incarnation !== incarnation) continue;
       this.#listeners.delete(member);
       for (const link of this.#links.values()) {
         if (link.ends.includes(listener.node)) link.stream = link.stream.renewed();
@@ -219,17 +219,17 @@ export class SimulatedNetwork {
   #arrive(from: number, to: number, bytes: Uint8Array): boolean {
     const { scheduler, onArrival } = this.#options;
     const listener = this.#listeners.get(to);
-    if (listener === undefined || !listener.life.alive) return true;
+    if (listener === undefined || !listener.incarnation.alive) return true;
     const take = (): boolean => {
       onArrival(listener.node, from, bytes);
       return listener.onFrame(from, bytes) !== false;
     };
     // A paused process finds it in its socket when it goes on.
-    if (listener.life.held === undefined) {
-      scheduler.enter(listener.life);
+    if (listener.incarnation.held === undefined) {
+      scheduler.enter(listener.incarnation);
       return take();
     }
-    scheduler.schedule(0, listener.life, take);
+    scheduler.schedule(0, listener.incarnation, take);
     return true;
   }
 
@@ -266,6 +266,6 @@ export class SimulatedNetwork {
   }
 
   get #isChecked(): boolean {
-    return this.#options.mutation !== "length-unchecked";
+    return this.#options.failpoint !== "length-unchecked";
   }
 }

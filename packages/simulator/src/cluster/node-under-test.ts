@@ -7,9 +7,9 @@ import type { SlotSet } from "@quipu/routing";
 import type { RequestHandler, KeyEvents, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { ArchiveAccess } from "./archive-place.ts";
-import type { ObservedGroup } from "./book.ts";
+import type { ObservedGroup } from "./checker.ts";
 import type { ClusterRegistry } from "./cluster-registry.ts";
-import type { ClusterMutationSet } from "./mutation-set.ts";
+import type { ClusterFailpointSet } from "./failpoint-set.ts";
 import type { PlannerSurroundings } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -61,7 +61,7 @@ export interface NodeUnderTest {
 }
 
 /** One life's ports, and who wants to hear of it. */
-export interface LifeOptions {
+export interface IncarnationOptions {
   readonly disk: Disk;
   readonly store: KeyValueStore;
   readonly network: Network;
@@ -72,7 +72,7 @@ export interface LifeOptions {
     | { readonly type: "found"; readonly initialMembers: readonly number[] }
     | { readonly type: "join" };
   readonly swarm: ClusterSwarm;
-  readonly mutations: ClusterMutationSet;
+  readonly failpoints: ClusterFailpointSet;
   readonly planner: PlannerSurroundings;
   readonly registry: ClusterRegistry;
   /** Undefined: the cluster has no archive. */

@@ -5,14 +5,14 @@
 import type { MemberId, PaxosMessage, RaftMessage } from "@quipu/consensus";
 import { decodePeerFrame } from "@quipu/protocol";
 import { check } from "../failure.ts";
-import type { BookedMember, ConsensusBook } from "./book.ts";
+import type { BookedMember, ConsensusChecker } from "./checker.ts";
 
 /** Larger frames carry entries, which promise nothing. */
 const promiseBytesMax = 160;
 
 /** One word of a member of a group. */
 interface Said<Message> {
-  readonly book: ConsensusBook;
+  readonly checker: ConsensusChecker;
   readonly member: BookedMember;
   readonly group: number;
   readonly from: MemberId;
@@ -23,10 +23,10 @@ interface Said<Message> {
 export class Promises {
   /** Group, member and term, to whom that member gave its vote. */
   readonly #votes = new Map<string, MemberId>();
-  readonly #bookOf: (group: number) => ConsensusBook | undefined;
+  readonly #checkerOf: (group: number) => ConsensusChecker | undefined;
 
-  constructor(bookOf: (group: number) => ConsensusBook | undefined) {
-    this.#bookOf = bookOf;
+  constructor(checkerOf: (group: number) => ConsensusChecker | undefined) {
+    this.#checkerOf = checkerOf;
   }
 
   sent(from: number, frame: Uint8Array): void {
@@ -36,20 +36,20 @@ export class Promises {
     if (speaker !== from || to === undefined) return;
     if (message?.type !== "raft" && message?.type !== "paxos") return;
     const { group } = message;
-    const book = this.#bookOf(group);
-    const member = book?.member(from as MemberId);
-    if (book === undefined || member === undefined) return;
-    const said = { book, member, group, from: from as MemberId, to };
+    const checker = this.#checkerOf(group);
+    const member = checker?.member(from as MemberId);
+    if (checker === undefined || member === undefined) return;
+    const said = { checker, member, group, from: from as MemberId, to };
     if (message.type === "raft") this.#raft({ ...said, message: message.message });
     else this.#paxos({ ...said, message: message.message });
   }
 
-  #raft({ book, member, group, from, to, message }: Said<RaftMessage>): void {
+  #raft({ checker, member, group, from, to, message }: Said<RaftMessage>): void {
     switch (message.type) {
       case "appendEntries":
       case "heartbeat":
       case "snapshotNeeded":
-        book.led(from, message.term);
+        checker.led(from, message.term);
         return;
       case "voteReply":
         if (message.granted && !message.preVote)
@@ -72,13 +72,13 @@ export class Promises {
     }
   }
 
-  #paxos({ book, member, from, to, message }: Said<PaxosMessage>): void {
+  #paxos({ checker, member, from, to, message }: Said<PaxosMessage>): void {
     switch (message.type) {
       case "accept":
       case "chosen":
       case "paxosHeartbeat":
       case "paxosSnapshotNeeded":
-        book.led(from, message.ballot);
+        checker.led(from, message.ballot);
         return;
       case "promised":
         member.promised(message.ballot);

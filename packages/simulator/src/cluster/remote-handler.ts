@@ -5,11 +5,11 @@
 import type { Lsn, Random } from "@quipu/core";
 import type { Caller, HandlerRequest, OnceAddRequest, ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 
 export interface RemoteHandlerOptions {
   readonly handler: ReplicaHandler;
-  readonly life: ProcessLife;
+  readonly incarnation: ProcessIncarnation;
   readonly scheduler: Scheduler;
   readonly random: Random;
   readonly latencyUs: number;
@@ -24,21 +24,21 @@ export class RemoteHandler implements ReplicaHandler {
     this.#options = options;
   }
 
-  get life(): ProcessLife {
-    return this.#options.life;
+  get incarnation(): ProcessIncarnation {
+    return this.#options.incarnation;
   }
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
-    const { scheduler, life, random, latencyUs, handler } = this.#options;
+    const { scheduler, incarnation, random, latencyUs, handler } = this.#options;
     const copy = copyOf(request);
     this.#underWay.push(() => handler.submit(caller, tag, copy));
-    scheduler.schedule(random.below(latencyUs + 1), life, () => this.#underWay.shift()?.());
+    scheduler.schedule(random.below(latencyUs + 1), incarnation, () => this.#underWay.shift()?.());
   }
 
   /** Nobody runs in a paused process. */
   readableNow(): CounterMachine | undefined {
-    const { life, handler } = this.#options;
-    return life.held === undefined ? handler.readableNow() : undefined;
+    const { incarnation, handler } = this.#options;
+    return incarnation.held === undefined ? handler.readableNow() : undefined;
   }
 
   get machine(): CounterMachine {

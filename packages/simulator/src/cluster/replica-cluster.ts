@@ -10,7 +10,7 @@ import {
   type StoredBackup,
 } from "@quipu/backup";
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import type { BackupMutation } from "@quipu/shard";
+import type { BackupFailpoint } from "@quipu/shard";
 import { check } from "../failure.ts";
 import { ClusterSource, restored } from "./backups.ts";
 import type { ClusterHost } from "./host.ts";
@@ -22,7 +22,7 @@ export interface ReplicaClusterOptions {
   readonly clock: Clock;
   /** Of the cluster, to begin with. */
   readonly backup: StoredBackup;
-  readonly mutation: BackupMutation | undefined;
+  readonly failpoint: BackupFailpoint | undefined;
 }
 
 /** A node that dies in the middle of an answer is noticed then. */
@@ -32,23 +32,23 @@ export class ReplicaCluster {
   readonly #archive: MemoryArchive;
   readonly #follower: ClusterFollower;
   readonly #source: ImpatientSource;
-  readonly #mutation: BackupMutation | undefined;
+  readonly #failpoint: BackupFailpoint | undefined;
 
   private constructor(
     archive: MemoryArchive,
     follower: ClusterFollower,
     source: ImpatientSource,
-    mutation: BackupMutation | undefined,
+    failpoint: BackupFailpoint | undefined,
   ) {
     this.#source = source;
     this.#archive = archive;
     this.#follower = follower;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
   }
 
   /** `onBug` gets what no cluster may do to those that follow it. */
   static async start(options: ReplicaClusterOptions, onBug: (error: unknown) => void): Promise<ReplicaCluster> {
-    const { hosts, random, clock, backup, mutation } = options;
+    const { hosts, random, clock, backup, failpoint } = options;
     const archive = new MemoryArchive(backup);
     const source = new ImpatientSource(new ClusterSource(hosts, random), clock);
     const follower = await ClusterFollower.load(archive, {
@@ -63,10 +63,10 @@ export class ReplicaCluster {
       onStopped: (error) => {
         if (!(error instanceof QuipuError)) onBug(error);
       },
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
     });
     follower.start();
-    return new ReplicaCluster(archive, follower, source, mutation);
+    return new ReplicaCluster(archive, follower, source, failpoint);
   }
 
   /** It does not reach the other cluster until `pause` resolves, and so falls behind. */
@@ -92,7 +92,7 @@ export class ReplicaCluster {
   /** The other cluster is lost: the state at the last moment that is whole. */
   async takeOver(): Promise<readonly RestoredMachine[]> {
     await this.#follower.stop();
-    return await restored(this.#archive, this.#mutation);
+    return await restored(this.#archive, this.#failpoint);
   }
 
   /** The same, with everything that was acknowledged before the call. Undefined: the other cluster did not answer. */

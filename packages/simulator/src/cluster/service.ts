@@ -3,7 +3,7 @@
  * repeats what they ask of it, and is away for a while now and then.
  */
 import type { Clock, QuipuError, Random } from "@quipu/core";
-import { externalEngine, type ExternalMutation, type LogletEngine } from "@quipu/log";
+import { externalEngine, type ExternalFailpoint, type LogletEngine } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { ModelEnsemble, noFaults } from "../external/model-service.ts";
 import { NodeMarks } from "../external/node-marks.ts";
@@ -14,7 +14,7 @@ export interface ClusterServiceOptions {
   readonly split: () => Random;
   /** The service has not what was written there. */
   readonly onDamage: (error: QuipuError) => void;
-  readonly mutation: ExternalMutation | undefined;
+  readonly failpoint: ExternalFailpoint | undefined;
   readonly isHarsh: boolean;
   /** As PostgreSQL, it can lose what it acknowledged: see {@link ClusterService.failOver}. */
   readonly hasStandby: boolean;
@@ -39,7 +39,7 @@ export class ClusterService {
 
   constructor(options: ClusterServiceOptions) {
     this.#options = options;
-    const { scheduler, split, mutation } = options;
+    const { scheduler, split, failpoint } = options;
     const random = split();
     const seldom = (limit: number): number => {
       if (options.isHarsh) return Math.ceil(limit / 2) + random.below(limit / 2);
@@ -60,14 +60,14 @@ export class ClusterService {
         hintsWrong: seldom(500),
         readsOld: seldom(1_000),
       },
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
       hasStandby: options.hasStandby,
     });
   }
 
   /** For one life of a node. */
   connect(node: number, clock: Clock, random: Random): ServiceHandle {
-    const { mutation, onDamage } = this.#options;
+    const { failpoint, onDamage } = this.#options;
     const marks = this.#marks.get(node) ?? new NodeMarks();
     this.#marks.set(node, marks);
     const service = this.#ensemble.connect(marks);
@@ -77,7 +77,7 @@ export class ClusterService {
       random,
       settings: { deadlineMs },
       onDamage,
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
     });
     return { engine, close: () => void service.close() };
   }

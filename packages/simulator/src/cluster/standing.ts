@@ -5,8 +5,8 @@
  */
 import { type Configuration, type CoreView, type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
-import type { ConsensusBook } from "./book.ts";
-import type { ChainBooks } from "./chain-books.ts";
+import type { ConsensusChecker } from "./checker.ts";
+import type { ChainCheckers } from "./chain-checkers.ts";
 import type { ClusterHost } from "./host.ts";
 import { shuffled } from "./partitions.ts";
 
@@ -15,12 +15,12 @@ const votersMax = 5;
 
 export class Standing {
   readonly #hosts: readonly ClusterHost[];
-  readonly #books: ReadonlyMap<number, ConsensusBook>;
-  readonly #chains: ChainBooks;
+  readonly #checkers: ReadonlyMap<number, ConsensusChecker>;
+  readonly #chains: ChainCheckers;
 
-  constructor(hosts: readonly ClusterHost[], books: ReadonlyMap<number, ConsensusBook>, chains: ChainBooks) {
+  constructor(hosts: readonly ClusterHost[], checkers: ReadonlyMap<number, ConsensusChecker>, chains: ChainCheckers) {
     this.#hosts = hosts;
-    this.#books = books;
+    this.#checkers = checkers;
     this.#chains = chains;
   }
 
@@ -41,16 +41,16 @@ export class Standing {
       !this.#isChanging() &&
       !this.#isPreparing() &&
       this.#chains.placements.areSettled &&
-      [...this.#open, ...this.#sealed].every((book) => isMajority(others, book.configuration))
+      [...this.#open, ...this.#sealed].every((checker) => isMajority(others, checker.configuration))
     );
   }
 
   /** A change that is not committed may already be in force somewhere, and need the very host that goes (Raft §6). */
   #isChanging(): boolean {
-    return this.#open.some((book) =>
+    return this.#open.some((checker) =>
       this.#hosts.some((host) => {
-        const view = this.#viewOf(book, host);
-        return view === undefined || view.configurationIndex > book.registry.committedUpTo;
+        const view = this.#viewOf(checker, host);
+        return view === undefined || view.configurationIndex > checker.registry.committedUpTo;
       }),
     );
   }
@@ -64,8 +64,8 @@ export class Standing {
   isFull(hosts: readonly ClusterHost[]): boolean {
     const isRetiredMember = (member: MemberId): boolean =>
       this.#hosts.some((host) => host.isRetired && host.member === member);
-    for (const [group, book] of this.#openGroups) {
-      const configuration = book.configuration;
+    for (const [group, checker] of this.#openGroups) {
+      const configuration = checker.configuration;
       if (configuration === undefined || configuration.outgoing.length > 0) return false;
       const voters = configuration.voters.filter((voter) => !isRetiredMember(voter));
       const members = hosts.filter(({ node }) => this.#chains.isOn(group, node)).map(({ member }) => member);
@@ -85,7 +85,7 @@ export class Standing {
     const count = Math.floor((this.#hosts.length - 1) / 2);
     const chosen = shuffled(this.#hosts, random).slice(0, 1 + random.below(count));
     const rest = this.#hosts.filter((host) => !chosen.includes(host));
-    return this.#sealed.every((book) => isMajority(rest, book.configuration)) ? chosen : [];
+    return this.#sealed.every((checker) => isMajority(rest, checker.configuration)) ? chosen : [];
   }
 
   /** Groups in which a member of the node votes, and whether a shard is to have a replica there. */
@@ -99,8 +99,11 @@ export class Standing {
   }
 
   text(): string {
-    return [...this.#books]
-      .map(([group, book]) => `group ${group}: ${JSON.stringify(book.configuration)} led by ${book.leader()?.member}`)
+    return [...this.#checkers]
+      .map(
+        ([group, checker]) =>
+          `group ${group}: ${JSON.stringify(checker.configuration)} led by ${checker.leader()?.member}`,
+      )
       .join("; ");
   }
 
@@ -109,27 +112,27 @@ export class Standing {
     return this.#chains.areBootstrapped && this.#open.length === this.#chains.openGroups.length;
   }
 
-  get #open(): readonly ConsensusBook[] {
-    return this.#booksOf(this.#chains.openGroups);
+  get #open(): readonly ConsensusChecker[] {
+    return this.#checkersOf(this.#chains.openGroups);
   }
 
-  get #openGroups(): readonly (readonly [group: number, book: ConsensusBook])[] {
+  get #openGroups(): readonly (readonly [group: number, checker: ConsensusChecker])[] {
     return this.#chains.openGroups.flatMap((group) => {
-      const book = this.#books.get(group);
-      return book === undefined ? [] : [[group, book] as const];
+      const checker = this.#checkers.get(group);
+      return checker === undefined ? [] : [[group, checker] as const];
     });
   }
 
-  get #sealed(): readonly ConsensusBook[] {
-    return this.#booksOf(this.#chains.sealedGroups);
+  get #sealed(): readonly ConsensusChecker[] {
+    return this.#checkersOf(this.#chains.sealedGroups);
   }
 
-  #booksOf(groups: readonly number[]): readonly ConsensusBook[] {
-    return groups.map((group) => this.#books.get(group)).filter((book) => book !== undefined);
+  #checkersOf(groups: readonly number[]): readonly ConsensusChecker[] {
+    return groups.map((group) => this.#checkers.get(group)).filter((checker) => checker !== undefined);
   }
 
-  #viewOf(book: ConsensusBook, host: ClusterHost): CoreView | undefined {
-    return book.member(host.member as MemberId)?.view;
+  #viewOf(checker: ConsensusChecker, host: ClusterHost): CoreView | undefined {
+    return checker.member(host.member as MemberId)?.view;
   }
 
   /** In every group that it has a part of. */
@@ -149,6 +152,6 @@ function isMajority(hosts: readonly ClusterHost[], configuration: Configuration 
   return voters.length === 0 || present.length > voters.length / 2;
 }
 
-function isJoint(book: ConsensusBook): boolean {
-  return (book.configuration?.outgoing.length ?? 0) > 0;
+function isJoint(checker: ConsensusChecker): boolean {
+  return (checker.configuration?.outgoing.length ?? 0) > 0;
 }

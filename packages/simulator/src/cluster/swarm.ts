@@ -78,7 +78,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   /** The faulty part ends at the latest then, however few requests got through. */
   readonly chaosMsMax: number;
   /** A client that waits longer takes its connection for lost. */
-  readonly patienceUs: number;
+  readonly timeoutUs: number;
   readonly recordsInFlightMax: number;
   readonly recordBytesTarget: number;
   readonly segmentBytes: number;
@@ -94,7 +94,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly refusalRetentionMs: number;
   readonly snapshotChunkBytes: number;
   /** How long a node waits for a peer that is to send it a snapshot. */
-  readonly peerPatienceMs: number;
+  readonly peerTimeoutMs: number;
   /** How much log is kept for a member that is behind; beyond it, that member gets a snapshot. */
   readonly followerPinBytes: number;
   readonly rewriteBytesMax: number;
@@ -112,7 +112,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly crashEveryEvents: number;
   readonly crashKeeps: "random" | "all" | "none";
   /** After so many starts a node has no more faults. */
-  readonly livesMax: number;
+  readonly incarnationsMax: number;
   /** Percent of starts during which faults strike. */
   readonly faultyStartPercent: number;
   /** Percent of restarts before which a bit of the log flips. */
@@ -239,7 +239,7 @@ const sameForAllClusters = {
   queuedItemsMax: 1_000_000,
   sliceMs: 0.05,
   refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs,
-  livesMax: 1_000_000,
+  incarnationsMax: 1_000_000,
   faultyStartPercent: 100,
   // What the network does to appends is enough.
   appendLost: 0,
@@ -278,7 +278,7 @@ function drawLoad(pick: Pick1, random: Random) {
     thinkUs: pick(2_000, 20_000, 60_000),
     goes: pick(60, 150, 300),
     chaosMsMax: 60_000,
-    patienceUs: pick(300_000, 1_000_000, 5_000_000),
+    timeoutUs: pick(300_000, 1_000_000, 5_000_000),
     coldKeys: pick(3, 12, 60),
     hotPercent: pick(20, 50, 90),
     flushes: random.chance(10, 100),
@@ -288,7 +288,7 @@ function drawLoad(pick: Pick1, random: Random) {
     frameBytesMax: 64 * 1024,
     checkpointIntervalMs: pick(300, 1_000, 10_000),
     snapshotChunkBytes: pick(256, 1_024, 16_384),
-    peerPatienceMs: pick(300, 1_500),
+    peerTimeoutMs: pick(300, 1_500),
     followerPinBytes: pick(0, 2_000, 1_000_000),
     rewriteBytesMax: pick(4_000, 16_000),
     appendDeadlineTicks: pick(20, 60, 200),

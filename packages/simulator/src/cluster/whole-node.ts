@@ -19,8 +19,8 @@ import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import { type RequestHandler, KeyEvents, type ReplicaHandler } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
-import type { ObservedGroup } from "./book.ts";
-import type { GroupUnderTest, LifeOptions, NodeUnderTest } from "./node-under-test.ts";
+import type { ObservedGroup } from "./checker.ts";
+import type { GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
 import { planFor } from "./planned-cluster.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -30,7 +30,7 @@ const operationMsMax = 5_000;
 const clusterId = 0x5eed;
 
 export class WholeNode implements NodeUnderTest {
-  readonly #options: LifeOptions;
+  readonly #options: IncarnationOptions;
   #node: ClusterNode | undefined;
   #opened: ClusterHandler | undefined;
   #planner: PlannerDriver | undefined;
@@ -41,17 +41,17 @@ export class WholeNode implements NodeUnderTest {
   #archiver: LogArchiver | undefined;
   #isStopping = false;
 
-  constructor(options: LifeOptions) {
+  constructor(options: IncarnationOptions) {
     this.#options = options;
     this.events = new KeyEvents({
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
-      mutation: options.mutations.events,
+      failpoint: options.failpoints.events,
     });
   }
 
   async start(): Promise<void> {
-    const { disk, store, network, clock, random, node, bootstrap, swarm, mutations, engines } = this.#options;
+    const { disk, store, network, clock, random, node, bootstrap, swarm, failpoints, engines } = this.#options;
     const { onFatal, observeLog, observeGroup, recovered, diverged, registry, archive } = this.#options;
     const isAlone = swarm.nodes === 1;
     const membership = isAlone
@@ -76,7 +76,7 @@ export class WholeNode implements NodeUnderTest {
       shards: swarm.shards,
       isArchived: () => archive !== undefined,
       engines,
-      mutations,
+      failpoints,
       onFatal,
       observeLog,
       observeGroup: (group, raft) => observeGroup(group, this.#observed(raft)),
@@ -85,7 +85,7 @@ export class WholeNode implements NodeUnderTest {
     });
     await this.#node.start();
     this.#opened = new ClusterHandler({ node: this.#node, clock, random, protocol: swarm.protocol });
-    this.#archiver = archive && this.backup?.archive({ ...archive, mutation: mutations.archive });
+    this.#archiver = archive && this.backup?.archive({ ...archive, failpoint: failpoints.archive });
     this.#operateOn(this.#node);
     if (swarm.plans) this.#planner = planFor(this.#node, this.#options.planner, { clock, random, onFatal });
   }
@@ -102,14 +102,14 @@ export class WholeNode implements NodeUnderTest {
 
   /** What operators ask of the node while it leads the cluster. */
   #operateOn(node: ClusterNode): void {
-    const { clock, registry, node: own, mutations } = this.#options;
-    const mutation = mutations.cluster;
+    const { clock, registry, node: own, failpoints } = this.#options;
+    const failpoint = failpoints.cluster;
     const nameOf = (number: number): string => `n${number}`;
     const members = new MemberChanges({
-      ...{ node, clock, nameOf, mutation },
+      ...{ node, clock, nameOf, failpoint },
       reachedBy: (member) => registry.reachedBy(member),
     });
-    this.#moves = new ShardMoves({ node, clock, nameOf, mutation, behind: (number) => members.behind(number) });
+    this.#moves = new ShardMoves({ node, clock, nameOf, failpoint, behind: (number) => members.behind(number) });
     const decommission = (number: number): Promise<void> => Promise.resolve(registry.decommission(number, own));
     this.#departures = new Departures({ node, clock, nameOf, members, moves: this.#moves, decommission });
   }
@@ -285,7 +285,7 @@ function settingsOf(swarm: ClusterSwarm, admits: (node: number) => boolean): Clu
       chunkBytes: swarm.snapshotChunkBytes,
       windowChunks: 2,
       chunkTimeoutMs: 200,
-      peerPatienceMs: swarm.peerPatienceMs,
+      peerTimeoutMs: swarm.peerTimeoutMs,
       entriesPerSlice: 50,
     },
   };

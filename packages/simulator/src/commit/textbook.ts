@@ -36,7 +36,7 @@ const coordinator = 0;
 /** One way. */
 const delayMs = 5;
 /** Until a site takes the others for dead: several round trips. */
-const patienceMs = 50;
+const timeoutMs = 50;
 /** By then whatever can be decided is. */
 const endMs = 1_000;
 
@@ -123,7 +123,7 @@ class TextbookRun {
     if (type === "yes" && this.#protocol === "three-phase") {
       this.#tellAll("pre-commit");
       // All have voted yes: who does not answer any more is taken for dead, and the others need not wait for it.
-      this.#at(patienceMs, () => this.#commit());
+      this.#at(timeoutMs, () => this.#commit());
     } else this.#commit();
   }
 
@@ -154,7 +154,7 @@ class TextbookRun {
 
   /** Skeen's rule for who hears nothing more. It is right as long as silence means death. */
   #watch(site: number, state: SiteState | undefined): void {
-    this.#at(patienceMs + delayMs * 4, () => {
+    this.#at(timeoutMs + delayMs * 4, () => {
       if (this.#states[site] !== state || this.#crashed.has(site)) return;
       if (state === "pre-committed") this.#decide(site, "committed", "hears nothing: commits");
       else this.#decide(site, "aborted", "hears nothing: aborts");

@@ -1,13 +1,13 @@
 /** One log on the model of a coordination service: what the service itself has, without delays and faults. */
 import { invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import type { ExternalMutation, LogHead } from "@quipu/log";
+import type { ExternalFailpoint, LogHead } from "@quipu/log";
 
 /** How many writes a standby is behind at most. */
 const pastMax = 64;
 
 export interface ModelLogOptions {
   readonly describe: string;
-  readonly mutation: ExternalMutation | undefined;
+  readonly failpoint: ExternalFailpoint | undefined;
   /** As in PostgreSQL, a standby that is behind can take over. The condition of an append is the chain of the batch before it. */
   readonly hasStandby: boolean;
 }
@@ -66,7 +66,7 @@ export class ModelLog {
 
   append(at: LogHead, batch: Uint8Array, tail: Lsn): LogHead | undefined {
     this.head();
-    const isOpen = !this.#sealed || this.#options.mutation === "seal-ignored-in-append-condition";
+    const isOpen = !this.#sealed || this.#options.failpoint === "seal-ignored-in-append-condition";
     if (at.token !== this.#token || !isOpen) return undefined;
     invariant(at.nextBatch === this.#nextBatch && tail > this.#tail, `batch ${at.nextBatch}, tail ${tail}`);
     this.#batches.set(this.#nextBatch, batch.slice());

@@ -6,7 +6,7 @@ import { type Clock, invariant, type Lsn, QuipuError, type Random } from "@quipu
 import {
   type BlobStore,
   type ExternalLog,
-  type ExternalMutation,
+  type ExternalFailpoint,
   type ExternalService,
   KnownBatch,
   type LogHead,
@@ -54,7 +54,7 @@ export interface ModelServiceOptions {
   readonly valueBytesMax?: number;
   /** All logs together hold this much; beyond, LOG_FULL. */
   readonly bytesMax?: number;
-  readonly mutation?: ExternalMutation;
+  readonly failpoint?: ExternalFailpoint;
   /** As PostgreSQL: one server, and standbys that may be behind when one of them takes over. See {@link ModelEnsemble.failOver}. */
   readonly hasStandby?: boolean;
 }
@@ -136,8 +136,8 @@ class ModelService implements ExternalService {
   createLog(log: string): Promise<void> {
     const { logs, options } = this.ensemble;
     return this.call("write", () => {
-      const { mutation, hasStandby = false } = options;
-      if (!logs.has(log)) logs.set(log, new ModelLog({ describe: `model, log ${log}`, mutation, hasStandby }));
+      const { failpoint, hasStandby = false } = options;
+      if (!logs.has(log)) logs.set(log, new ModelLog({ describe: `model, log ${log}`, failpoint, hasStandby }));
     });
   }
 
@@ -212,8 +212,8 @@ class ModelHandle implements ExternalLog {
   constructor(service: ModelService, name: string) {
     this.#service = service;
     this.#name = name;
-    const { hasStandby, mutation } = service.ensemble.options;
-    this.#known = hasStandby === true ? new KnownBatch(name, service.marks, mutation) : undefined;
+    const { hasStandby, failpoint } = service.ensemble.options;
+    this.#known = hasStandby === true ? new KnownBatch(name, service.marks, failpoint) : undefined;
   }
 
   async head(): Promise<LogHead> {

@@ -4,18 +4,18 @@
  * contract does not hold.
  */
 import { type Clock, lsn, QuipuError, type Random, SeededRandom } from "@quipu/core";
-import { externalEngine, type ExternalEngineSettings, type ExternalMutation, type Loglet } from "@quipu/log";
+import { externalEngine, type ExternalEngineSettings, type ExternalFailpoint, type Loglet } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import { check, SimulationFailure } from "../failure.ts";
-import { type ProcessLife, Scheduler } from "../scheduler.ts";
-import { LogBook, type LogObserver } from "./log-book.ts";
+import { type ProcessIncarnation, Scheduler } from "../scheduler.ts";
+import { LogChecker, type LogObserver } from "./log-checker.ts";
 import { NodeMarks } from "./node-marks.ts";
 import { ModelEnsemble, type ModelServiceFaults, noFaults } from "./model-service.ts";
 import { allMicrotasks } from "../microtasks.ts";
 
 export interface ExternalSimulationOptions {
   readonly seed: number;
-  readonly mutation?: ExternalMutation;
+  readonly failpoint?: ExternalFailpoint;
   /** In place of what the seed draws. */
   readonly faults?: Partial<ModelServiceFaults>;
   /** Some node seals the log; else in every second run. */
@@ -53,7 +53,7 @@ const restMsMax = 60_000;
 
 interface Node {
   readonly number: number;
-  readonly life: ProcessLife;
+  readonly incarnation: ProcessIncarnation;
   readonly loglet: Loglet;
   readonly observer: LogObserver;
   readonly kill: () => void;
@@ -70,10 +70,10 @@ class ExternalSimulation {
   readonly #wall: WallClock;
   readonly #clock: Clock;
   readonly #ensemble: ModelEnsemble;
-  readonly #book: LogBook = new LogBook();
+  readonly #checker: LogChecker = new LogChecker();
   readonly #up: Map<number, Node> = new Map();
   #parameters = "";
-  #lives = 0;
+  #incarnations = 0;
   #crashes = 0;
   #sealedTail: number | undefined;
   #faultsEnd = false;
@@ -108,7 +108,7 @@ class ExternalSimulation {
         ...options.faults,
       },
       ...(this.#random.chance(1, 4) ? { bytesMax: 4000 + this.#random.below(20_000) } : {}),
-      ...(options.mutation === undefined ? {} : { mutation: options.mutation }),
+      ...(options.failpoint === undefined ? {} : { failpoint: options.failpoint }),
       hasStandby: options.failover === true,
     });
   }
@@ -145,24 +145,24 @@ class ExternalSimulation {
     if (this.#options.failover === true) this.#after(this.#random.below(runMs / 2), () => this.#failOver());
   }
 
-  #engine(life: ProcessLife, service = this.#ensemble.connect()): ReturnType<typeof externalEngine> {
-    const { mutation } = this.#options;
+  #engine(incarnation: ProcessIncarnation, service = this.#ensemble.connect()): ReturnType<typeof externalEngine> {
+    const { failpoint } = this.#options;
     return externalEngine({
       service,
-      clock: new SimulatedClock(this.#scheduler, this.#wall, life, new SeededRandom(this.#random.uint32())),
+      clock: new SimulatedClock(this.#scheduler, this.#wall, incarnation, new SeededRandom(this.#random.uint32())),
       random: new SeededRandom(this.#random.uint32()),
       settings,
       onDamage: (error) => this.#onDamage(error),
-      ...(mutation === undefined ? {} : { mutation }),
+      ...(failpoint === undefined ? {} : { failpoint }),
     });
   }
 
   async #start(number: number): Promise<void> {
-    const life: ProcessLife = { alive: true };
+    const incarnation: ProcessIncarnation = { alive: true };
     const service = this.#ensemble.connect(this.#marks[number - 1]);
     let loglet: Loglet;
     try {
-      loglet = await this.#engine(life, service).open(this.#parameters);
+      loglet = await this.#engine(incarnation, service).open(this.#parameters);
     } catch (error) {
       check(error instanceof QuipuError, "threw", () => String(error));
       check(error.code === "NOQUORUM" || this.#isRefusal(error), "start-refused", () => String(error));
@@ -170,38 +170,38 @@ class ExternalSimulation {
       return;
     }
     const from = this.#random.chance(2, 3) ? 1 : 1 + this.#random.below(50);
-    const observer = this.#book.observer(`node ${number}, life ${++this.#lives}`, from);
+    const observer = this.#checker.observer(`node ${number}, life ${++this.#incarnations}`, from);
     loglet.read(lsn(from), (delivery) => {
       this.#guardNow(() => observer.take(delivery));
     });
     const kill = (): void => {
-      life.alive = false;
+      incarnation.alive = false;
       void service.close();
-      this.#book.forget(observer);
+      this.#checker.forget(observer);
     };
-    this.#up.set(number, { number, life, loglet, observer, kill });
-    this.#guard(this.#append(number, loglet, observer, life));
-    this.#guard(this.#tails(loglet, life));
+    this.#up.set(number, { number, incarnation, loglet, observer, kill });
+    this.#guard(this.#append(number, loglet, observer, incarnation));
+    this.#guard(this.#tails(loglet, incarnation));
   }
 
   /** One caller of a node: bursts of appends, without waiting in between. */
-  async #append(number: number, loglet: Loglet, observer: LogObserver, life: ProcessLife): Promise<void> {
-    for (let call = 1; life.alive && !this.#faultsEnd;) {
+  async #append(number: number, loglet: Loglet, observer: LogObserver, incarnation: ProcessIncarnation): Promise<void> {
+    for (let call = 1; incarnation.alive && !this.#faultsEnd;) {
       const burst = 1 + this.#random.below(this.#random.chance(1, 8) ? 40 : 4);
       for (let i = 0; i < burst; i++) {
         const texts = Array.from({ length: 1 + this.#random.below(3) }, (_, at) => `${observer.name}, ${call}.${at}`);
         call += 1;
-        const appending = this.#book.append(observer, texts, (records) => loglet.append(records));
+        const appending = this.#checker.append(observer, texts, (records) => loglet.append(records));
         this.#guard(appending);
       }
       await this.#pause(this.#random.below(this.#random.chance(1, 4) ? 1000 : 60) * number);
     }
   }
 
-  async #tails(loglet: Loglet, life: ProcessLife): Promise<void> {
-    while (life.alive && !this.#faultsEnd) {
+  async #tails(loglet: Loglet, incarnation: ProcessIncarnation): Promise<void> {
+    while (incarnation.alive && !this.#faultsEnd) {
       await this.#pause(this.#random.below(200));
-      const acknowledged = this.#book.acknowledgedTo;
+      const acknowledged = this.#checker.acknowledgedTo;
       try {
         const tail = await loglet.tail();
         check(
@@ -248,7 +248,7 @@ class ExternalSimulation {
     if (node.observer.last === 0) return;
     const upTo = Math.max(1, node.observer.last - this.#random.below(60));
     if (upTo <= node.observer.last) {
-      this.#book.trimming(upTo);
+      this.#checker.trimming(upTo);
       this.#guard(
         node.loglet.trim(lsn(upTo)).catch((error: unknown) => {
           if (!this.#isRefusal(error)) throw error;
@@ -262,7 +262,7 @@ class ExternalSimulation {
     if (node === undefined) return;
     this.#guard(
       node.loglet.seal().then(
-        () => this.#book.sealed(),
+        () => this.#checker.sealed(),
         (error: unknown) =>
           check(
             error instanceof QuipuError && (this.#damaged > 0 || this.#hasLost || error.code !== "LOG_CORRUPT"),
@@ -281,7 +281,7 @@ class ExternalSimulation {
     if (this.#faultsEnd) return;
     const known = Math.min(...this.#marks.map(({ newest }) => newest));
     this.#hasLost = [...this.#ensemble.logs.keys()].some((log) => this.#ensemble.failOver(log, known));
-    if (this.#hasLost) this.#book.damaged();
+    if (this.#hasLost) this.#checker.damaged();
     else this.#after(50, () => this.#failOver());
   }
 
@@ -320,14 +320,14 @@ class ExternalSimulation {
       const removed = this.#random.chance(1, 2) || changed.every((byte, i) => byte === bytes[i]);
       log.damage(number, removed ? undefined : changed);
       this.#damaged = number;
-      this.#book.damaged();
+      this.#checker.damaged();
       for (let node = 1; node <= nodes; node++) this.#guard(this.#readDamaged(number));
     }
   }
 
   async #readDamaged(number: number): Promise<void> {
     const loglet = await this.#engine({ alive: true }).open(this.#parameters);
-    const observer = this.#book.observer(`reader of damaged batch ${number}`, 1);
+    const observer = this.#checker.observer(`reader of damaged batch ${number}`, 1);
     loglet.read(lsn(1), (delivery) => this.#guardNow(() => observer.take(delivery)));
     await this.#pause(5000);
     check(this.#onDamageCalls > 0, "corruption-accepted", () => `nobody says that batch ${number} is damaged`);
@@ -350,14 +350,14 @@ class ExternalSimulation {
   async #heal(): Promise<void> {
     this.#endFaults();
     if (this.#options.damage === true) return;
-    await this.#runUntil(() => this.#book.open === 0, "appends have no outcome");
+    await this.#runUntil(() => this.#checker.open === 0, "appends have no outcome");
     if (this.#hasLost) return this.#checkRefusals();
     for (const { loglet, observer } of this.#up.values()) await this.#compare(loglet, observer);
     const fresh = await this.#settled(this.#engine({ alive: true }).open(this.#parameters), "open");
-    const observer = this.#book.observer("last reader", 1);
+    const observer = this.#checker.observer("last reader", 1);
     fresh.read(lsn(1), (delivery) => observer.take(delivery));
     await this.#compare(fresh, observer);
-    this.#book.check(this.#sealedTail);
+    this.#checker.check(this.#sealedTail);
   }
 
   #endFaults(): void {
@@ -397,7 +397,7 @@ class ExternalSimulation {
   #result(): ExternalSimulationResult {
     let batches = 0;
     for (const log of this.#ensemble.logs.values()) batches += log.head().nextBatch - 1;
-    const { acknowledged, unknown, refused, positions } = this.#book;
+    const { acknowledged, unknown, refused, positions } = this.#checker;
     const virtualMs = this.#clock.monotonicMs();
     const end = this.#hasLost ? "refused" : "whole";
     return { end, acknowledged, unknown, refused, positions, crashes: this.#crashes, batches, virtualMs };

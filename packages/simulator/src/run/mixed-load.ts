@@ -6,7 +6,7 @@ import type { CounterMachine } from "@quipu/state";
 import type { Load, LoadOptions } from "../cluster/load.ts";
 import type { ClusterSwarm, WorkloadName } from "../cluster/swarm.ts";
 import { check } from "../failure.ts";
-import type { ProcessLife } from "../scheduler.ts";
+import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
 import { BankWorkload } from "../workloads/bank.ts";
 import { HashWorkload } from "../workloads/hashes.ts";
@@ -134,8 +134,8 @@ export class MixedLoad implements Load {
 
   afterEvent(): void {}
 
-  disconnected(life: ProcessLife): void {
-    this.#asker.lost(life);
+  disconnected(incarnation: ProcessIncarnation): void {
+    this.#asker.lost(incarnation);
   }
 
   /** What was acknowledged shows in the state at the end. */

@@ -4,26 +4,26 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Random, SeededRandom } from "@quipu/core";
-import type { ExternalMutation } from "@quipu/log";
+import type { ExternalFailpoint } from "@quipu/log";
 import { ArchivePlace } from "../cluster/archive-place.ts";
-import type { BookOptions, ConsensusBook, ObservedGroup } from "../cluster/book.ts";
+import type { CheckerOptions, ConsensusChecker, ObservedGroup } from "../cluster/checker.ts";
 import { ClusterRegistry } from "../cluster/cluster-registry.ts";
 import { ClusterCoverage } from "../cluster/cluster-state.ts";
-import { ChainBooks } from "../cluster/chain-books.ts";
+import { ChainCheckers } from "../cluster/chain-checkers.ts";
 import { Chaos } from "../cluster/chaos.ts";
 import { CounterLoad } from "../cluster/counter-load.ts";
 import { drawSettings } from "../cluster/draw-settings.ts";
 import { describe } from "../cluster/error-text.ts";
 import { isSnapshotChunk } from "../cluster/frames.ts";
-import { GroupBook } from "../cluster/group-book.ts";
+import { GroupChecker } from "../cluster/group-checker.ts";
 import { Growth } from "../cluster/growth.ts";
 import { Healing } from "../cluster/healing.ts";
 import { ClusterHost } from "../cluster/host.ts";
 import type { Load, LoadOptions } from "../cluster/load.ts";
-import { metadataGroup } from "../cluster/metadata-book.ts";
-import type { ClusterMutationSet, LinkMutation } from "../cluster/mutation-set.ts";
+import { metadataGroup } from "../cluster/metadata-checker.ts";
+import type { ClusterFailpointSet, LinkFailpoint } from "../cluster/failpoint-set.ts";
 import { SimulatedNetwork } from "../cluster/network.ts";
-import { PaxosBook } from "../cluster/paxos-book.ts";
+import { PaxosChecker } from "../cluster/paxos-checker.ts";
 import { ClusterEar, type PlannerSurroundings } from "../cluster/planned-cluster.ts";
 import { Promises } from "../cluster/promises.ts";
 import { ServiceLoss } from "../cluster/service-loss.ts";
@@ -42,11 +42,11 @@ import { MixedLoad } from "./mixed-load.ts";
 export interface ClusterSimulationOptions {
   readonly seed: number;
   readonly trace?: Trace;
-  readonly mutations?: ClusterMutationSet;
+  readonly failpoints?: ClusterFailpointSet;
   readonly coverage?: ClusterCoverage;
   /** Settings of the swarm to fix instead of drawing them. */
   readonly swarm?: Partial<ClusterSwarm>;
-  /** The states of the nodes are not compared with a replay of the log, so that other checks have to see a mutation. */
+  /** The states of the nodes are not compared with a replay of the log, so that other checks have to see a failpoint. */
   readonly isBlind?: boolean;
 }
 
@@ -59,7 +59,7 @@ export interface ClusterResult {
   readonly traceHash: string;
   readonly virtualMs: number;
   readonly events: number;
-  readonly lives: number;
+  readonly incarnations: number;
   readonly records: number;
   readonly frames: number;
 }
@@ -84,8 +84,8 @@ export class ClusterSimulation {
   readonly #histories: RecordHistory[];
   readonly #effects = new Effects();
   readonly #isBlind: boolean;
-  readonly #groupBooks = new Map<number, ConsensusBook>();
-  readonly #chains: ChainBooks;
+  readonly #groupCheckers = new Map<number, ConsensusChecker>();
+  readonly #chains: ChainCheckers;
   readonly #promises: Promises;
   readonly #network: SimulatedNetwork;
   readonly #service: ClusterService | undefined;
@@ -113,25 +113,25 @@ export class ClusterSimulation {
     const isCounted = this.#swarm.workloads.length === 0;
     this.#histories = isCounted ? [history] : Array.from({ length: shards }, () => this.#makeRecords());
     this.#isBlind = options.isBlind ?? false;
-    this.#chains = new ChainBooks({
+    this.#chains = new ChainCheckers({
       shards,
       effects: this.#effects,
       isSplitting: this.#swarm.splits > 0,
       onShard: () => this.#histories.push(this.#makeRecords()),
-      bookOf: (group) => this.#groupBooks.get(group),
+      checkerOf: (group) => this.#groupCheckers.get(group),
       stateUpTo: (member, shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0,
       nodeUpTo: (node, shard) => {
         const host = this.#hosts[node - 1];
         return host?.member === undefined ? 0 : host.stores.stateUpTo(host.member as MemberId, shard);
       },
     });
-    this.#promises = new Promises((group) => this.#groupBooks.get(group));
-    this.#network = this.#makeNetwork(split(), options.mutations?.link);
-    this.#service = this.#makeService(options.mutations?.external);
+    this.#promises = new Promises((group) => this.#groupCheckers.get(group));
+    this.#network = this.#makeNetwork(split(), options.failpoints?.link);
+    this.#service = this.#makeService(options.failpoints?.external);
     this.#archive = this.#makeArchive();
     this.#hosts = this.#makeHosts(options, split);
-    this.#standing = new Standing(this.#hosts, this.#groupBooks, this.#chains);
-    const loadOptions = this.#loadOptions(split, options.mutations ?? {});
+    this.#standing = new Standing(this.#hosts, this.#groupCheckers, this.#chains);
+    const loadOptions = this.#loadOptions(split, options.failpoints ?? {});
     this.#load = isCounted ? new CounterLoad(loadOptions, history) : new MixedLoad(loadOptions);
     this.#chaos = new Chaos({
       random: split(),
@@ -139,7 +139,7 @@ export class ClusterSimulation {
       scheduler: this.#scheduler,
       network: this.#network,
       hosts: this.#hosts,
-      bookOf: (group) => this.#groupBooks.get(group),
+      checkerOf: (group) => this.#groupCheckers.get(group),
       openGroups: () => this.#chains.openGroups,
       belongs: (group, node) => this.#chains.isOn(group, node),
       service: this.#service,
@@ -173,7 +173,7 @@ export class ClusterSimulation {
     } catch (error) {
       this.#fail(error);
     }
-    for (const host of this.#hosts) host.life.alive = false;
+    for (const host of this.#hosts) host.incarnation.alive = false;
     if (this.#failure !== undefined) this.#trace.add(`FAILED ${this.#failure.message}`);
     return {
       seed: this.#seed,
@@ -183,7 +183,7 @@ export class ClusterSimulation {
       traceHash: this.#trace.hash(),
       virtualMs: this.#scheduler.nowUs / 1000,
       events: this.#scheduler.events,
-      lives: this.#hosts.reduce((sum, host) => sum + host.lives, 0),
+      incarnations: this.#hosts.reduce((sum, host) => sum + host.incarnations, 0),
       records: this.#histories.reduce((sum, { length }) => sum + length, 0),
       frames: this.#network.frames,
     };
@@ -209,7 +209,7 @@ export class ClusterSimulation {
 
   #afterEvent(): void {
     this.#load.afterEvent();
-    for (const host of this.#hosts) host.afterEvent(this.#scheduler.lastLife);
+    for (const host of this.#hosts) host.afterEvent(this.#scheduler.lastIncarnation);
     if (!this.#isFaulty) return this.#healing.checkTime();
     this.#maybeCrash();
     const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.progress >= 1;
@@ -247,8 +247,8 @@ export class ClusterSimulation {
       error instanceof SimulationFailure ? error : new SimulationFailure("threw", describe(error), error);
   }
 
-  #makeBook(group: number, engine: ObservedGroup["engine"]): ConsensusBook {
-    const options: BookOptions =
+  #makeChecker(group: number, engine: ObservedGroup["engine"]): ConsensusChecker {
+    const options: CheckerOptions =
       group === metadataGroup
         ? {
             group,
@@ -260,9 +260,9 @@ export class ClusterSimulation {
             storedUpTo: (member) =>
               this.#chains.toGroup(group, (shard) => this.#hostOf(member)?.stores.stateUpTo(member, shard) ?? 0),
           };
-    const book = engine === "raft" ? new GroupBook(options) : new PaxosBook(options);
-    this.#groupBooks.set(group, book);
-    return book;
+    const checker = engine === "raft" ? new GroupChecker(options) : new PaxosChecker(options);
+    this.#groupCheckers.set(group, checker);
+    return checker;
   }
 
   #hostOf(member: MemberId): ClusterHost | undefined {
@@ -271,9 +271,9 @@ export class ClusterSimulation {
 
   // The parts
 
-  #makeNetwork(random: Random, mutation: LinkMutation | undefined): SimulatedNetwork {
+  #makeNetwork(random: Random, failpoint: LinkFailpoint | undefined): SimulatedNetwork {
     return new SimulatedNetwork({
-      mutation,
+      failpoint,
       scheduler: this.#scheduler,
       random,
       rates: this.#swarm,
@@ -304,13 +304,13 @@ export class ClusterSimulation {
   }
 
   /** Its own chance: runs without it are what they would be if there were none. */
-  #makeService(mutation: ExternalMutation | undefined): ClusterService | undefined {
+  #makeService(failpoint: ExternalFailpoint | undefined): ClusterService | undefined {
     if (!this.#swarm.engines.includes("external")) return undefined;
     const random = new SeededRandom((this.#seed ^ serviceSeed) >>> 0);
     return new ClusterService({
       scheduler: this.#scheduler,
       split: () => new SeededRandom(random.uint32()),
-      mutation,
+      failpoint,
       isHarsh: this.#swarm.isServiceHarsh,
       hasStandby: this.#swarm.losesBatches,
       // A log that the chain names no more is gone, and who has not heard of that finds it damaged.
@@ -370,11 +370,11 @@ export class ClusterSimulation {
         histories: this.#histories,
         swarm: this.#swarm,
         ...{ planner, registry },
-        mutations: options.mutations ?? {},
-        bookOf: (group) => this.#groupBooks.get(group),
-        makeBook: (group, engine) => this.#makeBook(group, engine),
+        failpoints: options.failpoints ?? {},
+        checkerOf: (group) => this.#groupCheckers.get(group),
+        makeChecker: (group, engine) => this.#makeChecker(group, engine),
         chains: this.#chains,
-        groupsSeen: () => [...this.#groupBooks.keys()],
+        groupsSeen: () => [...this.#groupCheckers.keys()],
         split,
         service: this.#service,
         archive: this.#archive,
@@ -420,13 +420,13 @@ export class ClusterSimulation {
     return { latestStampMs: () => Math.max(...this.#hosts.map(({ wall }) => wall.latestStampMs(fastest))) };
   }
 
-  #loadOptions(split: () => Random, mutations: ClusterMutationSet): LoadOptions {
+  #loadOptions(split: () => Random, failpoints: ClusterFailpointSet): LoadOptions {
     return {
       seed: this.#seed,
       random: split(),
       split,
       swarm: this.#swarm,
-      mutations,
+      failpoints,
       scheduler: this.#scheduler,
       trace: this.#trace,
       effects: this.#effects,
@@ -453,7 +453,7 @@ export class ClusterSimulation {
       standing: this.#standing,
       growth: this.#growth,
       chains: this.#chains,
-      bookOf: (group) => this.#groupBooks.get(group),
+      checkerOf: (group) => this.#groupCheckers.get(group),
       histories: this.#histories,
       coverage: this.#coverage,
       checkStates: (host) => this.#checkStates(host),
@@ -470,7 +470,7 @@ export class ClusterSimulation {
 
   #stepped(host: ClusterHost, group: number): void {
     const { member } = host;
-    const view = member === undefined ? undefined : this.#groupBooks.get(group)?.member(member as never)?.view;
+    const view = member === undefined ? undefined : this.#groupCheckers.get(group)?.member(member as never)?.view;
     if (view === undefined) return;
     this.#standing.stepped();
     this.#trace.addNumbers(view.term, view.last, view.committed, () => {
@@ -508,7 +508,7 @@ export class ClusterSimulation {
   }
 
   #down(host: ClusterHost): void {
-    this.#load.disconnected(host.life);
+    this.#load.disconnected(host.incarnation);
     if (!this.#isFaulty && this.#healing.step === "stopping") return;
     const delayUs = this.#isFaulty ? this.#random.below(this.#swarm.restartUsMax) : 1_000;
     this.#scheduleStart(host, delayUs);

@@ -8,7 +8,7 @@ import { TestCluster } from "./test-cluster.ts";
 const settings = {
   wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 },
   raft: { followerPinBytesMax: 0 },
-  snapshots: { chunkBytes: 64, windowChunks: 3, chunkTimeoutMs: 100, peerPatienceMs: 1_000 },
+  snapshots: { chunkBytes: 64, windowChunks: 3, chunkTimeoutMs: 100, peerTimeoutMs: 1_000 },
   checkpoints: { intervalMs: 60_000 },
 };
 

@@ -26,7 +26,7 @@ export class TestHost {
   member = 0;
   onFrame: ((from: number, frame: Uint8Array) => void) | undefined;
   /** Incarnation of the process that listens, or listened last. */
-  life: object | undefined;
+  incarnation: object | undefined;
   /** The host neither receives nor sends anything. */
   isCut = false;
   readonly fatal: unknown[] = [];
@@ -191,12 +191,12 @@ export class TestCluster {
   }
 
   #network(host: TestHost): Network {
-    const life = {};
+    const incarnation = {};
     return {
       listen: (member, onFrame) => {
         host.member = member;
         host.onFrame = onFrame;
-        host.life = life;
+        host.incarnation = incarnation;
       },
       peers: () =>
         this.hosts
@@ -205,7 +205,7 @@ export class TestCluster {
           .sort((left, right) => left - right),
       send: (to, frame) => {
         // A process without power sends nothing, although its timers continue to run in the test.
-        if (host.life !== life || host.isCut || host.onFrame === undefined) return;
+        if (host.incarnation !== incarnation || host.isCut || host.onFrame === undefined) return;
         const from = host.member;
         const copy = frame.slice();
         this.clock.setTimer(networkMs, () => {

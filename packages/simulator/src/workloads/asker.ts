@@ -16,11 +16,11 @@ import {
 } from "@quipu/state";
 import { describe } from "../cluster/error-text.ts";
 import type { ClusterHost } from "../cluster/host.ts";
-import type { ClusterMutationSet } from "../cluster/mutation-set.ts";
+import type { ClusterFailpointSet } from "../cluster/failpoint-set.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
-import type { ProcessLife, Scheduler } from "../scheduler.ts";
+import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 
 export type Answer = OutcomeValue | QuipuError;
@@ -50,20 +50,20 @@ export interface AskerOptions {
   readonly guard: (action: () => void) => void;
   readonly random: Random;
   readonly effects: Effects;
-  readonly mutations: ClusterMutationSet;
+  readonly failpoints: ClusterFailpointSet;
 }
 
 const latencyUsMax = 300;
 /** Between two looks for a node that serves, or two attempts. */
 const retryUsMax = 50_000;
 /** Without faults a client waits at least so long for an answer: time for the slowest draw of disks and links. */
-const healedPatienceUs = 8_000_000;
+const healedTimeoutUs = 8_000_000;
 /** Longer than clocks are wrong: log time may begin an hour late, and then catch up. */
 const retentionMs = 86_400_000;
 
 export class Asker {
   readonly #options: AskerOptions;
-  readonly #waiting = new Map<ProcessLife, Set<(error: QuipuError) => void>>();
+  readonly #waiting = new Map<ProcessIncarnation, Set<(error: QuipuError) => void>>();
   /** By name: the last answer to each request whose outcome is not known yet. */
   readonly #unknown = new Map<string, string>();
   readonly answered: AnsweredRequest[] = [];
@@ -73,9 +73,9 @@ export class Asker {
   }
 
   /** The process behind these connections is gone. */
-  lost(life: ProcessLife): void {
-    const waiting = this.#waiting.get(life);
-    this.#waiting.delete(life);
+  lost(incarnation: ProcessIncarnation): void {
+    const waiting = this.#waiting.get(incarnation);
+    this.#waiting.delete(incarnation);
     for (const fail of waiting ?? []) fail(new QuipuError("CONNECTION_LOST", "the node died"));
   }
 
@@ -92,7 +92,9 @@ export class Asker {
   /** A linearizable read that does not go through the log; once, at any node. */
   async read(operation: ReadOperation): Promise<Answer> {
     const ignoring = { type: "readInOrder", operation, ifReserved: "ignore" } as const;
-    const answer = await this.#ask(this.#options.mutations.read === undefined ? { type: "read", operation } : ignoring);
+    const answer = await this.#ask(
+      this.#options.failpoints.read === undefined ? { type: "read", operation } : ignoring,
+    );
     return answer instanceof QuipuError || !isRetriable(answer) ? answer : new QuipuError("CONFLICT", "not read");
   }
 
@@ -151,8 +153,8 @@ export class Asker {
 
   #send(host: ClusterHost, request: HandlerRequest, sender: string | undefined): Promise<Answer> {
     const { scheduler, random, swarm, wanted, afterGo, guard } = this.#options;
-    const { life } = host;
-    const patienceUs = wanted() === "new" ? swarm.patienceUs : Math.max(swarm.patienceUs, healedPatienceUs);
+    const { incarnation } = host;
+    const timeoutUs = wanted() === "new" ? swarm.timeoutUs : Math.max(swarm.timeoutUs, healedTimeoutUs);
     return new Promise((resolve) => {
       let isOver = false;
       const settle = (answer: Answer): void => {
@@ -161,17 +163,17 @@ export class Asker {
         if (isOver) return;
         isOver = true;
         cancel();
-        this.#waiting.get(life)?.delete(settle);
+        this.#waiting.get(incarnation)?.delete(settle);
         resolve(answer);
       };
       const giveUp = (): void => {
         host.met("client's patience ends");
         settle(new QuipuError("CONNECTION_LOST", "no answer"));
       };
-      const cancel = scheduler.schedule(patienceUs, undefined, giveUp);
-      const waiting = this.#waiting.get(life) ?? new Set();
-      this.#waiting.set(life, waiting.add(settle));
-      scheduler.schedule(random.below(latencyUsMax), life, () => {
+      const cancel = scheduler.schedule(timeoutUs, undefined, giveUp);
+      const waiting = this.#waiting.get(incarnation) ?? new Set();
+      this.#waiting.set(incarnation, waiting.add(settle));
+      scheduler.schedule(random.below(latencyUsMax), incarnation, () => {
         const handler = host.process?.clientHandler;
         if (handler === undefined) settle(new QuipuError("SHUTTING_DOWN", "it does not serve"));
         else handler.submit(new OneRequest(settle, sender), 0, request);

@@ -73,11 +73,11 @@ export class EventFollower {
 
   async #follow(host: ClusterHost, reader: EventReader): Promise<void> {
     const { random, pause } = this.#options;
-    const { life } = host;
+    const { incarnation } = host;
     for (;;) {
       await pause(readUsMax);
       // What has not come before the node died never comes.
-      if (!life.alive || reader.endedBecause !== undefined) return;
+      if (!incarnation.alive || reader.endedBecause !== undefined) return;
       if (host.isPaused) continue;
       for (const event of reader.take(1 + random.below(4))) this.#read(event);
       if (random.chance(1, 10)) this.#position = reader.position;

@@ -39,20 +39,20 @@ export class SecondCopies {
 
   /** One backup after another. */
   async backUp(): Promise<void> {
-    const { bank, mutations, seed } = this.#options;
+    const { bank, failpoints, seed } = this.#options;
     const random = new SeededRandom((seed ^ backupSeed) >>> 0);
     while (await this.#goesOn()) {
       const checkSum = bank.beginAudit();
       const backup = await this.#backup(random);
       if (backup === undefined) continue;
-      this.#check(await restored(backup, mutations.backup), checkSum, "a restored backup");
+      this.#check(await restored(backup, failpoints.backup), checkSum, "a restored backup");
       this.#options.effects.count("backup restored");
     }
   }
 
   /** One replica cluster after another: each follows for a while, and takes over. */
   async follow(): Promise<void> {
-    const { bank, hosts, mutations, scheduler, seed, asker, guard, effects } = this.#options;
+    const { bank, hosts, failpoints, scheduler, seed, asker, guard, effects } = this.#options;
     const random = new SeededRandom((seed ^ replicaSeed) >>> 0);
     const clock = new SimulatedClock(scheduler, new WallClock(scheduler), { alive: true }, random, 1);
     const onBug = (error: unknown): void =>
@@ -63,8 +63,8 @@ export class SecondCopies {
       const checkSum = bank.beginAudit();
       const backup = await this.#backup(random);
       if (backup === undefined) continue;
-      const mutation = mutations.backup;
-      const replica = await ReplicaCluster.start({ hosts, random, clock, backup, mutation }, onBug);
+      const failpoint = failpoints.backup;
+      const replica = await ReplicaCluster.start({ hosts, random, clock, backup, failpoint }, onBug);
       for (let looks = random.below(followUsMax / lookUsMax); looks > 0; looks--) {
         await asker.pause(lookUsMax);
         guard(() => replica.checkMoment());

@@ -101,7 +101,7 @@ function ruleAt(
 
 /** How many of `count` additions the rule, the key's own bounds and reservations allow. */
 function admittedWithin(
-  { counters, mutation }: State,
+  { counters, failpoint }: State,
   rule: EffectiveRule,
   id: number,
   value: Int64,
@@ -111,14 +111,14 @@ function admittedWithin(
   if (rule.onlyUp && delta < 0) return 0;
   let { minimum, maximum } = rule;
   if (id >= 0 && counters.isLimitedItself(id)) {
-    const ignoresReserved = mutation === "escrow-ignores-reservations";
+    const ignoresReserved = failpoint === "escrow-ignores-reservations";
     minimum = ignoresReserved ? counters.bound(id, minimumEnd) : counters.limit(id, minimumEnd);
     maximum = ignoresReserved ? counters.bound(id, maximumEnd) : counters.limit(id, maximumEnd);
   }
   // The first addition creates the counter, which must not be outside.
   if ((id < 0 || !counters.isPresent(id)) && isOutside(delta, minimum, maximum)) return 0;
   const admitted = admittedOf(value, delta, count, minimum, maximum);
-  return mutation === "fold-past-bound" && admitted > 0 ? count : admitted;
+  return failpoint === "fold-past-bound" && admitted > 0 ? count : admitted;
 }
 
 /** Says why, if holds have a part in the refusal. */

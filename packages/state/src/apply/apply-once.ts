@@ -215,7 +215,7 @@ function storeOutcome(
   isRefused: boolean,
   description?: OutcomeValue,
 ): void {
-  if (state.mutation === "once-entry-not-stored") return;
+  if (state.failpoint === "once-entry-not-stored") return;
   // If one of these were stored, every retry would get it, also that of the next holder of the lock, or one that brings its script.
   if (outcome.type === "error" && unstoredCodes.includes(outcome.code)) return;
   const { idStart, idEnd, found, retentionMs, bornAtMs } = head;
@@ -224,7 +224,7 @@ function storeOutcome(
     state.keyLagMs = Math.min(state.keyLagMs, Math.max(0, state.logTimeMs - bornAtMs));
   }
   const isForgotten =
-    (isRefused || state.mutation === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
+    (isRefused || state.failpoint === "success-forgotten-as-refusal") && (head.terms & termForgetsRefusals) !== 0;
   const expiresAtMs = isForgotten
     ? state.clockMs + Math.min(retentionMs, head.refusalMs)
     : // If its time is ahead of log time, the entry stays until that time is older than the retention. Otherwise a late retry would be applied again.

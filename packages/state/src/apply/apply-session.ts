@@ -31,7 +31,7 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
     return execute(state, command, sessions.add(command.session, command.expiresAtMs));
   }
   if (sessions.lowestOpen(found) === revoked) {
-    if (state.mutation !== "ended-session-reregistered") return failure("SESSION_EXPIRED");
+    if (state.failpoint !== "ended-session-reregistered") return failure("SESSION_EXPIRED");
     sessions.remove(found);
     return admit(state, command);
   }
@@ -56,7 +56,7 @@ function refusalOfSession(state: State, command: SessionCommand): ErrorCode | nu
   const { limits } = state;
   const lifetimeMs = command.expiresAtMs - state.logTimeMs;
   // The session id alone decides this, so an expired session stays refused, with or without an entry.
-  if (lifetimeMs <= 0 && state.mutation !== "expired-session-reregistered") return "SESSION_EXPIRED";
+  if (lifetimeMs <= 0 && state.failpoint !== "expired-session-reregistered") return "SESSION_EXPIRED";
   if (command.expiresAtMs - state.clockMs > limits.sessionLifetimeMaxMs) return "INVALID_ARGUMENT";
   const givenLength = command.session.length - ownerBytesOf(command.session, 0, command.session.length);
   if (givenLength === 0 || givenLength > limits.sessionIdBytesMax || command.number >= revoked)

@@ -67,7 +67,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
     if (before === holdOpen) holds.take(id, held);
     return Array.isArray(bookings) ? failure("VALUE_TOO_LARGE") : outcome;
   }
-  if (state.mutation === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
+  if (state.failpoint === "settled-hold-keeps-amounts" && before === holdOpen) holds.take(id, held);
   for (const booking of bookings) book(state, database, booking);
   holds.close(id, holdSettled, state.clockMs);
   return outcome;
@@ -117,7 +117,7 @@ function plan(
   { id, held }: { readonly id: number; readonly held: readonly HeldAmount[] },
 ): Booking[] | OutcomeValue {
   const { holds, counters } = state;
-  const isOpen = (held.length > 0 && holds.isOpen(id)) || state.mutation === "late-settle-without-room";
+  const isOpen = (held.length > 0 && holds.isOpen(id)) || state.failpoint === "late-settle-without-room";
   const bookings: Booking[] = [];
   let newKeys = 0;
   let newBytes = 0;

@@ -8,7 +8,7 @@
 import { type ByteReader, DecodeError, invariant, type Lsn, QuipuError } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { ContentHash, HashSum } from "../common/hash.ts";
-import type { CounterMutation } from "../common/mutation.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
 import { compareBytes, storeKeyHeadBytes, storeKeySlot } from "../common/store-key.ts";
 import type { ChangeSink, ChangeTracker } from "../storage/change-tracker.ts";
 import type { StateTable } from "../storage/state-table.ts";
@@ -35,7 +35,7 @@ export interface FrozenChanges {
 }
 
 /** Deliberate bugs: tables that are forgotten. */
-const forgotten: Readonly<Partial<Record<CounterMutation, (state: State) => StateTable>>> = {
+const forgotten: Readonly<Partial<Record<CounterFailpoint, (state: State) => StateTable>>> = {
   "snapshot-without-idempotency": (state) => state.idempotency,
   "snapshot-without-sessions": (state) => state.sessions,
   "snapshot-without-holds": (state) => state.holds,
@@ -46,7 +46,7 @@ const forgotten: Readonly<Partial<Record<CounterMutation, (state: State) => Stat
 };
 
 function storedTables(state: State): readonly StateTable[] {
-  const omitted = state.mutation === undefined ? undefined : forgotten[state.mutation]?.(state);
+  const omitted = state.failpoint === undefined ? undefined : forgotten[state.failpoint]?.(state);
   return omitted === undefined ? state.tables : state.tables.filter((table) => table !== omitted);
 }
 

@@ -11,7 +11,7 @@ import { applyFinish } from "../transactions/finish.ts";
  * Entries that stay do not count: a replica that has just loaded its state meets them again, and has to end the same ones as the others.
  */
 export function endDue(state: State): void {
-  if (state.mutation === "participant-aborts-alone") abortOverdueBranches(state);
+  if (state.failpoint === "participant-aborts-alone") abortOverdueBranches(state);
   for (let left = state.limits.expiriesPerRecordMax; left > 0;) {
     const { expiry, table } = earliest(state.endings);
     if (expiry.nextMs > state.logTimeMs) return;

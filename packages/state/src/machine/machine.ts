@@ -19,7 +19,7 @@ import { applyTransaction } from "../apply/apply-transaction.ts";
 import { featureLevelMax as versionsFeatureLevelMax } from "../common/feature-level.ts";
 import { firstFieldDatabase } from "../common/field-name.ts";
 import { defaultLimits, type MachineLimits } from "../common/limits.ts";
-import type { CounterMutation } from "../common/mutation.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
 import { type OutcomeValue, RunOutcome } from "../common/outcome.ts";
 import { failure, isZero, nil } from "../common/outcomes.ts";
 import { readRecordId, RecordHeader } from "../common/record-header.ts";
@@ -87,9 +87,9 @@ export interface MachineOptions extends Partial<MachineLimits> {
   /** The highest feature level that this machine understands. Tests set it to act as other versions. */
   readonly featureLevelMax?: number;
   /** Tests only. */
-  readonly mutation?: CounterMutation;
+  readonly failpoint?: CounterFailpoint;
   /** Tests only: called with each command that has just been applied, so that it can throw like a bug. */
-  readonly failpoint?: (command: Command) => void;
+  readonly beforeApply?: (command: Command) => void;
 }
 
 export class CounterMachine extends MachineView {
@@ -119,16 +119,16 @@ export class CounterMachine extends MachineView {
   /** Undefined while no key is watched. */
   #watch: KeyWatch | undefined;
   readonly #crossings: CrossingWatch;
-  readonly #failpoint: MachineOptions["failpoint"];
+  readonly #beforeApply: MachineOptions["beforeApply"];
   #failure: ApplyFailure | undefined;
   /** {@link State.exhausted} for each command of the record. Undefined: 0 for all. */
   #exhausted: readonly number[] | undefined;
 
   constructor(options: MachineOptions = {}) {
-    const { seed = 0, mutation, failpoint, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
-    super(new State({ ...defaultLimits, ...limits }, seed, mutation));
+    const { seed = 0, failpoint, beforeApply, featureLevelMax = versionsFeatureLevelMax, ...limits } = options;
+    super(new State({ ...defaultLimits, ...limits }, seed, failpoint));
     this.#options = options;
-    this.#failpoint = failpoint;
+    this.#beforeApply = beforeApply;
     this.#crossings = new CrossingWatch(this.state);
     this.#scriptRunner = new StateScriptRunner(this.state);
     this.state.scripts.runner = this.#scriptRunner;
@@ -208,7 +208,7 @@ export class CounterMachine extends MachineView {
     if (!this.#header.read(this.#reader, this.featureLevelMax)) return "void";
     const state = this.state;
     // Before its number is looked at, which its writer gives to another record then.
-    const isVoid = this.#header.epoch !== state.epoch && state.mutation !== "older-epoch-applied";
+    const isVoid = this.#header.epoch !== state.epoch && state.failpoint !== "older-epoch-applied";
     if (isVoid) return "void";
     const admission = state.writers.admit(this.#header);
     if (admission !== "apply") return admission;
@@ -249,7 +249,7 @@ export class CounterMachine extends MachineView {
         if (this.#looked === 0) this.#looked = this.state.counters.look(this.#lookahead, source, position, end);
         this.#looked--;
         const hash = this.#lookahead.takeHash();
-        if (this.#header.voided.length === 0 && this.#failpoint === undefined) return this.#applyEncoded(hash);
+        if (this.#header.voided.length === 0 && this.#beforeApply === undefined) return this.#applyEncoded(hash);
         return this.#applyUnlessVoided({ lsn: this.#appliedLsn, command: this.#commandIndex }, hash);
       } catch (error) {
         if (!(error instanceof DecodeError)) {
@@ -286,7 +286,7 @@ export class CounterMachine extends MachineView {
     }
     const { source, position, end } = this.#reader;
     const result = this.#applyEncoded(hash);
-    if (result !== commandWaits) this.#failpoint?.(commandOf(source.subarray(position, end)));
+    if (result !== commandWaits) this.#beforeApply?.(commandOf(source.subarray(position, end)));
     return result;
   }
 
@@ -380,7 +380,7 @@ export class CounterMachine extends MachineView {
   #run(waiting: Waiting): Resumed {
     const { line } = this.state;
     const { lsn, command, bytes, exhausted } = waiting.fields;
-    this.state.exhausted = this.state.mutation === "waiting-command-loses-limits" ? 0 : exhausted;
+    this.state.exhausted = this.state.failpoint === "waiting-command-loses-limits" ? 0 : exhausted;
     line.running = waiting;
     this.#reader.reset(bytes);
     let result: 0 | 1 | 2;
@@ -524,7 +524,7 @@ export class CounterMachine extends MachineView {
     const { locks, fencingTokens } = this.state;
     for (let id = 0; id < locks.entries.idLimit; id++) if (locks.entries.isPresent(id)) locks.drop(id);
     const skipped = Math.min(Math.max(Math.floor(nowMs), tokensSkippedMin), tokensSkippedMax);
-    if (this.state.mutation !== "restore-repeats-tokens") fencingTokens.skip(highestToken, skipped);
+    if (this.state.failpoint !== "restore-repeats-tokens") fencingTokens.skip(highestToken, skipped);
   }
 
   /** The highest fencing token of any lock; 0: there was none. */

@@ -64,7 +64,7 @@ export const takeLock: WriteKind<TakeLock> = {
       (lock?.waiters.length ?? 0) >= limits.lockWaitersMax ||
       !state.hasRoomFor(key.length + (operation.owner?.length ?? 0));
     if (isFull) return failure("OVERLOADED");
-    const token = state.mutation === "token-given-twice" && !isFree ? lockToken(state, key) : nextToken(state, key);
+    const token = state.failpoint === "token-given-twice" && !isFree ? lockToken(state, key) : nextToken(state, key);
     const owner = operation.owner?.slice() ?? null;
     const times = { leaseMs, untilMs: state.clockMs + waitMs, due: deadlineIn(limits.lockAbsenceMs, state) };
     locks.enter({ database, key }, { token, permits, owner, delayMs, ...times, answerTo: null }, state);

@@ -60,7 +60,7 @@ export const set: WriteKind<SetValue> = {
     if (held !== undefined) return held;
     const id = found >= 0 ? found : ensureCounter(state, database, key);
     counters.write(id, value, state.lsn, state.index);
-    if (state.mutation === "bounds-lost-on-set") {
+    if (state.failpoint === "bounds-lost-on-set") {
       counters.setBound(id, minimumEnd, null);
       counters.setBound(id, maximumEnd, null);
     }

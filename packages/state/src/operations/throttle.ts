@@ -71,7 +71,7 @@ export const throttle: WriteKind<Throttle> = {
     const bucket = bucketOf(operation);
     if (bucket === undefined) return failure("INVALID_ARGUMENT");
     const nowNs = BigInt(state.logTimeMs) * millisecondNs;
-    const extraNs = state.mutation === "throttle-admits-one-more" ? bucket.intervalNs : 0n;
+    const extraNs = state.failpoint === "throttle-admits-one-more" ? bucket.intervalNs : 0n;
     let expiresAtMs = 0;
     return takeStep(
       state,

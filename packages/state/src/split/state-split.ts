@@ -33,14 +33,14 @@ export class SplitPreparation<Child extends NewShard> {
 
   /** `childState`: that of `child`, which is empty. */
   constructor(state: State, leaving: SlotSet, child: Child, childState: State) {
-    const { counters, idempotency, mutation } = state;
+    const { counters, idempotency, failpoint } = state;
     const half = new SplitRange(leaving);
     this.#state = state;
     this.leaving = leaving;
     this.child = child;
     for (const { entries } of childState.tables) entries.tracker.expectUnstored();
     this.put = (key, value) => child.loadEntry(key, value);
-    const common = { put: this.put, missesChanges: mutation === "split-misses-changes" };
+    const common = { put: this.put, missesChanges: failpoint === "split-misses-changes" };
     this.counters = new EarlyCopy({
       ...common,
       table: counters,
@@ -51,7 +51,7 @@ export class SplitPreparation<Child extends NewShard> {
     this.requests = new EarlyCopy({
       ...common,
       table: idempotency,
-      leaves: (id) => mutation !== "split-forgets-requests" && half.hasSlot(idempotency.slot(id)),
+      leaves: (id) => failpoint !== "split-forgets-requests" && half.hasSlot(idempotency.slot(id)),
       standsAlone: () => true,
       takeBack: (key) => {
         const theirs = childState.idempotency;

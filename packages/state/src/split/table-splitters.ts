@@ -32,7 +32,7 @@ export interface TableSplitter {
  * ahead.
  */
 export function splittersOf(state: State, half: SplitRange, lateCounters: IdList): readonly TableSplitter[] {
-  const { counters, idempotency, locks, writers, line, mutation } = state;
+  const { counters, idempotency, locks, writers, line, failpoint } = state;
   const isKey = (id: number): boolean => half.hasKey(counters.database(id), counters.slot(id));
   return [
     holdSplitter(state, half),
@@ -52,7 +52,7 @@ export function splittersOf(state: State, half: SplitRange, lateCounters: IdList
     // Their places do not depend on slots.
     copied(counters.removals),
     copied(counters.rules),
-    mutation === "split-forgets-scripts" ? remaining(state.scripts) : copied(state.scripts),
+    failpoint === "split-forgets-scripts" ? remaining(state.scripts) : copied(state.scripts),
     // The log of the new shard has no records yet. The line is empty.
     remaining(writers),
     remaining(line),
@@ -77,9 +77,9 @@ function bySlot(table: StateTable, leaves: (id: number) => boolean, remove: (id:
 }
 
 /** Each slot of a branch has an entry of its own. The lowest one in each half has the participants. */
-function branchSplitter({ branches, line, mutation }: State, half: SplitRange): TableSplitter {
+function branchSplitter({ branches, line, failpoint }: State, half: SplitRange): TableSplitter {
   const { entries } = branches;
-  const leaves = ({ slot }: BranchSlot): boolean => mutation !== "split-keeps-reservations" && half.hasSlot(slot);
+  const leaves = ({ slot }: BranchSlot): boolean => failpoint !== "split-keeps-reservations" && half.hasSlot(slot);
   const firsts = new Set([...branches.all()].map(({ slots }) => slots.find(leaves)));
   const writer = new ByteWriter(256);
   return {

@@ -2,7 +2,7 @@
  * What changed: since the last checkpoint (dirty entries, copy on write while a frozen set is written out) and since
  * the last look at the state hash.
  *
- * Every mutation calls {@link ChangeTracker.beforeChange} first. For an entry that changes again and again that is one
+ * Every failpoint calls {@link ChangeTracker.beforeChange} first. For an entry that changes again and again that is one
  * comparison: a key touched 100,000 times is hashed and written once. A removed entry that the store may hold stays in
  * the table as a tombstone until its deletion is written, so one key never has two ids.
  */

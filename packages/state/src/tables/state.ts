@@ -5,7 +5,7 @@ import { firstFeatureLevel } from "../common/feature-level.ts";
 import { firstFieldDatabase } from "../common/field-name.ts";
 import { HashSum } from "../common/hash.ts";
 import type { MachineLimits } from "../common/limits.ts";
-import type { CounterMutation } from "../common/mutation.ts";
+import type { CounterFailpoint } from "../common/failpoint.ts";
 import type { OutcomeValue } from "../common/outcome.ts";
 import { outcomeBytes } from "../common/outcomes.ts";
 import { resourceBits, type StateResource } from "../common/resources.ts";
@@ -37,7 +37,7 @@ export function entriesOfNew(database: number): 1 | 2 {
 
 export class State implements EndContext, Meta {
   readonly limits: MachineLimits;
-  readonly mutation: CounterMutation | undefined;
+  readonly failpoint: CounterFailpoint | undefined;
   /** Deliberate bug: keys expire when a client reads, not at the start of a record. */
   readonly expiresLazily: boolean;
   /** Hash of all entries. Log time is added when the state hash is computed. */
@@ -96,11 +96,11 @@ export class State implements EndContext, Meta {
   /** Steps that the present command or read may still take. */
   readonly budget: Budget;
 
-  constructor(limits: MachineLimits, seed: number, mutation: CounterMutation | undefined) {
+  constructor(limits: MachineLimits, seed: number, failpoint: CounterFailpoint | undefined) {
     this.limits = limits;
-    this.mutation = mutation;
+    this.failpoint = failpoint;
     this.budget = new Budget(limits.requestStepsMax);
-    this.expiresLazily = mutation === "expire-lazily-on-read";
+    this.expiresLazily = failpoint === "expire-lazily-on-read";
     invariant(2 * limits.keyBytesMax < tableKeyBytesMax, `keys of ${limits.keyBytesMax} bytes leave no room for names`);
     const writer = new ByteWriter(1_024);
     const tables: StateTable[] = [];
@@ -111,21 +111,21 @@ export class State implements EndContext, Meta {
     };
     this.intents = new IntentTable(seed);
     this.pendingReplies = new PendingReplies(seed);
-    this.counters = store(new CounterStore(seed, writer, this.sum, mutation));
+    this.counters = store(new CounterStore(seed, writer, this.sum, failpoint));
     this.counters.fields.leftoverCame = () => this.noteOverdue();
     store(this.counters.removals);
     store(this.counters.rules);
     this.idempotency = store(new IdempotencyStore(seed, writer, this.sum));
     this.sessions = store(new SessionStore(seed, writer, this.sum));
     this.holds = store(
-      new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, mutation }, writer, this.sum),
+      new HoldStore(this.counters, { seed, retentionMs: limits.holdRetentionMs, failpoint }, writer, this.sum),
     );
     this.journal = new UndoJournal(this.counters, this.holds);
     const answer = (resumed: Resumed): void => void this.line.ended.push(resumed);
-    this.locks = store(new LockStore({ limits, mutation, answer }, writer, this.sum));
+    this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
     this.fencingTokens = store(new FencingTokens(writer, this.sum));
     this.warnings = store(new WarningStore(writer, this.sum));
-    this.writers = store(new Writers(limits.writersMax, mutation, writer, this.sum));
+    this.writers = store(new Writers(limits.writersMax, failpoint, writer, this.sum));
     this.scripts = store(new ScriptStore(writer, this.sum));
     this.branches = store(new BranchStore(this.intents, this.counters, this.pendingReplies, writer, this.sum));
     this.decisions = store(new DecisionStore(this.pendingReplies, writer, this.sum));
@@ -135,8 +135,8 @@ export class State implements EndContext, Meta {
   }
 
   isClaimed(key: number): boolean {
-    const { intents, counters, mutation } = this;
-    if (intents.size === 0 || mutation === "reserved-key-expires") return false;
+    const { intents, counters, failpoint } = this;
+    if (intents.size === 0 || failpoint === "reserved-key-expires") return false;
     return intents.find(counters.database(key), counters.key(key))?.isOwned === true;
   }
 

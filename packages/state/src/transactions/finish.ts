@@ -27,7 +27,7 @@ export function applyFinish(state: State, step: FinishCommand): StepAnswer {
   }
   if (branch.state !== "prepared") return answerAgain(branch);
   if (commit) state.catchUpWith(step.decidedAtMs);
-  if (commit && state.mutation === "finish-applied-twice") {
+  if (commit && state.failpoint === "finish-applied-twice") {
     for (const reservation of branch.slots.flatMap((slot) => slot.reservations)) become(state, reservation);
     return { type: "committed", outcomes: branch.outcomes, decidedAtMs: step.decidedAtMs };
   }

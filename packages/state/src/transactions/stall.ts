@@ -30,7 +30,7 @@ export class Stall {
 
 /** Undefined: all keys are free. Does not check commands that are in line already. */
 export function stallOf(state: State, needs: Needs): Stall | undefined {
-  const { intents, line, mutation } = state;
+  const { intents, line, failpoint } = state;
   if (intents.size === 0 || line.running !== undefined) return undefined;
   const { everything } = intents;
   let isStalled = everything.first !== undefined || needs.everything;
@@ -39,7 +39,7 @@ export function stallOf(state: State, needs: Needs): Stall | undefined {
   const check = ({ database, key }: KeyName, mode: IntentMode): void => {
     const intent = intents.find(database, key);
     if (intent === undefined) return;
-    const isBehind = intent.first !== undefined && mutation !== "line-overtaken";
+    const isBehind = intent.first !== undefined && failpoint !== "line-overtaken";
     isStalled ||= isBehind || !intent.admits(mode) || isOverdue(state, intent);
     // Also if this key is free for it now: when its turn comes, an addition may have to wait for these owners.
     oldest = oldestOf(oldest, intent.oldest);
@@ -62,7 +62,7 @@ export function mustStillWait(state: State, { places, fields }: Waiting): boolea
  * for them: a refusal must not rest on a transaction that then fails, nor miss one that is decided.
  */
 function dependsOnOutcomes(state: State, needs: readonly Need[]): boolean {
-  if (state.mutation === "reservation-refuses-addition") return false;
+  if (state.failpoint === "reservation-refuses-addition") return false;
   const sums = new Map<KeyIntents, { up: bigint; down: bigint }>();
   return needs.some(({ database, key, mode, delta, count = 1 }) => {
     if (mode !== "add" || delta === undefined) return false;

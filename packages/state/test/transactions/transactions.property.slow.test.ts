@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { effort, sample } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
-import type { TransactionMutation } from "../../src/common/mutation.ts";
+import type { TransactionFailpoint } from "../../src/common/failpoint.ts";
 import type { MachineOptions } from "../../src/machine/machine.ts";
 import { BrokenRule } from "./rule.ts";
 import type { Planned } from "./shard-picture.ts";
@@ -52,7 +52,7 @@ function follow(all: readonly Plan[], actions: readonly Action[], options: Machi
     world.end();
     return undefined;
   } catch (error) {
-    if (!(error instanceof BrokenRule) && options.mutation === undefined) throw error;
+    if (!(error instanceof BrokenRule) && options.failpoint === undefined) throw error;
     return String(error);
   }
 }
@@ -63,7 +63,7 @@ const check = (options: MachineOptions, numRuns: number): fc.RunDetails<[Plan[],
       const broken = follow(all, actions, options);
       if (broken !== undefined) throw new Error(broken);
     }),
-    { numRuns, endOnFailure: options.mutation !== undefined },
+    { numRuns, endOnFailure: options.failpoint !== undefined },
   );
 
 test("transactions keep their rules", () => {
@@ -71,8 +71,8 @@ test("transactions keep their rules", () => {
   expect(result.failed, `${String(result.errorInstance)} ${fc.defaultReportMessage(result) ?? ""}`).toBe(false);
 });
 
-/** Exhaustive: a new mutation does not compile until it is here. */
-const mutations: Readonly<Record<TransactionMutation, true>> = {
+/** Exhaustive: a new failpoint does not compile until it is here. */
+const failpoints: Readonly<Record<TransactionFailpoint, true>> = {
   "escrow-ignores-reservations": true,
   "reservation-refuses-addition": true,
   "finish-applied-twice": true,
@@ -82,6 +82,6 @@ const mutations: Readonly<Record<TransactionMutation, true>> = {
   "reserved-key-expires": true,
 };
 
-test.each(sample(Object.keys(mutations) as TransactionMutation[]))("%s is caught", (mutation) => {
-  expect(check({ mutation }, 3_000).failed).toBe(true);
+test.each(sample(Object.keys(failpoints) as TransactionFailpoint[]))("%s is caught", (failpoint) => {
+  expect(check({ failpoint }, 3_000).failed).toBe(true);
 });

@@ -18,7 +18,7 @@ import { PeerProxy } from "./peer-proxy.ts";
 const faultNode = fileURLToPath(new URL("../../dist/fault-node.js", import.meta.url));
 
 /** Timeout for a node's start and a cluster's recovery; far more than they take, even on a busy machine. */
-const patienceMs = 90_000;
+const timeoutMs = 90_000;
 const pollMs = 50;
 
 export class ChaosCluster {
@@ -51,7 +51,7 @@ export class ChaosCluster {
       directory,
       nodes,
       program: [process.execPath, faultNode],
-      startTimeoutMs: patienceMs,
+      startTimeoutMs: timeoutMs,
       extraArguments: ["--checkpoint-seconds", "1", ...settings],
       addressSeenBy: (_viewer, target, port) => {
         peerPorts.set(target, port);
@@ -183,12 +183,12 @@ export class ChaosCluster {
   }
 
   async until<Result>(what: string | (() => string), look: () => Promise<Result | undefined>): Promise<Result> {
-    const endMs = performance.now() + patienceMs;
+    const endMs = performance.now() + timeoutMs;
     for (;;) {
       const found = await look();
       if (found !== undefined) return found;
       if (performance.now() > endMs) {
-        throw new Error(`waited ${patienceMs} ms for ${typeof what === "string" ? what : what()}`);
+        throw new Error(`waited ${timeoutMs} ms for ${typeof what === "string" ? what : what()}`);
       }
       await new Promise((resolve) => setTimeout(resolve, pollMs));
     }
@@ -223,7 +223,7 @@ export class ChaosCluster {
     const server = await ChildServer.prepare({
       dataDirectory,
       program: [process.execPath, faultNode],
-      startTimeoutMs: patienceMs,
+      startTimeoutMs: timeoutMs,
       extraArguments: [
         "--name",
         name,
@@ -248,7 +248,7 @@ async function post(url: string, body: object): Promise<string | undefined> {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify(body),
-      signal: AbortSignal.timeout(patienceMs),
+      signal: AbortSignal.timeout(timeoutMs),
     });
   } catch {
     return undefined;

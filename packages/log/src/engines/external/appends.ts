@@ -10,7 +10,7 @@ import { type Clock, invariant, lsn, QuipuError, type Random } from "@quipu/core
 import type { Appended } from "../../loglet.ts";
 import { type Batch, batchBytesMax, drawId, drawWord, encodeBatch } from "./batch.ts";
 import { type Follower, isUnreachable } from "./follower.ts";
-import type { ExternalMutation } from "./mutation.ts";
+import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
@@ -25,7 +25,7 @@ export interface AppendsOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
-  readonly mutation: ExternalMutation | undefined;
+  readonly failpoint: ExternalFailpoint | undefined;
 }
 
 interface Pending {
@@ -216,7 +216,7 @@ export class Appends {
 
   /** Undefined: the outcome is unknown. */
   async #attempt(sent: Sent): Promise<Result | undefined> {
-    const { log, follower, mutation } = this.#options;
+    const { log, follower, failpoint } = this.#options;
     const tail = lsn(sent.batch.first + sent.batch.records.length);
     follower.isAppending = true;
     try {
@@ -228,15 +228,15 @@ export class Appends {
       }
       this.#mustLook = true;
       // An earlier attempt may have moved the head.
-      if (sent.maybeIn && mutation !== "moved-batch-resent-without-check") return undefined;
+      if (sent.maybeIn && failpoint !== "moved-batch-resent-without-check") return undefined;
       this.#lostNumber = sent.at.nextBatch;
       return this.#putBack(sent, "moved");
     } catch (error) {
       if (this.#closed !== undefined) return "refused";
       if (!(error instanceof QuipuError)) throw error;
       if (error.outcome === "unknown") sent.maybeIn = true;
-      if (mutation === "unknown-taken-for-failure" && sent.maybeIn) return this.#putBack(sent, "moved");
-      if (mutation === "unknown-taken-for-success" && sent.maybeIn) {
+      if (failpoint === "unknown-taken-for-failure" && sent.maybeIn) return this.#putBack(sent, "moved");
+      if (failpoint === "unknown-taken-for-success" && sent.maybeIn) {
         follower.appended(sent.batch, { ...sent.at, nextBatch: sent.at.nextBatch + 1, tail });
         return "appended";
       }

@@ -5,7 +5,7 @@ import { drawId } from "./batch.ts";
 import { isUnreachable } from "./follower.ts";
 import { ExternalLoglet } from "./loglet.ts";
 import { claimPrefix } from "./owner.ts";
-import type { ExternalMutation } from "./mutation.ts";
+import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import { parseParameters } from "./parameters.ts";
 import type { ExternalService } from "./service.ts";
@@ -28,12 +28,12 @@ export interface ExternalEngineOptions {
    */
   readonly onDamage?: (error: QuipuError) => void;
   /** Tests only. */
-  readonly mutation?: ExternalMutation;
+  readonly failpoint?: ExternalFailpoint;
 }
 
 /** Loglets on `service`. Their parameters are JSON: `{"log": name}`. */
 export function externalEngine(options: ExternalEngineOptions): LogletEngine<Loglet> {
-  const { service, clock, random, mutation } = options;
+  const { service, clock, random, failpoint } = options;
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
   /** The actions are idempotent, so an attempt without an answer is simply retried. */
   const untilReached = async <Result>(action: () => Promise<Result>): Promise<Result> => {
@@ -61,7 +61,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       const log = await untilReached(() => service.openLog(name));
       const head = await untilReached(() => log.head());
       return new ExternalLoglet({
-        ...{ log, head, name, clock, random, settings, mutation },
+        ...{ log, head, name, clock, random, settings, failpoint },
         engine: service.engine,
         describe: `${service.description}, log ${name}`,
         valueBytesMax: service.valueBytesMax,

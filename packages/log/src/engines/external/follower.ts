@@ -10,7 +10,7 @@ import { type Batch, checksumSeed } from "./batch.ts";
 import { BatchIndex } from "./batch-index.ts";
 import { BatchReader } from "./batch-reader.ts";
 import { Heads } from "./heads.ts";
-import type { ExternalMutation } from "./mutation.ts";
+import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
@@ -24,7 +24,7 @@ export interface FollowerOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
-  readonly mutation: ExternalMutation | undefined;
+  readonly failpoint: ExternalFailpoint | undefined;
   /** A batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
   /** The log is damaged, or a reader threw: delivery stops. */
@@ -183,12 +183,12 @@ export class Follower implements ReaderSource {
   }
 
   async older(from: number): Promise<readonly Uint8Array[] | undefined> {
-    const { random, settings, mutation } = this.#options;
+    const { random, settings, failpoint } = this.#options;
     for (let failures = 1; !this.#isClosed; failures++) {
       try {
         return await this.#readFrom(from);
       } catch (error) {
-        if (isDamage(error) && mutation === "hole-passed") return [new Uint8Array(0)];
+        if (isDamage(error) && failpoint === "hole-passed") return [new Uint8Array(0)];
         if (!isUnreachable(error)) throw error;
         await this.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
       }
@@ -216,7 +216,7 @@ export class Follower implements ReaderSource {
 
   #hint(nextBatch: number | undefined): void {
     if (this.#isClosed) return;
-    if (nextBatch !== undefined && this.#options.mutation === "hint-trusted") {
+    if (nextBatch !== undefined && this.#options.failpoint === "hint-trusted") {
       this.heads.learn({ ...this.heads.newest, nextBatch });
     }
     if (nextBatch === undefined && !this.#isAppending) this.#hinted = true;

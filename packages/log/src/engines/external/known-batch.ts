@@ -3,7 +3,7 @@
  * did not have everything, or if an older copy is restored. Other nodes may then append again, so the number of batches
  * alone does not show the loss. Each batch therefore has a chain, a checksum of all batches up to it.
  */
-import type { ExternalMutation } from "./mutation.ts";
+import type { ExternalFailpoint } from "./failpoint.ts";
 
 /** A batch that the service has acknowledged. Equal chains mean equal batches up to it. */
 export interface Mark {
@@ -26,13 +26,13 @@ export interface MarkStore {
 export class KnownBatch {
   readonly #log: string;
   readonly #marks: MarkStore | undefined;
-  readonly #mutation: ExternalMutation | undefined;
+  readonly #failpoint: ExternalFailpoint | undefined;
   #newest: Mark;
 
-  constructor(log: string, marks: MarkStore | undefined, mutation?: ExternalMutation) {
+  constructor(log: string, marks: MarkStore | undefined, failpoint?: ExternalFailpoint) {
     this.#log = log;
     this.#marks = marks;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
     this.#newest = marks?.load(log) ?? { number: -1, chain: "" };
   }
 
@@ -53,7 +53,7 @@ export class KnownBatch {
    * it has none. Batches below `firstBatch` may have been trimmed.
    */
   isLost(known: Mark, chain: string | undefined, firstBatch: number): boolean {
-    if (this.#mutation === "lost-batches-accepted" || known.number < 0) return false;
+    if (this.#failpoint === "lost-batches-accepted" || known.number < 0) return false;
     return chain === undefined ? known.number >= firstBatch : chain !== known.chain;
   }
 }

@@ -4,7 +4,7 @@ import type { Appended, LogDelivery, Loglet, Subscription, Tail } from "../../lo
 import { Appends } from "./appends.ts";
 import { checksumSeed } from "./batch.ts";
 import { Follower, isUnreachable } from "./follower.ts";
-import type { ExternalMutation } from "./mutation.ts";
+import type { ExternalFailpoint } from "./failpoint.ts";
 import { backOffMs } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
@@ -23,7 +23,7 @@ export interface ExternalLogletOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
-  readonly mutation: ExternalMutation | undefined;
+  readonly failpoint: ExternalFailpoint | undefined;
   readonly onDamage: (error: QuipuError) => void;
 }
 
@@ -66,13 +66,13 @@ export class ExternalLoglet implements Loglet {
   }
 
   async tail(): Promise<Tail> {
-    const { settings, describe, mutation } = this.#options;
+    const { settings, describe, failpoint } = this.#options;
     if (this.#tails >= settings.tailsMax) {
       throw new QuipuError("OVERLOADED", `${describe}: ${this.#tails} reads wait for the tail of the log`);
     }
     this.#tails += 1;
     try {
-      if (!this.#follower.isFinal && mutation !== "tail-from-cache") {
+      if (!this.#follower.isFinal && failpoint !== "tail-from-cache") {
         await this.#untilReached(() => this.#follower.heads.fresh());
       }
     } finally {

@@ -216,7 +216,7 @@ export class Appends {
   }
 
   #place(operation: Operation, { term, first, last }: Place): void {
-    if (this.#host.mutation === "append-acknowledged-when-proposed" && operation.content.kind === "append") {
+    if (this.#host.failpoint === "append-acknowledged-when-proposed" && operation.content.kind === "append") {
       this.#end(operation).resolve(appendedAt({ first, last }));
       return;
     }

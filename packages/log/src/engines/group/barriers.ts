@@ -39,7 +39,7 @@ export class Barriers {
   #requests = 0;
   /** Barriers in progress for other members. */
   #forPeers = 0;
-  /** The last answer. Only a mutation reads it. */
+  /** The last answer. Only a failpoint reads it. */
   #lastIndex: LogIndex | undefined;
 
   constructor(host: GroupHost, delivery: Delivery) {
@@ -53,9 +53,9 @@ export class Barriers {
   }
 
   tail(): Promise<Tail> {
-    const { settings, nowTicks, mutation } = this.#host;
+    const { settings, nowTicks, failpoint } = this.#host;
     if (this.#delivery.sealedAt !== undefined) return Promise.resolve(this.#tail());
-    if (mutation === "barrier-answer-cached" && this.#lastIndex !== undefined) return Promise.resolve(this.#tail());
+    if (failpoint === "barrier-answer-cached" && this.#lastIndex !== undefined) return Promise.resolve(this.#tail());
     if (this.#waiting >= settings.tailsMax) {
       return Promise.reject(new QuipuError("OVERLOADED", `${this.#waiting} reads wait for the tail of the log`));
     }

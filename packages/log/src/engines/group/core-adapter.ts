@@ -6,14 +6,14 @@ import type {
   ConsensusCore,
   LogIndex,
   MemberId,
-  MultiPaxosMutation,
+  MultiPaxosFailpoint,
   PaxosMessage,
   RaftMessage,
   RestoredState,
 } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import type { GroupEngine, PaxosPeerMessage, RaftPeerMessage } from "@quipu/protocol";
-import type { RaftMutation } from "@quipu/consensus";
+import type { RaftFailpoint } from "@quipu/consensus";
 import type { LogLayout } from "./log-layout.ts";
 import type { RestoredGroup } from "./restore.ts";
 import type { GroupSettings } from "./settings.ts";
@@ -21,9 +21,9 @@ import type { GroupSettings } from "./settings.ts";
 export type CoreMessage = RaftMessage | PaxosMessage;
 export type CorePeerMessage = RaftPeerMessage | PaxosPeerMessage;
 
-export interface CoreMutations {
-  readonly raft: RaftMutation | undefined;
-  readonly multiPaxos: MultiPaxosMutation | undefined;
+export interface CoreFailpoints {
+  readonly raft: RaftFailpoint | undefined;
+  readonly multiPaxos: MultiPaxosFailpoint | undefined;
 }
 
 export interface CoreAdapter<Message extends CoreMessage> {
@@ -37,7 +37,7 @@ export interface CoreAdapter<Message extends CoreMessage> {
     random: Random,
     settings: GroupSettings,
     restored: RestoredState,
-    mutations: CoreMutations,
+    failpoints: CoreFailpoints,
   ): ConsensusCore<Message>;
   /** How its log is stored in the write-ahead log. */
   layoutOf(restored: RestoredGroup, keepsHardState: boolean): LogLayout;

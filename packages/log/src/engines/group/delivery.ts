@@ -93,7 +93,7 @@ export class Delivery implements ReaderSource {
   // Readers find here what was delivered before they subscribed.
 
   get end(): number {
-    const last = this.#host.mutation === "reader-passes-seal" ? undefined : this.#sealedAt;
+    const last = this.#host.failpoint === "reader-passes-seal" ? undefined : this.#sealedAt;
     return Math.min(this.#delivered, last ?? this.#delivered) + 1;
   }
 
@@ -142,6 +142,6 @@ export class Delivery implements ReaderSource {
   }
 
   #readable(index: number): boolean {
-    return this.#sealedAt === undefined || index < this.#sealedAt || this.#host.mutation === "reader-passes-seal";
+    return this.#sealedAt === undefined || index < this.#sealedAt || this.#host.failpoint === "reader-passes-seal";
   }
 }

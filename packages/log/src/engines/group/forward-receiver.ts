@@ -6,7 +6,7 @@
 import type { MemberId, Term } from "@quipu/consensus";
 import { NumberMap } from "@quipu/core";
 import type { Forward, ForwardReply } from "@quipu/protocol";
-import { lifeOf } from "./forwarder.ts";
+import { incarnationOf } from "./forwarder.ts";
 import type { Answer, GroupHost, LocalInput } from "./group-host.ts";
 
 type Outcome = ForwardReply["outcome"];
@@ -26,7 +26,7 @@ interface Stream {
 }
 
 /** Incarnations remembered per sender and term: the current one, and earlier ones whose messages may be late. */
-const livesOfSenderMax = 16;
+const incarnationsOfSenderMax = 16;
 
 export class ForwardReceiver {
   readonly #host: GroupHost;
@@ -62,7 +62,7 @@ export class ForwardReceiver {
     if (stream === undefined) return;
     const { sequence } = forward;
     const answered = stream.answers.get(sequence);
-    const anyOrder = this.#host.mutation === "forward-order-ignored";
+    const anyOrder = this.#host.failpoint === "forward-order-ignored";
     if (answered !== undefined) this.#reply(from, forward, answered);
     if (answered !== undefined || (sequence < stream.expected && !anyOrder)) return;
     if (!leads) {
@@ -95,7 +95,7 @@ export class ForwardReceiver {
 
   #find(from: MemberId, forward: Forward, leads: boolean): Stream | undefined {
     const streams = this.#streams.get(from) ?? [];
-    const place = streams.findIndex(({ id }) => lifeOf(id) === lifeOf(forward.stream));
+    const place = streams.findIndex(({ id }) => incarnationOf(id) === incarnationOf(forward.stream));
     const known = streams[place];
     if (known !== undefined && place < streams.length - 1) streams.push(...streams.splice(place, 1));
     if (known?.id === forward.stream) return known;
@@ -106,7 +106,7 @@ export class ForwardReceiver {
       if (known !== undefined || !this.#hasForgotten) this.#refuseForGood(from, forward);
       return undefined;
     }
-    if (forward.sequence !== 1 && this.#host.mutation !== "forward-order-ignored") {
+    if (forward.sequence !== 1 && this.#host.failpoint !== "forward-order-ignored") {
       this.#reply(from, forward, { kind: "outOfOrder", expected: 1 });
       return undefined;
     }
@@ -116,7 +116,7 @@ export class ForwardReceiver {
     // Do not wait for gaps in the streams of earlier incarnations.
     for (const earlier of streams) earlier.early.clear();
     streams.push(made);
-    if (streams.length > livesOfSenderMax) {
+    if (streams.length > incarnationsOfSenderMax) {
       streams.shift();
       this.#hasForgotten = true;
     }

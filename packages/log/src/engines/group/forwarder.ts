@@ -11,31 +11,31 @@ import type { GroupHost } from "./group-host.ts";
 import type { Operation, Place } from "./operation.ts";
 
 /** Streams per incarnation of a sender: each time it turns to a leader it begins the next one. */
-const streamsOfLife = 0x1_0000;
+const streamsOfIncarnation = 0x1_0000;
 
 /** Allocates the stream ids of a member in ascending order. When they are used up, it starts a new incarnation. */
 export class Streams {
   readonly #random: Random;
-  #life: number;
+  #incarnation: number;
   #begun = 0;
 
   constructor(random: Random) {
     this.#random = random;
-    this.#life = random.uint32();
+    this.#incarnation = random.uint32();
   }
 
   next(): number {
-    if (this.#begun === streamsOfLife) {
-      this.#life = this.#random.uint32();
+    if (this.#begun === streamsOfIncarnation) {
+      this.#incarnation = this.#random.uint32();
       this.#begun = 0;
     }
-    return this.#life * streamsOfLife + this.#begun++;
+    return this.#incarnation * streamsOfIncarnation + this.#begun++;
   }
 }
 
 /** Streams of one incarnation are ordered: a leader ignores a stream that is older than one it already knows. */
-export function lifeOf(stream: number): number {
-  return Math.floor(stream / streamsOfLife);
+export function incarnationOf(stream: number): number {
+  return Math.floor(stream / streamsOfIncarnation);
 }
 
 interface Sent {

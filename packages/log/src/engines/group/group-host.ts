@@ -14,7 +14,7 @@ import type {
 } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
 import type { PeerHub } from "../../peer/peer-hub.ts";
-import type { GroupMutation } from "./mutation.ts";
+import type { GroupFailpoint } from "./failpoint.ts";
 import type { GroupSettings } from "./settings.ts";
 
 /** Messages between the replicas of one group on different nodes. */
@@ -53,7 +53,7 @@ export interface GroupHost {
   readonly settings: GroupSettings;
   readonly hub: PeerHub;
   readonly random: Random;
-  readonly mutation: GroupMutation | undefined;
+  readonly failpoint: GroupFailpoint | undefined;
   /** Ticks since the group was opened. */
   readonly nowTicks: number;
   readonly leadership: Leadership;

@@ -33,7 +33,7 @@ import { ForwardReceiver } from "./forward-receiver.ts";
 import { MembershipController } from "./membership-controller.ts";
 import type { LogLayout } from "./log-layout.ts";
 import { LogSizes } from "./log-sizes.ts";
-import type { GroupMutation } from "./mutation.ts";
+import type { GroupFailpoint } from "./failpoint.ts";
 import { type GroupWriter, Persister } from "./persister.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 import { RepeatedAnswers } from "./repeated-answers.ts";
@@ -68,12 +68,12 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly restored: RestoredState;
   readonly writer: GroupWriter;
   readonly hub: PeerHub;
-  readonly nodeHeartbeats: Pick<NodeHeartbeats, "lifeOf" | "silentTicks">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "silentTicks">;
   readonly clock: Pick<Clock, "endOfTurn" | "setTimer">;
   readonly random: Random;
   readonly settings: GroupSettings;
   readonly onFatal: (error: unknown) => void;
-  readonly mutation: GroupMutation | undefined;
+  readonly failpoint: GroupFailpoint | undefined;
   readonly observe: ((group: number, group_: ConsensusGroup) => void) | undefined;
   readonly onConfiguration: ((configuration: Configuration, group: number) => void) | undefined;
   /** The group woke up and needs every tick again. */
@@ -89,7 +89,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly settings: GroupSettings;
   readonly hub: PeerHub;
   readonly random: Random;
-  readonly mutation: GroupMutation | undefined;
+  readonly failpoint: GroupFailpoint | undefined;
   readonly delivery: Delivery;
   readonly appends: Appends;
   readonly barriers: Barriers;
@@ -137,7 +137,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#messageBytesMax = Math.max(adapter.messageBytesMax(options.settings), options.settings.appendBytesMax);
     this.hub = options.hub;
     this.random = options.random;
-    this.mutation = options.mutation;
+    this.failpoint = options.failpoint;
     this.#core = options.core;
     this.#onFatal = options.onFatal;
     this.#observe = options.observe;
@@ -308,7 +308,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   receive(from: MemberId, message: GroupMessage): void {
     if (this.quiesce.isQuiesced) {
-      if (this.mutation === "sleeps-deaf") return;
+      if (this.failpoint === "sleeps-deaf") return;
       if (this.quiesce.isEndedBy(message)) this.wake(from);
     }
     if (this.#jobs.length >= this.settings.waitingInputsMax) this.#droppedInputs++;
@@ -476,12 +476,12 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     }
     if (effect.truncateFrom !== undefined) this.#sizes.truncateFrom(effect.truncateFrom);
     this.#sizes.append(effect.append);
-    if (this.mutation === "send-after-ignored") for (const envelope of effect.sendAfter) this.#send(envelope);
+    if (this.failpoint === "send-after-ignored") for (const envelope of effect.sendAfter) this.#send(envelope);
     this.#persister.add(effect);
   }
 
   #durable(token: number, sendAfter: readonly Envelope<Message>[]): void {
-    if (this.mutation !== "send-after-ignored") for (const envelope of sendAfter) this.#send(envelope);
+    if (this.failpoint !== "send-after-ignored") for (const envelope of sendAfter) this.#send(envelope);
     this.run(() => this.step({ type: "persisted", token }));
   }
 

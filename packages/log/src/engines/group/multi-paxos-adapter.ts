@@ -15,7 +15,7 @@ export const multiPaxosAdapter: CoreAdapter<PaxosMessage> = {
       random,
       settings: multiPaxosSettings(settings),
       restored,
-      ...(multiPaxos !== undefined && { mutation: multiPaxos }),
+      ...(multiPaxos !== undefined && { failpoint: multiPaxos }),
     }),
   layoutOf: (restored, keepsHardState) => new JournalLayout(restored, keepsHardState),
   messageBytesMax: (settings) => multiPaxosSettings(settings).messageBytesMax,

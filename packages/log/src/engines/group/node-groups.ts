@@ -198,15 +198,15 @@ export class NodeGroups {
     restored: RestoredGroup,
     adapter: CoreAdapter<Message>,
   ): DrivenGroup<Message> {
-    const { wal, hub, clock, random, onFatal, mutation, coreMutation, multiPaxosMutation } = this.#options;
-    const mutations = { raft: coreMutation, multiPaxos: multiPaxosMutation };
+    const { wal, hub, clock, random, onFatal, failpoint, coreFailpoint, multiPaxosFailpoint } = this.#options;
+    const failpoints = { raft: coreFailpoint, multiPaxos: multiPaxosFailpoint };
     // A separate generator, so that draws of one group do not affect another.
     const ofCore = new SeededRandom(random.uint32());
     return new DrivenGroup({
       group,
       adapter,
-      core: adapter.makeCore(hub.member, ofCore, this.#settings, restored, mutations),
-      layout: adapter.layoutOf(restored, mutation !== "hard-state-not-written"),
+      core: adapter.makeCore(hub.member, ofCore, this.#settings, restored, failpoints),
+      layout: adapter.layoutOf(restored, failpoint !== "hard-state-not-written"),
       restored,
       writer: wal,
       hub,
@@ -215,7 +215,7 @@ export class NodeGroups {
       random: new SeededRandom(random.uint32()),
       settings: this.#settings,
       onFatal,
-      mutation,
+      failpoint,
       observe: this.#options.observe,
       onConfiguration: this.#options.onConfiguration,
       onWoken: () => this.#addWakeful(group),

@@ -22,14 +22,14 @@ export interface NodeHeartbeatOptions {
 }
 
 interface Heard {
-  life: number;
+  incarnation: number;
   atTicks: number;
 }
 
 export class NodeHeartbeats {
   readonly #options: NodeHeartbeatOptions;
   /** When this process began, which identifies it: two processes of one node never begin in the same millisecond. */
-  readonly #life: number;
+  readonly #incarnation: number;
   /** Members that are alive; bounded by the peers of the network. */
   readonly #heard: Map<MemberId, Heard> = new Map();
   /** Since when other members are silent. */
@@ -38,13 +38,13 @@ export class NodeHeartbeats {
 
   constructor(options: NodeHeartbeatOptions) {
     this.#options = options;
-    this.#life = Math.floor(options.clock.wallMs()) % randomIdEnd;
-    options.hub.handle("nodeHeartbeat", (from, { life }) => this.#onNodeHeartbeat(from, life));
+    this.#incarnation = Math.floor(options.clock.wallMs()) % randomIdEnd;
+    options.hub.handle("nodeHeartbeat", (from, { incarnation }) => this.#onNodeHeartbeat(from, incarnation));
   }
 
   /** Identifies the live process of a member; undefined: the member is silent. */
-  lifeOf(member: MemberId): number | undefined {
-    return this.#heard.get(member)?.life;
+  incarnationOf(member: MemberId): number | undefined {
+    return this.#heard.get(member)?.incarnation;
   }
 
   /** How long nothing was heard of a near member; at most since this process has started. 0: it is alive. */
@@ -56,7 +56,7 @@ export class NodeHeartbeats {
     const { hub, everyTicks, silenceTicks, onGone } = this.#options;
     this.#nowTicks++;
     if (this.#nowTicks % everyTicks === 0) {
-      for (const peer of hub.near()) hub.send(peer, { type: "nodeHeartbeat", life: this.#life });
+      for (const peer of hub.near()) hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
     }
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks <= silenceTicks) continue;
@@ -66,13 +66,13 @@ export class NodeHeartbeats {
     }
   }
 
-  #onNodeHeartbeat(from: MemberId, life: number): void {
+  #onNodeHeartbeat(from: MemberId, incarnation: number): void {
     const heard = this.#heard.get(from);
-    if (heard?.life === life) {
+    if (heard?.incarnation === incarnation) {
       heard.atTicks = this.#nowTicks;
       return;
     }
-    this.#heard.set(from, { life, atTicks: this.#nowTicks });
+    this.#heard.set(from, { incarnation, atTicks: this.#nowTicks });
     this.#silentSince.delete(from);
     if (heard !== undefined) this.#options.onGone(from);
     this.#options.onBack(from);

@@ -1,11 +1,11 @@
 /** The ports and settings of a node's groups. */
-import type { Configuration, MemberId, MultiPaxosMutation, RaftMutation } from "@quipu/consensus";
+import type { Configuration, MemberId, MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
 import type { Clock, Random } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import type { PeerHub } from "../../peer/peer-hub.ts";
 import type { WriteAheadLog } from "../../write-ahead-log/write-ahead-log.ts";
 import type { ConsensusGroup } from "./group.ts";
-import type { GroupMutation } from "./mutation.ts";
+import type { GroupFailpoint } from "./failpoint.ts";
 import type { GroupSettings } from "./settings.ts";
 
 export interface GroupEnginesOptions {
@@ -34,9 +34,9 @@ export interface GroupEnginesOptions {
   /** Called when a group or the disk has failed: production ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */
-  readonly mutation?: GroupMutation;
-  readonly coreMutation?: RaftMutation;
-  readonly multiPaxosMutation?: MultiPaxosMutation;
+  readonly failpoint?: GroupFailpoint;
+  readonly coreFailpoint?: RaftFailpoint;
+  readonly multiPaxosFailpoint?: MultiPaxosFailpoint;
   /** Called after every step of a core, before its effects are carried out: for the simulator's invariants. */
   readonly observe?: (group: number, group_: ConsensusGroup) => void;
   /**

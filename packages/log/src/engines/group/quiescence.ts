@@ -41,14 +41,14 @@ interface Asleep {
   readonly type: "asleep";
   readonly leader: MemberId;
   /** On a follower: identifies the process of its leader. */
-  readonly life: number | undefined;
+  readonly incarnation: number | undefined;
   /** On a leader: members whose nodes were unreachable, so that they do not know that the group sleeps. */
   readonly absent: readonly MemberId[];
 }
 
 export interface QuiescenceOptions {
   readonly host: GroupHost;
-  readonly nodeHeartbeats: Pick<NodeHeartbeats, "lifeOf">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf">;
   /** True if this member has no work in progress. */
   readonly isIdle: () => boolean;
 }
@@ -66,7 +66,7 @@ const awake: State = { type: "awake" };
 
 export class Quiescence {
   readonly #host: GroupHost;
-  readonly #nodeHeartbeats: Pick<NodeHeartbeats, "lifeOf">;
+  readonly #nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf">;
   readonly #isIdle: () => boolean;
   readonly #electionTicks: number;
   /** With a heartbeat interval, this stays below the time that a follower waits for its leader. */
@@ -192,11 +192,11 @@ export class Quiescence {
   onQuiesce(from: MemberId, { group, term, attempt, last }: QuiesceMessage): void {
     const { hub } = this.#host;
     const view = this.#host.inspect();
-    const life = this.#nodeHeartbeats.lifeOf(from);
+    const incarnation = this.#nodeHeartbeats.incarnationOf(from);
     const isFollower = view.role === "follower" && view.leader === from && view.term === term;
     const hasAll = view.last === last && isSettled(view);
-    if (!isFollower || !hasAll || life === undefined || !this.#isIdle()) return;
-    this.#state = { type: "asleep", leader: from, life, absent: [] };
+    if (!isFollower || !hasAll || incarnation === undefined || !this.#isIdle()) return;
+    this.#state = { type: "asleep", leader: from, incarnation, absent: [] };
     hub.send(from, { type: "quiesceReply", group, term, attempt });
   }
 
@@ -227,7 +227,7 @@ export class Quiescence {
   }
 
   #quiesce(absent: readonly MemberId[]): void {
-    this.#state = { type: "asleep", leader: this.#host.member, life: undefined, absent };
+    this.#state = { type: "asleep", leader: this.#host.member, incarnation: undefined, absent };
   }
 
   /**
@@ -247,11 +247,11 @@ export class Quiescence {
   }
 
   #isAbsent(member: MemberId): boolean {
-    return member !== this.#host.member && this.#nodeHeartbeats.lifeOf(member) === undefined;
+    return member !== this.#host.member && this.#nodeHeartbeats.incarnationOf(member) === undefined;
   }
 
-  #isGone({ leader, life }: Asleep): boolean {
-    return this.#nodeHeartbeats.lifeOf(leader) !== life;
+  #isGone({ leader, incarnation }: Asleep): boolean {
+    return this.#nodeHeartbeats.incarnationOf(leader) !== incarnation;
   }
 }
 

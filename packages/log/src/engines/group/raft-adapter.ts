@@ -14,7 +14,7 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
       random,
       settings: raftSettings(settings),
       restored,
-      ...(raft !== undefined && { mutation: raft }),
+      ...(raft !== undefined && { failpoint: raft }),
     }),
   layoutOf: (restored, keepsHardState) => new DenseLayout(restored, keepsHardState),
   messageBytesMax: (settings) => raftSettings(settings).messageBytesMax,

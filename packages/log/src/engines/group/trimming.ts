@@ -110,7 +110,7 @@ export class Trimming {
 
   /** A majority can continue without the log up to here. */
   #agreed(): number {
-    if (this.#host.mutation === "trim-on-own-checkpoint-only") return this.#own;
+    if (this.#host.failpoint === "trim-on-own-checkpoint-only") return this.#own;
     const said = (member: MemberId): number =>
       member === this.#host.member ? this.#own : (this.#others.get(member) ?? 0);
     return Math.min(this.#own, quorumIndex(this.#host.configuration, said));

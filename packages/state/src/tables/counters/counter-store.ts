@@ -20,7 +20,7 @@ import { hashValue } from "../../common/hash-value.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import type { Position } from "../../common/keys.ts";
 import { ExpiryMeans } from "../../common/keyspace.ts";
-import type { CounterMutation } from "../../common/mutation.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { ByteTable } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
@@ -109,8 +109,8 @@ export class CounterStore implements EndingTable, TrackedEntries, LargeTable {
   #size = 0;
   #storedBytes = 0;
 
-  constructor(seed: number, writer: ByteWriter, sum: HashSum, mutation?: CounterMutation) {
-    this.rules = new RuleTable(sum, mutation);
+  constructor(seed: number, writer: ByteWriter, sum: HashSum, failpoint?: CounterFailpoint) {
+    this.rules = new RuleTable(sum, failpoint);
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
     this.#words = this.#table.entries;
     this.#writer = writer;

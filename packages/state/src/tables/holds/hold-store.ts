@@ -9,7 +9,7 @@ import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../../common/codec-fields.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import { type KeyName, samePosition } from "../../common/keys.ts";
-import type { CounterMutation } from "../../common/mutation.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { ByteColumn } from "../../storage/byte-column.ts";
 import { ByteTable, ownerField, shapeField } from "../../storage/byte-table.ts";
@@ -58,7 +58,7 @@ export interface NewHold extends HoldContent {
 export interface HoldStoreOptions {
   readonly seed: number;
   readonly retentionMs: number;
-  readonly mutation: CounterMutation | undefined;
+  readonly failpoint: CounterFailpoint | undefined;
 }
 
 export class HoldStore implements EndingTable, TrackedEntries {
@@ -66,7 +66,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly entries: this = this;
   readonly #counters: CounterStore;
   readonly #retentionMs: number;
-  readonly #mutation: CounterMutation | undefined;
+  readonly #failpoint: CounterFailpoint | undefined;
   readonly #table: ByteTable;
   readonly #words: EntryChunks;
   /** Contents of open and expired holds. Those of others are not needed any more. */
@@ -87,14 +87,14 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** `retentionMs`: how long an ended hold is remembered. */
   constructor(
     counters: CounterStore,
-    { seed, retentionMs, mutation }: HoldStoreOptions,
+    { seed, retentionMs, failpoint }: HoldStoreOptions,
     writer: ByteWriter,
     sum: HashSum,
   ) {
     this.#table = new ByteTable(seed, entryWords, 0);
     this.#counters = counters;
     this.#retentionMs = retentionMs;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
     this.#words = this.#table.entries;
     this.#writer = writer;
     this.#ends = new HoldEnds(this.#table);
@@ -201,7 +201,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     if (mark === null) return -1;
     const counter = this.#counters.find(this.database(id), key);
     const present = counter < 0 ? null : this.#counters.heldMark(counter);
-    if (this.#mutation === "hold-knows-only-the-key") return present === null ? -1 : counter;
+    if (this.#failpoint === "hold-knows-only-the-key") return present === null ? -1 : counter;
     return present !== null && samePosition(present, mark) ? counter : -1;
   }
 
@@ -282,7 +282,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   #change(id: number, amount: HeldAmount, sign: 1 | -1, endsAtMs: number): void {
-    if (this.#mutation === "held-amount-not-reserved") return;
+    if (this.#failpoint === "held-amount-not-reserved") return;
     const { key, delta, mark } = amount;
     if (mark === null) this.#counters.heldNames.change({ database: this.database(id), key }, delta, sign, endsAtMs);
     else this.#counters.changeHeld(this.counterOf(id, amount), delta, sign, endsAtMs);
@@ -360,7 +360,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
       return this.expiry.setAside(id);
     }
     const endedAtMs = this.endsAtMs(id) + (context.clockMs - context.logTimeMs);
-    if (this.#mutation !== "expired-hold-keeps-amounts") this.giveBack(id, this.content(id).amounts);
+    if (this.#failpoint !== "expired-hold-keeps-amounts") this.giveBack(id, this.content(id).amounts);
     this.close(id, holdExpired, endedAtMs);
   }
 

@@ -12,7 +12,7 @@ import { adjusted, deadlineAfter, deadlineIn, isReached, laterOf, type Now } fro
 import type { HashSum } from "../../common/hash.ts";
 import { type KeyName, keyText } from "../../common/keys.ts";
 import type { MachineLimits } from "../../common/limits.ts";
-import type { CounterMutation } from "../../common/mutation.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { OutcomeValue } from "../../common/outcome.ts";
 import { nil, one, zero } from "../../common/outcomes.ts";
 import type { LinePlace, Resumed } from "../../common/resumed.ts";
@@ -33,7 +33,7 @@ const kind: EntryKind<Lock> = {
 
 export interface LockStoreOptions {
   readonly limits: Pick<MachineLimits, "lockAnswerMs" | "lockAbsenceMs">;
-  readonly mutation: CounterMutation | undefined;
+  readonly failpoint: CounterFailpoint | undefined;
   /** Takes the outcome of a command that has waited. */
   readonly answer: (resumed: Resumed) => void;
 }
@@ -69,13 +69,13 @@ export class LockStore implements EndingTable {
 
   /** True if the token holds the lock now. */
   isHeldBy(name: KeyName, token: number | bigint, now: Now): boolean {
-    const { mutation } = this.#options;
+    const { failpoint } = this.#options;
     const holders = this.find(name)?.holders ?? [];
-    if (mutation === "fence-accepts-any-token") return true;
+    if (failpoint === "fence-accepts-any-token") return true;
     return holders.some(
       (holder) =>
         holder.token === token &&
-        (mutation === "fence-ignores-lost-leases" || (!holder.isLost && !isReached(holder.ends, now))),
+        (failpoint === "fence-ignores-lost-leases" || (!holder.isLost && !isReached(holder.ends, now))),
     );
   }
 
@@ -188,7 +188,7 @@ export class LockStore implements EndingTable {
     if (!isReached(holder.ends, now)) return false;
     if (!holder.isLost) {
       holder.isLost = true;
-      const delayMs = this.#options.mutation === "no-lock-delay" ? 0 : holder.delayMs;
+      const delayMs = this.#options.failpoint === "no-lock-delay" ? 0 : holder.delayMs;
       holder.ends = adjusted(deadlineAfter(holder.ends, delayMs), delayMs, now);
       if (!isReached(holder.ends, now)) return false;
     }
@@ -232,9 +232,9 @@ export class LockStore implements EndingTable {
   }
 
   #next(lock: Lock): Waiter | undefined {
-    const next = lock.waiters.at(this.#options.mutation === "last-waiter-first" ? -1 : 0);
+    const next = lock.waiters.at(this.#options.failpoint === "last-waiter-first" ? -1 : 0);
     if (next === undefined) return undefined;
-    return hasPlace(lock, next.permits) || this.#options.mutation === "lock-with-two-owners" ? next : undefined;
+    return hasPlace(lock, next.permits) || this.#options.failpoint === "lock-with-two-owners" ? next : undefined;
   }
 
   #schedule(lock: Lock): void {

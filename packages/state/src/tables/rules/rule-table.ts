@@ -9,7 +9,7 @@ import { type ByteReader, ByteWriter, lsn } from "@quipu/core";
 import { readFlag, readPosition, systemDatabase, writeFlag, writePosition } from "../../common/codec-fields.ts";
 import type { ContentHash, HashSum } from "../../common/hash.ts";
 import type { Position } from "../../common/keys.ts";
-import type { CounterMutation } from "../../common/mutation.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import { makeStoreKey } from "../../common/store-key.ts";
 import type { ByteTable } from "../../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../../storage/change-tracker.ts";
@@ -54,7 +54,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   readonly entries: this = this;
   readonly idLimit: number = 1;
   readonly tracker: ChangeTracker;
-  readonly #mutation: CounterMutation | undefined;
+  readonly #failpoint: CounterFailpoint | undefined;
   #set = new RuleSet({ version: 0, rules: [] });
   #before: EarlierRetention = { untilMs: 0, shortestMs: 0 };
   /** When the present windows came, in log time; and whether all counters from before are in them (windows.ts). */
@@ -70,8 +70,8 @@ export class RuleTable implements StateTable, TrackedEntries {
    */
   #known = new Uint8Column();
 
-  constructor(sum: HashSum, mutation: CounterMutation | undefined) {
-    this.#mutation = mutation;
+  constructor(sum: HashSum, failpoint: CounterFailpoint | undefined) {
+    this.#failpoint = failpoint;
     this.tracker = new ChangeTracker(this, sum);
   }
 
@@ -112,7 +112,7 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** What holds for a key that has no entry among the counters. */
   find(database: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): EffectiveRule {
-    if (this.#mutation === "rules-ignore-absent-keys") return noRule;
+    if (this.#failpoint === "rules-ignore-absent-keys") return noRule;
     return this.#set.effective[this.#set.find(database, bytes, start, end)] as EffectiveRule;
   }
 
@@ -185,7 +185,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   #take(set: RuleSet): void {
     this.#set = set;
     this.#encode();
-    if (this.#mutation !== "counters-remember-old-rules") this.#known = new Uint8Column();
+    if (this.#failpoint !== "counters-remember-old-rules") this.#known = new Uint8Column();
   }
 
   isPresent(): boolean {

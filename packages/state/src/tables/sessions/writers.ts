@@ -9,7 +9,7 @@
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "@quipu/core";
 import type { HashSum } from "../../common/hash.ts";
-import type { CounterMutation } from "../../common/mutation.ts";
+import type { CounterFailpoint } from "../../common/failpoint.ts";
 import type { RecordId } from "../../common/record-header.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../../common/store-key.ts";
 import { bytesTie, type EntryKind, KeptEntries } from "../../storage/kept-entries.ts";
@@ -55,11 +55,11 @@ export class Writers implements StateTable {
   /** Ids among the entries, by {@link numberOf}. */
   readonly #ids = new Map<number, number>();
   readonly #writersMax: number;
-  readonly #mutation: CounterMutation | undefined;
+  readonly #failpoint: CounterFailpoint | undefined;
 
-  constructor(writersMax: number, mutation: CounterMutation | undefined, writer: ByteWriter, sum: HashSum) {
+  constructor(writersMax: number, failpoint: CounterFailpoint | undefined, writer: ByteWriter, sum: HashSum) {
     this.#writersMax = writersMax;
-    this.#mutation = mutation;
+    this.#failpoint = failpoint;
     this.entries = new KeptEntries(kind, writer, sum);
   }
 
@@ -95,13 +95,13 @@ export class Writers implements StateTable {
   admit({ node, incarnation, number, isRemote = false }: RecordId): Admission {
     const id = this.#ids.get(numberOf(node, isRemote));
     const writer = id === undefined ? undefined : this.entries.item(id);
-    const allowsGap = this.#mutation === "writer-gap-accepted";
+    const allowsGap = this.#failpoint === "writer-gap-accepted";
     if (id === undefined || writer === undefined || incarnation > writer.incarnation) {
       if (number !== 1 && !allowsGap) return "void";
       if (writer === undefined && this.size >= this.#writersMax) return "void";
     } else {
       if (incarnation < writer.incarnation) return "void";
-      if (number <= writer.lastNumber) return this.#mutation === "duplicate-record-applied" ? "apply" : "duplicate";
+      if (number <= writer.lastNumber) return this.#failpoint === "duplicate-record-applied" ? "apply" : "duplicate";
       if (number !== writer.lastNumber + 1 && !allowsGap) return "void";
     }
     if (id === undefined || writer === undefined) this.#add({ node, isRemote, incarnation, lastNumber: number });

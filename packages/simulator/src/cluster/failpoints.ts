@@ -1,0 +1,544 @@
+/**
+ * Deliberate bugs of a cluster, each with the check that must catch it and the settings that favour it. The tables
+ * are records over the unions of the packages, so that a new failpoint without a line here does not compile.
+ */
+import type { MultiPaxosFailpoint, RaftFailpoint } from "@quipu/consensus";
+import type { ExternalFailpoint, GroupFailpoint, LogFailpoint, VirtualLogFailpoint } from "@quipu/log";
+import type {
+  ArchiveFailpoint,
+  BackupFailpoint,
+  ClusterFailpoint,
+  CheckpointerFailpoint,
+  EventFailpoint,
+  ReplicaFailpoint,
+} from "@quipu/shard";
+import type {
+  CounterFailpoint,
+  LockFailpoint,
+  ScriptFailpoint,
+  SplitFailpoint,
+  UserFailpoint,
+  TransactionFailpoint,
+} from "@quipu/state";
+import type { CheckName } from "../failure.ts";
+import { loneFailpoints } from "./lone-failpoints.ts";
+import type { ClusterFailpointSet, LinkFailpoint } from "./failpoint-set.ts";
+import {
+  changes,
+  damage,
+  disorder,
+  elections,
+  kills,
+  lateEchoes,
+  lateSwitching,
+  moves,
+  newLeaders,
+  noOtherFaults,
+  onlyChanges,
+  plain,
+  powerCuts,
+  quietSwitching,
+  readers,
+  shrinks,
+  splits,
+  snapshots,
+  switching,
+  trims,
+  type Favours,
+  type Trap,
+} from "./failpoint-swarms.ts";
+import { losingSwarm } from "./service-loss.ts";
+import { noFeatures } from "./swarm.ts";
+
+export interface ClusterFailpointCase {
+  readonly name: string;
+  readonly failpoints: ClusterFailpointSet;
+  readonly swarm: Favours;
+  /** A failure of any other check does not count. */
+  readonly check: CheckName;
+}
+
+const core: Readonly<Record<RaftFailpoint, Trap>> = {
+  "seal-not-final": ["seal", switching],
+  "vote-not-persisted": ["promise-not-durable", elections],
+  "acknowledge-before-persist": ["promise-not-durable", powerCuts],
+  "leader-counts-itself-early": ["committed-without-quorum", elections],
+  "commit-old-term-by-counting": ["committed-old-term", elections],
+  "truncate-matching-suffix": ["committed-without-quorum", disorder],
+  "vote-ignores-log": ["leader-completeness", elections],
+  "two-votes-per-term": ["went-back", { ...elections, goes: 100 }],
+  "read-before-own-term-commit": ["read-stale", newLeaders],
+  "read-without-quorum": ["read-stale", readers],
+  // Late echoes of a leadership that is over: a leader that is heard by nobody and hears what was sent long ago.
+  "barrier-reused": ["read-stale", { ...readers, ...lateEchoes }],
+  "joint-quorum-of-new-only": ["committed-without-quorum", onlyChanges],
+  "learner-counted": ["committed-without-quorum", { ...changes, wipes: 800 }],
+  "configuration-kept-after-truncation": ["configuration", changes],
+  // Writes that are still under way when another leader replaces what they hold.
+  "stale-acknowledgement": [
+    "promise-not-durable",
+    { ...disorder, tickMs: 10, electionTicks: 5, ioLatencyUsMax: 30_000, slowIo: 300 },
+  ],
+  "restart-forgets-configuration": ["configuration", { ...changes, ...trims }],
+  "commit-beyond-match": ["not-live", disorder],
+  "change-before-own-term-commit": ["configuration", changes],
+};
+
+/** No core accepts entries after a seal, so `reader-passes-seal` cannot show here; the conformance suite of loglets catches it. */
+const engine: Readonly<Record<Exclude<GroupFailpoint, "reader-passes-seal">, Trap>> = {
+  "send-after-ignored": ["promise-not-durable", powerCuts],
+  "hard-state-not-written": ["promise-not-durable", elections],
+  "append-acknowledged-when-proposed": ["acknowledged-lost", elections],
+  "trim-on-own-checkpoint-only": ["trimmed-too-far", snapshots],
+  "barrier-answer-cached": ["read-stale", readers],
+  "forward-order-ignored": ["log-order", { ...disorder, recordsInFlightMax: 4, pipelineMax: 8 }],
+  "sleeps-deaf": ["not-live", { ...elections, thinkUs: 500_000 }],
+  // Caught where neither of the two that cannot hear each other comes to lead.
+  "no-relays": ["not-live", { ...noOtherFaults, linkStaysCut: "both ways", goes: 60 }],
+};
+
+/** Almost every bit that changes is in a length, and nothing else ends the connection. */
+const link: Readonly<Record<LinkFailpoint, Trap>> = {
+  "length-unchecked": [
+    "not-live",
+    { ...noOtherFaults, streamDamaged: 200, kills: 0, partitions: 0, linkStaysCut: "none" },
+  ],
+};
+
+/**
+ * A log that a snapshot replaces although it reaches further: a leader that nobody hears gathers much, the others get a
+ * little ahead of what they had in common, and trim. Nothing else goes wrong, or it would hardly ever come to that.
+ */
+const overtaken: Favours = {
+  ...noOtherFaults,
+  clients: 30,
+  readers: 0,
+  pipelineMax: 1,
+  thinkUs: 60_000,
+  goes: 600,
+  timeoutUs: 5_000_000,
+  recordsInFlightMax: 32,
+  checkpoints: 10_000,
+  checkpointIntervalMs: 300,
+  followerPinBytes: 0,
+  chaosEveryUs: 20_000,
+  partitions: 5_000,
+  partitionUsMax: 300_000,
+  kills: 100,
+  restartUsMax: 100_000,
+};
+
+const onPaxos: Favours = { initialEngine: "multi-paxos", engines: ["multi-paxos"], wipes: 0, memberChanges: 0 };
+const paxosElections: Favours = { ...elections, ...onPaxos };
+const paxosDisorder: Favours = { ...disorder, ...onPaxos };
+const paxosReaders: Favours = { ...readers, ...onPaxos };
+
+/** Much in doubt, told in small messages. */
+const inChunks: Favours = {
+  ...paxosDisorder,
+  messageBytesMax: 512,
+  messagesInFlightMax: 2,
+  recordBytesTarget: 1_000,
+  recordsInFlightMax: 4,
+  pipelineMax: 8,
+  frameLost: 1_500,
+  minorityStaysDead: false,
+};
+
+/** Many slots under way at once, of which the network loses some, and leaders that die meanwhile. */
+const holes: Favours = {
+  ...paxosDisorder,
+  nodes: 3,
+  initialMembers: 3,
+  minorityStaysDead: false,
+  messageBytesMax: 512,
+  messagesInFlightMax: 64,
+  recordBytesTarget: 200,
+  recordsInFlightMax: 4,
+  forwardWindow: 64,
+  pipelineMax: 8,
+  thinkUs: 2_000,
+  frameLost: 1_500,
+  frameRepeated: 0,
+  frameReplayed: 0,
+};
+
+/** Those that were seen caught; the others want a rarer order of messages, which the core's own tests bring about. */
+const multiPaxos: Readonly<Partial<Record<MultiPaxosFailpoint, Trap>>> = {
+  "own-value-although-one-was-reported": ["committed-changed", paxosElections],
+  "no-noop-fill": ["not-live", holes],
+  "promise-not-durable": ["promise-not-durable", { ...powerCuts, ...paxosElections }],
+  "accept-not-durable": ["promise-not-durable", { ...powerCuts, ...onPaxos }],
+  "leader-counts-itself-early": ["committed-without-quorum", paxosElections],
+  "trimmed-acceptor-says-empty": ["committed-changed", { ...snapshots, ...paxosElections, ...trims, wipes: 0 }],
+  "accepts-below-promise": ["committed-changed", paxosDisorder],
+  "ballot-without-node": ["election-safety", paxosElections],
+  "barrier-without-quorum": ["read-stale", paxosReaders],
+  "barrier-reused": ["read-stale", { ...paxosReaders, ...lateEchoes }],
+  "phase-1-quorum-too-small": ["committed-without-quorum", paxosElections],
+  "phase-1-takes-half-an-answer": ["committed-changed", inChunks],
+  "reported-lower-ballot-wins": ["committed-changed", inChunks],
+  "chosen-in-another-ballot": ["committed-changed", paxosDisorder],
+  "install-forgets-accepted": [
+    "committed-changed",
+    { ...snapshots, ...paxosElections, ...trims, wipes: 0, frameLost: 1_500 },
+  ],
+};
+
+const chain: Readonly<Record<VirtualLogFailpoint, Trap>> = {
+  "tail-before-seal": ["chain", quietSwitching],
+  "extended-without-seal": ["chain", quietSwitching],
+  // Both have looked at the same chain.
+  "chain-not-conditional": ["chain", { ...quietSwitching, switches: 10_000, chaosEveryUs: 10_000, latencyUs: 5_000 }],
+  "reader-crosses-early": ["log-order", { ...switching, pauses: 600, pauseUsMax: 1_000_000, slowLinks: 1_000 }],
+  "dropped-on-own-checkpoint": ["trimmed-too-far", lateSwitching],
+};
+
+/** The log is on the service from the beginning on. */
+const onService: Favours = {
+  ...quietSwitching,
+  switches: 0,
+  initialEngine: "external",
+  engines: ["external"],
+  isServiceHarsh: true,
+  thinkUs: 20_000,
+  goes: 500,
+};
+
+/** Nobody damages what the service has; ../external/simulation.ts does. */
+const external: Readonly<Record<Exclude<ExternalFailpoint, "hole-passed">, Trap>> = {
+  "unknown-taken-for-failure": ["applied-too-often", onService],
+  "unknown-taken-for-success": ["fatal-without-fault", onService],
+  "moved-batch-resent-without-check": ["applied-too-often", onService],
+  "hint-trusted": ["fatal-without-fault", onService],
+  "lost-batches-accepted": ["record-changed", { ...onService, ...losingSwarm, losesBatches: true }],
+  "tail-from-cache": ["read-stale", onService],
+  "seal-ignored-in-append-condition": ["log-order", { ...onService, switches: 3_000 }],
+};
+
+const cluster: Readonly<Record<ClusterFailpoint, Trap>> = {
+  "install-before-store-sync": ["trimmed-too-far", { ...snapshots, crashAtEffect: 100 }],
+  "snapshot-chunk-unchecked": [
+    "state-hash",
+    {
+      ...snapshots,
+      ...disorder,
+      // Chunks of an earlier transfer, which come when there is another.
+      frameReplayed: 6_000,
+      snapshotChunkBytes: 256,
+      coldKeys: 60,
+      peerTimeoutMs: 300,
+      slowLinks: 1_000,
+      chaosEveryUs: 50_000,
+    },
+  ],
+  "snapshot-position-off-by-one": ["state-hash", snapshots],
+  "rejoin-under-old-identity": ["durable-lost", damage],
+  "set-back-disk-believed": ["set-back", { ...kills, setBacks: 3_000 }],
+  "state-drifts-on-one-node": [
+    "state-diverged",
+    { nodes: 3, initialMembers: 3, wipes: 0, kills: 0, crashEveryEvents: 0, goes: 400 },
+  ],
+  "incarnation-not-raised": ["fatal-without-fault", kills],
+  "forgets-while-it-votes": ["placement", moves],
+  "comes-back-without-memory": [
+    "fatal-without-fault",
+    { ...noOtherFaults, ...moves, plans: false, thinkUs: 100_000, tickMs: 50, kills: 0 },
+  ],
+  "settles-too-early": ["placement", moves],
+  "moves-before-copied": ["placement", { ...moves, initialEngine: "multi-paxos", engines: ["multi-paxos"] }],
+  // Other nodes would have what this one loses.
+  "old-half-stored-first": [
+    "trimmed-too-far",
+    {
+      ...splits,
+      ...{
+        nodes: 1,
+        initialMembers: 1,
+        checkpointIntervalMs: 20,
+        splits: 8_000,
+        kills: 0,
+        clients: 10,
+        ioLatencyUsMax: 5_000,
+      },
+    },
+  ],
+  "leaves-with-its-shards": ["placement", shrinks],
+  "leaves-while-a-log-needs-it": ["placement", shrinks],
+  "drops-what-is-not-copied": ["trimmed-too-far", { ...moves, switches: 2_000, engines: ["raft"] }],
+};
+
+/** The log goes on in another segment several times before the power goes. A start syncs the directory, so it must not come between. */
+const fullSegments: Favours = {
+  ...noOtherFaults,
+  segmentBytes: 216 * 512,
+  frameBytesMax: 72 * 512,
+  messageBytesMax: 4_096,
+  recordBytesTarget: 3_000,
+  clients: 5,
+  readers: 0,
+  thinkUs: 2_000,
+  goes: 3_000,
+  tickMs: 50,
+  chaosEveryUs: 100_000,
+  kills: 800,
+  restartUsMax: 50_000,
+  crashKeeps: "none",
+  crashAtSend: 0,
+  checkpoints: 0,
+  partitions: 0,
+  setBacks: 0,
+};
+
+/** A lost end of the log shows in the log's own tests (packages/log/test/write-ahead-log-lost-end.test.ts, write-ahead-log-power-cut.slow.test.ts). */
+const log: Readonly<Record<Exclude<LogFailpoint, "synced-end-ignored" | "found-end-only-synced">, Trap>> = {
+  // Seen only by a start after the replacement: many of them.
+  "restart-keeps-old-records": ["set-back", { ...overtaken, kills: 800, chaosEveryUs: 8_000 }],
+  "acknowledge-before-sync": ["promise-not-durable", powerCuts],
+  "torn-tail-rule-in-mid-file": ["durable-lost", damage],
+  "fsync-error-retried": ["set-back", { ...kills, syncErrors: 100 }],
+  "directory-not-synced": ["durable-lost", fullSegments],
+  "truncation-forgotten-at-recovery": ["durable-lost", elections],
+  "overwritten-record-read": ["durable-lost", elections],
+  "write-split-in-two-frames": ["set-back", powerCuts],
+};
+
+/** "wall-clock-believed" is caught on a node that is alone. */
+const replica: Readonly<Record<Exclude<ReplicaFailpoint, ClusterFailpoint | "wall-clock-believed">, Trap>> = {
+  "resubmit-with-new-number": ["fatal-without-fault", disorder],
+  "read-ignores-tail": ["read-stale", readers],
+};
+
+/**
+ * Members of a cluster make up for most of what a store has lost, so only many checkpoints show it; a node that is alone shows
+ * it at once (lone-failpoints.ts).
+ */
+const checkpointer: Readonly<Record<Exclude<CheckpointerFailpoint, "no-state-hash">, Trap>> = {
+  "position-not-atomic-with-state": [
+    "not-live",
+    {
+      ...trims,
+      kills: 300,
+      setBacks: 0,
+      nodes: 3,
+      initialMembers: 3,
+      goes: 600,
+      checkpoints: 10_000,
+      checkpointIntervalMs: 20,
+      crashAtEffect: 200,
+      crashKeeps: "none",
+    },
+  ],
+  "trim-before-store-sync": ["trimmed-too-far", { ...trims, crashAtEffect: 100, crashKeeps: "none" }],
+};
+
+/** Those that show between nodes; the others are caught on a single one (lone-failpoints.ts). */
+const counters: Readonly<Partial<Record<CounterFailpoint, Trap>>> = {
+  "duplicate-record-applied": ["fatal-without-fault", disorder],
+  "writer-gap-accepted": ["reply-order", disorder],
+  "snapshot-without-sessions": ["not-live", snapshots],
+  "snapshot-without-idempotency": ["not-live", snapshots],
+  "expired-session-reregistered": ["reply-differs", {}],
+};
+
+/** Transactions that meet on few keys. */
+const crowd: Favours = {
+  ...noOtherFaults,
+  workloads: ["bank", "registers"],
+  shards: 3,
+  accounts: 3,
+  registers: 2,
+  clients: 10,
+  thinkUs: 500,
+  goes: 2_000,
+  partitions: 0,
+  setBacks: 0,
+};
+const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_000, restartUsMax: 100_000 };
+
+/**
+ * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two requests
+ * under way whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see "reservation-refuses-addition".
+ */
+const transactions: Readonly<
+  Record<
+    Exclude<TransactionFailpoint, "reserved-key-expires" | "line-overtaken" | "reservation-refuses-addition">,
+    Trap
+  >
+> = {
+  "escrow-ignores-reservations": ["bounds", crowd],
+  "finish-applied-twice": ["state-hash", { ...killedCoordinators, frameLost: 500, frameRepeated: 1_000 }],
+  "participant-aborts-alone": ["serializability", { ...killedCoordinators, workloads: ["registers"], protocol: "two" }],
+  "snapshot-without-reservations": [
+    "not-live",
+    { ...killedCoordinators, checkpoints: 5_000, checkpointIntervalMs: 300 },
+  ],
+};
+
+/**
+ * Transfers between shards all the time, and one backup after another. The clocks differ and few clients write, so the
+ * shards reach the cut at different moments.
+ */
+const backedUp: Favours = {
+  ...crowd,
+  ...{
+    workloads: ["bank"],
+    backsUp: true,
+    clients: 4,
+    accounts: 6,
+    tickMs: 50,
+    latencyUs: 5_000,
+    driftPerThousand: 150,
+  },
+  ...{
+    kills: 0,
+    orderlyStops: 0,
+    crashAtSend: 0,
+    lateEchoes: 0,
+    streamDamaged: 0,
+    storeErrors: 0,
+    linkStaysCut: "none",
+  },
+};
+
+const backups: Readonly<Record<BackupFailpoint, Trap>> = {
+  "restore-forgets-late-finishes": ["transaction-torn", backedUp],
+  "restore-without-logs": ["transaction-torn", backedUp],
+  "replica-complete-too-early": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
+  "replica-finishes-behind": ["transaction-torn", { ...backedUp, backsUp: false, isFollowed: true }],
+};
+
+/** No disk is lost and no node stays dead, so nothing excuses a gap. */
+const archived: Favours = {
+  ...moves,
+  ...{ archives: true, wipes: 0, setBacks: 0, bitFlipPercent: 0, misdirectedWrites: 0 },
+};
+
+const archive: Readonly<Record<ArchiveFailpoint, Trap>> = {
+  "only-leaders-archive": ["archive", archived],
+  "segment-dropped-before-archived": [
+    "archive",
+    { ...archived, initialEngine: "multi-paxos", engines: ["multi-paxos"] },
+  ],
+};
+
+/** Clients that take turns, and are paused, on shards that are split. Nothing else goes wrong, so that many get their turn. */
+const turns: Favours = {
+  ...noOtherFaults,
+  ...{
+    workloads: ["locks"],
+    shards: 2,
+    clients: 6,
+    thinkUs: 1_000,
+    goes: 400,
+    partitions: 0,
+    setBacks: 0,
+    wallJumps: 0,
+  },
+};
+
+/**
+ * Two are left to the tests of the state machine: nobody here notices a lock-delay ("no-lock-delay"), and no cluster is restored
+ * ("restore-repeats-tokens").
+ */
+const locks: Readonly<Record<Exclude<LockFailpoint, "no-lock-delay" | "restore-repeats-tokens">, Trap>> = {
+  "lock-with-two-owners": ["lock", turns],
+  "last-waiter-first": ["lock", turns],
+  "token-given-twice": ["lock", turns],
+  "fence-accepts-any-token": ["lock", turns],
+  "fence-ignores-lost-leases": ["lock", turns],
+  "snapshot-without-tokens": [
+    "not-live",
+    {
+      ...turns,
+      kills: 600,
+      chaosEveryUs: 100_000,
+      checkpoints: 5_000,
+      checkpointIntervalMs: 300,
+    },
+  ],
+};
+
+/** Disks are slow and coordinators are paused, so a transaction often finishes long after it was decided. */
+const lateFinishes: Favours = {
+  ...turns,
+  ...{ shards: 3, registers: 4, tickMs: 50, ioLatencyUsMax: 5_000, protocol: "two", kills: 0, crashAtSend: 0 },
+  ...{ pauses: 5_000, pauseUsMax: 200_000, chaosEveryUs: 50_000 },
+};
+
+const reads: Readonly<Record<string, Trap>> = {
+  "half a transaction is seen": ["serializability", { ...lateFinishes, workloads: ["registers"] }],
+};
+
+/** Clients that call scripts, and readers of events that go from node to node. */
+const called: Favours = { ...turns, workloads: ["scripts"], coldKeys: 6, shards: 1, kills: 300, chaosEveryUs: 100_000 };
+
+const scripts: Readonly<Record<ScriptFailpoint, Trap>> = {
+  "snapshot-without-scripts": ["not-live", { ...called, checkpoints: 5_000, checkpointIntervalMs: 300 }],
+  "split-forgets-scripts": ["script-forgotten", { ...called, splits: 3_000 }],
+  "throttle-admits-one-more": ["bounds", called],
+};
+
+const events: Readonly<Record<EventFailpoint, Trap>> = {
+  "missed-changes-not-told": ["events", called],
+  // Few changes for each counter, so that a later one does not make up for one that was missed.
+  "position-inside-record": ["events", { ...called, coldKeys: 300, goes: 150, thinkUs: 20_000, kills: 0, tickMs: 50 }],
+};
+
+const splitting: Readonly<Record<SplitFailpoint, Trap>> = {
+  "older-epoch-applied": ["fatal-without-fault", splits],
+  "split-forgets-requests": ["retry-differs", { ...splits, workloads: ["tallies", "repeats"] }],
+  "split-misses-changes": ["state-hash", splits],
+  "split-keeps-reservations": [
+    "state-hash",
+    { ...splits, workloads: ["bank"], shards: 2, clients: 10, accounts: 20, splits: 10_000 },
+  ],
+};
+
+const users: Readonly<Record<UserFailpoint, Trap>> = {
+  "ended-session-reregistered": ["applied-too-often", { ...splits, workloads: ["users"] }],
+  "waiting-command-loses-limits": ["bounds", { ...splits, workloads: ["users"], shards: 3 }],
+};
+
+function casesOf<Name extends string>(
+  table: Readonly<Partial<Record<Name, Trap>>>,
+  failpoints: (name: Name) => ClusterFailpointSet,
+  prefix: string = "",
+): readonly ClusterFailpointCase[] {
+  return (Object.entries(table) as [Name, Trap][]).map(([name, [check, favours]]) => ({
+    name: prefix + name,
+    failpoints: failpoints(name),
+    swarm: { ...plain, ...favours, diskFull: 0 },
+    check,
+  }));
+}
+
+/** All of them. `npm run sim -- --failpoints` lists them with their checks and seeds. */
+export const clusterFailpointCases: readonly ClusterFailpointCase[] = [
+  ...casesOf(core, (name) => ({ core: name })),
+  ...casesOf(engine, (name) => ({ engine: name })),
+  ...casesOf(link, (name) => ({ link: name })),
+  ...casesOf(multiPaxos, (name) => ({ multiPaxos: name }), "multi-paxos: "),
+  ...casesOf(chain, (name) => ({ chain: name })),
+  ...casesOf(external, (name) => ({ external: name }), "service: "),
+  ...casesOf(cluster, (name) => ({ cluster: name })),
+  ...casesOf(log, (name) => ({ log: name })),
+  ...casesOf(replica, (name) => ({ replica: name })),
+  ...casesOf(checkpointer, (name) => ({ checkpointer: name })),
+  ...casesOf(counters, (name) => ({ counters: name })),
+  ...casesOf(transactions, (name) => ({ counters: name }), "transactions: "),
+  ...casesOf(backups, (name) => ({ backup: name })),
+  ...casesOf(archive, (name) => ({ archive: name })),
+  ...casesOf(locks, (name) => ({ counters: name }), "locks: "),
+  ...casesOf(reads, () => ({ read: "read-ignores-transactions" }), "read-ignores-transactions: "),
+  ...casesOf(splitting, (name) => ({ counters: name }), "splits: "),
+  ...casesOf(scripts, (name) => ({ counters: name }), "scripts: "),
+  ...casesOf(users, (name) => ({ counters: name }), "users: "),
+  ...casesOf(events, (name) => ({ events: name }), "events: "),
+  ...loneFailpoints.map(([failpoints, check, favours]) => ({
+    name: `alone: ${Object.values(failpoints).join()}`,
+    failpoints,
+    swarm: { ...noFeatures, nodes: 1, ...favours },
+    check,
+  })),
+];

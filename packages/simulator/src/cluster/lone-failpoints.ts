@@ -1,0 +1,43 @@
+/** Deliberate bugs that a node without others must show: it has no other node that could make up for them, or notice them. */
+import type { ClusterFailpointSet } from "./failpoint-set.ts";
+import type { Favours, Trap } from "./failpoint-swarms.ts";
+
+const powerCuts: Favours = { incarnationsMax: 8, crashEveryEvents: 200 };
+const checkpoints: Favours = { checkpoints: 2_000, ...powerCuts };
+const lossyEngine: Favours = { recordsInFlightMax: 4, appendLost: 600, appendAnswerLost: 600, appendLate: 600 };
+
+export const loneFailpoints: readonly (readonly [failpoint: ClusterFailpointSet, ...trap: Trap])[] = [
+  [{ log: "acknowledge-before-sync" }, "promise-not-durable", { ...powerCuts, crashKeeps: "none" }],
+  [{ log: "torn-tail-rule-in-mid-file" }, "durable-lost", { ...powerCuts, bitFlipPercent: 50 }],
+  [{ log: "fsync-error-retried" }, "start-refused", { ...powerCuts, syncErrors: 100 }],
+  [{ log: "directory-not-synced" }, "record-changed", { ...powerCuts, crashKeeps: "none" }],
+  [{ checkpointer: "position-not-atomic-with-state" }, "start-refused", { ...checkpoints, crashAtEffect: 400 }],
+  [{ checkpointer: "trim-before-store-sync" }, "trimmed-too-far", { ...checkpoints, crashAtEffect: 400 }],
+  [{ checkpointer: "no-state-hash" }, "start-refused", { ...checkpoints, bitFlipPercent: 50 }],
+  [{ replica: "resubmit-with-new-number" }, "not-live", lossyEngine],
+  // Others would contradict the clock.
+  [
+    { replica: "wall-clock-believed" },
+    "log-time",
+    { wallJumps: 1_000, thinkUs: 50_000, chaosEveryUs: 50_000, goes: 250 },
+  ],
+  [{ counters: "duplicate-record-applied" }, "reply-order", lossyEngine],
+  [{ counters: "writer-gap-accepted" }, "reply-order", lossyEngine],
+  [{ counters: "fold-past-bound" }, "reply-differs", {}],
+  [{ counters: "bounds-lost-on-set" }, "reply-differs", {}],
+  [{ counters: "expire-lazily-on-read" }, "state-hash", {}],
+  [{ counters: "expired-session-reregistered" }, "reply-differs", {}],
+  [{ counters: "once-entry-not-stored" }, "reply-differs", {}],
+  [{ counters: "success-forgotten-as-refusal" }, "state-hash", {}],
+  [{ counters: "held-amount-not-reserved" }, "reply-differs", {}],
+  [{ counters: "expired-hold-keeps-amounts" }, "reply-differs", {}],
+  [{ counters: "settled-hold-keeps-amounts" }, "reply-differs", {}],
+  [{ counters: "hold-knows-only-the-key" }, "reply-differs", { goes: 600 }],
+  [{ counters: "late-settle-without-room" }, "reply-differs", { goes: 600 }],
+  [{ counters: "snapshot-without-holds" }, "start-refused", checkpoints],
+  [{ counters: "snapshot-without-sessions" }, "start-refused", checkpoints],
+  [{ counters: "snapshot-without-idempotency" }, "start-refused", checkpoints],
+  [{ counters: "snapshot-without-rules" }, "start-refused", { ...checkpoints, changesRules: true }],
+  [{ counters: "rules-ignore-absent-keys" }, "reply-differs", { changesRules: true }],
+  [{ counters: "counters-remember-old-rules" }, "reply-differs", { changesRules: true }],
+];

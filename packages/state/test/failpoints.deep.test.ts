@@ -1,0 +1,142 @@
+/**
+ * The properties can see: every deliberate bug (failpoint.ts) makes them fail, and without one they hold.
+ *
+ * One property in place of all of machine.property.test.ts: records against the model, faults of the log in between,
+ * a restart from a snapshot half way.
+ */
+import fc from "fast-check";
+import { lsn } from "@quipu/core";
+import { agrees, type Expected, Model } from "@quipu/state/testing";
+import { expect, test } from "vitest";
+import type {
+  CounterFailpoint,
+  HoldFailpoint,
+  LockFailpoint,
+  ScriptFailpoint,
+  SplitFailpoint,
+  TransactionFailpoint,
+  UserFailpoint,
+} from "../src/common/failpoint.ts";
+import { CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
+import { epochMs, tameCommand, tameOnce, tameOperation, tameRules, tameSession } from "./support/arbitraries.ts";
+import {
+  applyRecord,
+  buildRecord,
+  readsOfKeys,
+  refusalRetentionMs,
+  schedule,
+  type Step,
+  withPresentVersions,
+} from "./support/harness.ts";
+import { holdOperation } from "./support/hold-operations.ts";
+import { lockCommand } from "./support/lock-commands.ts";
+
+/** Many retries, so that they meet the entries of what they repeat. */
+const commands = fc.oneof(
+  { weight: 3, arbitrary: tameCommand },
+  { weight: 1, arbitrary: tameOnce },
+  { weight: 1, arbitrary: tameSession },
+);
+
+/** Other rules every few writes, so that counters meet those after the ones they remember. */
+const underRules = fc.oneof({ weight: 6, arbitrary: tameOperation }, { weight: 1, arbitrary: tameRules });
+
+function holds(steps: readonly Step[], given: MachineOptions): boolean {
+  const options = { ...given, idempotencyRefusalRetentionMs: refusalRetentionMs };
+  let machine = new CounterMachine(options);
+  const model = new Model(refusalRetentionMs);
+  let stampMs = epochMs;
+  let position = 0;
+  for (const [at, step] of steps.entries()) {
+    stampMs += step.afterMs;
+    const wanted = withPresentVersions(step.commands, machine);
+    const built = buildRecord(wanted, { number: at + 1, stampMs });
+    const outcomes = applyRecord(machine, lsn(++position), built.record);
+    if (typeof outcomes === "string") return false;
+    const expected = model.applyRecord(
+      { lsn: position, stampMs },
+      built.order.map(({ command }) => command),
+    );
+    if (!outcomes.every((outcome, index) => agrees(expected[index] as Expected, outcome))) return false;
+    if (machine.apply(lsn(++position), built.record) !== "duplicate") return false;
+    if (machine.apply(lsn(++position), buildRecord(wanted, { number: at + 3, stampMs }).record) !== "void")
+      return false;
+    if (!readsOfKeys.every((read) => agrees(model.read(read), machine.read(read)))) return false;
+    if (at % 3 !== 1) continue;
+    const restored = new CounterMachine(options);
+    for (const { key, value } of machine.snapshot()) restored.loadEntry(key, value);
+    restored.finishLoad();
+    machine = restored;
+  }
+  return true;
+}
+
+const check = (options: MachineOptions, numRuns: number, from = commands): fc.RunDetails<[Step[]]> =>
+  fc.check(
+    fc.property(schedule(from), (steps) => holds(steps, options)),
+    { seed: 20_261_123, numRuns, endOnFailure: true },
+  );
+
+test("no failpoint: the property holds", () => {
+  expect(check({}, 120).failed).toBe(false);
+  expect(check({}, 60, holdOperation).failed).toBe(false);
+  expect(check({}, 60, underRules).failed).toBe(false);
+  expect(check({}, 120, lockCommand).failed).toBe(false);
+});
+
+/** Exhaustive: a new failpoint does not compile until it is here, in transactions/, or in the simulator. The value: what to draw. */
+const failpoints: Readonly<
+  Record<
+    Exclude<
+      CounterFailpoint,
+      HoldFailpoint | LockFailpoint | ScriptFailpoint | SplitFailpoint | TransactionFailpoint | UserFailpoint
+    >,
+    typeof commands
+  >
+> = {
+  "duplicate-record-applied": commands,
+  "fold-past-bound": commands,
+  "expired-session-reregistered": commands,
+  "once-entry-not-stored": commands,
+  "success-forgotten-as-refusal": commands,
+  "expire-lazily-on-read": commands,
+  "bounds-lost-on-set": commands,
+  "snapshot-without-sessions": commands,
+  "snapshot-without-idempotency": commands,
+  "writer-gap-accepted": commands,
+  "snapshot-without-rules": underRules,
+  "rules-ignore-absent-keys": underRules,
+  "counters-remember-old-rules": underRules,
+};
+
+const holdFailpoints: Readonly<Record<HoldFailpoint, true>> = {
+  "held-amount-not-reserved": true,
+  "expired-hold-keeps-amounts": true,
+  "settled-hold-keeps-amounts": true,
+  "hold-knows-only-the-key": true,
+  "late-settle-without-room": true,
+  "snapshot-without-holds": true,
+};
+
+/** The last one has a test in locks.test.ts, because no record restores a backup. */
+const lockFailpoints: Readonly<Record<Exclude<LockFailpoint, "restore-repeats-tokens">, true>> = {
+  "lock-with-two-owners": true,
+  "last-waiter-first": true,
+  "token-given-twice": true,
+  "fence-accepts-any-token": true,
+  "fence-ignores-lost-leases": true,
+  "no-lock-delay": true,
+  "snapshot-without-tokens": true,
+};
+
+test.each(Object.entries(failpoints) as [CounterFailpoint, typeof commands][])("%s is caught", (failpoint, from) => {
+  expect(check({ failpoint }, 500, from).failed).toBe(true);
+});
+
+test.each(Object.keys(holdFailpoints) as HoldFailpoint[])("%s is caught", (failpoint) => {
+  expect(check({ failpoint }, 500, holdOperation).failed).toBe(true);
+});
+
+test.each(Object.keys(lockFailpoints) as LockFailpoint[])("%s is caught", (failpoint) => {
+  expect(check({ failpoint }, 500, lockCommand).failed).toBe(true);
+});
