@@ -9,7 +9,7 @@ import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
 import { benchmarkClusterFailover } from "./bench/groups/cluster-failover.ts";
 import { benchmarkClusterPostgres, benchmarkClusterSdk } from "./bench/groups/cluster-sdk.ts";
 import { benchmarkClients, benchmarkLatency } from "./bench/groups/clients.ts";
-import { benchmarkCommandsTable } from "./bench/groups/commands-table.ts";
+import { benchmarkOutbox } from "./bench/groups/outbox.ts";
 import { benchmarkCpu } from "./bench/groups/cpu.ts";
 import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
 import { benchmarkPaxos, benchmarkPostgresql, benchmarkServices } from "./bench/groups/engines.ts";
@@ -25,7 +25,7 @@ import { benchmarkCores } from "./bench/groups/raft.ts";
 import { benchmarkJoin } from "./bench/groups/join.ts";
 import { benchmarkOpenHolds } from "./bench/groups/open-holds.ts";
 import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.ts";
-import { benchmarkReplicaLag } from "./bench/groups/replica-lag.ts";
+import { benchmarkStandbyLag } from "./bench/groups/standby-lag.ts";
 import { benchmarkGroups } from "./bench/groups/many-groups.ts";
 import { benchmarkScale } from "./bench/groups/scale.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
@@ -81,10 +81,10 @@ const otherGroups: Readonly<Record<string, (options: BenchOptions) => Promise<vo
   "open-holds": benchmarkOpenHolds,
   steps: benchmarkSteps,
   backup: benchmarkBackup,
-  "replica-lag": benchmarkReplicaLag,
+  "standby-lag": benchmarkStandbyLag,
   import: benchmarkImport,
   history: benchmarkHistory,
-  "commands-table": benchmarkCommandsTable,
+  outbox: benchmarkOutbox,
 };
 
 const allGroups = [...Object.keys(singleGroups), ...Object.keys(otherGroups)];
@@ -105,10 +105,10 @@ const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--pairs N] [--scale 
                               per key there), engine-postgresql (a log in PostgreSQL beside a row there), engine-switch (100 live switches, time without a write)
              transactions     transfers (beside etcd, PostgreSQL with a synchronous replica, redis' MULTI),
                               transaction-costs (the commit protocols, one shard, a hot counter), holds (hold and
-                              settle, beside Lua in redis and statements in PostgreSQL), commands-table (how soon
+                              settle, beside Lua in redis and statements in PostgreSQL), outbox (how soon
                               counters follow transactions in PostgreSQL)
              locks            lock and unlock, beside etcd's lock service and ZooKeeper's recipe
-             copies           backup (create, verify and restore 10 million counters), replica-lag (of a cluster that
+             copies           backup (create, verify and restore 10 million counters), standby-lag (of a cluster that
                               follows another one), import (a million counters from redis)
              no server        raft, groups (1,000 idle consensus groups on three nodes; twelve busy ones beside one),
                               open-holds (memory of a million holds, additions beside them), history (of one counter,

@@ -102,6 +102,6 @@ print("| nodes | shards | copies | every shard has three replicas again after |\
 for (const nodes of nodeCounts.filter((count) => count > 3)) {
   const shards = shardsPerNode * nodes;
   const sizes = { bytesPerShard: 64 * 1024 ** 2, copyBytesPerSecond: 32 * 1024 ** 2 };
-  const { copies, waitedSeconds, mendedSeconds } = evenOutAfterLoss({ nodes, shards, ...sizes });
-  print(`| ${nodes} | ${shards} | ${copies} | ${waitedSeconds} s + ${mendedSeconds} s |`);
+  const { copies, waitedSeconds, repairedSeconds } = evenOutAfterLoss({ nodes, shards, ...sizes });
+  print(`| ${nodes} | ${shards} | ${copies} | ${waitedSeconds} s + ${repairedSeconds} s |`);
 }

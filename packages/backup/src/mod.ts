@@ -1,4 +1,4 @@
-/** Copies of a cluster outside it: backups, the archive of its logs, restores, histories and replica clusters. */
+/** Copies of a cluster outside it: backups, the archive of its logs, restores, histories and standby clusters. */
 export { type ArchivedPiece, firstMissing, mergeRanges } from "./archive/archived-ranges.ts";
 export {
   type ArchiveReach,
@@ -27,4 +27,4 @@ export { restoreBackup, type RestoreBackupOptions, type RestoreReport } from "./
 export { lastSystemState, type RestoredMachine, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";
-export { ClusterFollower, mayAnswerLater } from "./standby/cluster-follower.ts";
+export { StandbyFollower, mayAnswerLater } from "./standby/standby-follower.ts";

@@ -126,7 +126,7 @@ describe.each([
       Promise.resolve(void archived.push(...chunks));
     const sink = { write, reaches: () => Promise.resolve(), readReaches: () => Promise.resolve([]) };
     await during(cluster, source.archive({ sink, onFailure: () => undefined, onGap: () => undefined }).close());
-    // What backups and replica clusters get, and what restores and histories get from the archive.
+    // What backups and standby clusters get, and what restores and histories get from the archive.
     for (const chunks of [await during(cluster, collect()), archived]) {
       const machine = new CounterMachine();
       for (const chunk of chunks) for (const [position, record] of recordsOf(chunk)) machine.apply(position, record);

@@ -28,7 +28,7 @@ const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["export", async () => (await import("./commands/export.ts")).exportCommand()],
   ["history", async () => (await import("./commands/history.ts")).historyCommand()],
   ["recount", async () => (await import("./commands/recount.ts")).recountCommand()],
-  ["commands", async () => (await import("./commands/commands.ts")).commandsCommand()],
+  ["outbox", async () => (await import("./commands/outbox.ts")).outboxCommand()],
   ["changes", async () => (await import("./commands/changes.ts")).changesCommand()],
   ["replay", async () => (await import("./commands/replay.ts")).replayCommand()],
   ["bench", async () => (await import("./commands/bench.ts")).benchCommand()],

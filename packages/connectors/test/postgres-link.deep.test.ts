@@ -1,4 +1,4 @@
-/** What `quipu commands` and `quipu changes` leave behind, and rely on, in a PostgreSQL that has trouble. */
+/** What `quipu outbox` and `quipu changes` leave behind, and rely on, in a PostgreSQL that has trouble. */
 import pg from "pg";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
@@ -62,11 +62,11 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     const rows = new PostgresRows(address);
     onTestFinished(() => rows.close());
     await rows.create();
-    await latin.query("INSERT INTO quipu_commands (command) VALUES ('NONSENSE')");
+    await latin.query("INSERT INTO quipu_outbox (command) VALUES ('NONSENSE')");
     const [row] = (await rows.exchange(nothingSettled, 10)) ?? [];
     const refused = [{ row: row as CommandRow, error: "ERR unknown command 'caf\u00E9\0 \u65E5\u{1F600}'" }];
     expect(await rows.exchange({ ...nothingSettled, refused }, 10)).toEqual([]);
-    expect((await latin.query("SELECT error FROM quipu_commands")).rows).toEqual([
+    expect((await latin.query("SELECT error FROM quipu_outbox")).rows).toEqual([
       { error: "ERR unknown command 'caf\u00E9? ??'" },
     ]);
 
@@ -94,7 +94,7 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     onTestFinished(() => rows.close());
     await rows.create();
     const application = await connect(primary);
-    const order = "INSERT INTO quipu_commands (command) VALUES ('INCR sold')";
+    const order = "INSERT INTO quipu_outbox (command) VALUES ('INCR sold')";
     await application.query(order);
     const { rows: positions } = await application.query<{ readonly end: string }>(
       'SELECT pg_current_wal_insert_lsn() AS "end"',
@@ -111,7 +111,7 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     const taken = rows.exchange(nothingSettled, 10);
     taken.catch(() => undefined);
     const cancel =
-      "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name = 'quipu commands'";
+      "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name = 'quipu outbox'";
     while ((await application.query(cancel)).rows.length === 0);
     await expect(taken).rejects.toThrow(/no standby has confirmed the commit/);
     await postgres.restart(1);

@@ -43,7 +43,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
       QUIPU_ENDPOINT: server.url,
     });
 
-  test("finds the wrong counters while others sell, and mends exactly these", async () => {
+  test("finds the wrong counters while others sell, and repairs exactly these", async () => {
     const client = await connect(server.url);
     const sell = async (item: string): Promise<void> => {
       await database.query("INSERT INTO orders VALUES ($1, 1)", [item]);
@@ -61,7 +61,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     expect(shown).toMatchObject({ code: 1, stdout: expect.stringMatching(/2 wrong/) });
     expect(shown.stdout).toMatch(/sold:quiet-1 +10 +9 +-1\n/);
     expect(shown.stdout).toMatch(/sold:ghost +0 +4 +\+4\n/);
-    expect(await compare("--mend")).toMatchObject({ code: 0, stdout: expect.stringMatching(/2 wrong, 2 mended/) });
+    expect(await compare("--repair")).toMatchObject({ code: 0, stdout: expect.stringMatching(/2 wrong, 2 repaired/) });
     isOpen = false;
     await Promise.all(sellers);
     await client.close();
@@ -71,10 +71,10 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     });
   });
 
-  /** Mends the counters `left:…` by the table `stock`. */
-  async function mend(source = address(), sql = "SELECT item, amount FROM stock"): Promise<RecountResult> {
+  /** Repairs the counters `left:…` by the table `stock`. */
+  async function repair(source = address(), sql = "SELECT item, amount FROM stock"): Promise<RecountResult> {
     const [target, reader] = await Promise.all([connect(server.url), QuipuReader.open(server.url)]);
-    const options = { reader, target, prefix: "left:", settle: async () => undefined, id: `mend ${mends++}` };
+    const options = { reader, target, prefix: "left:", settle: async () => undefined, id: `repair ${repairs++}` };
     try {
       return await recount({ ...options, truth: truthOfPostgres(source, sql, "left:") });
     } finally {
@@ -82,21 +82,21 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
       await target.close();
     }
   }
-  let mends = 0;
+  let repairs = 0;
 
-  test("rows that may be old, hidden or misnamed mend nothing", async () => {
+  test("rows that may be old, hidden or misnamed repair nothing", async () => {
     await database.query(`CREATE TABLE stock (item text, amount integer); INSERT INTO stock VALUES ('cap', 4), ('hat', 2);
       CREATE MATERIALIZED VIEW stock_view AS SELECT * FROM stock;
       CREATE ROLE tenant LOGIN; GRANT SELECT ON stock TO tenant;
       ALTER TABLE stock ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON stock USING (item = 'cap')`);
-    await expect(mend(postgres.endpoints[1], "SELECT 'cap', 1")).rejects.toThrow("this server is a standby");
-    await expect(mend(address(), "SELECT * FROM stock_view")).rejects.toThrow("stock_view is a materialized view");
-    await expect(mend(address().replace("postgres@", "tenant@"))).rejects.toThrow(/row-level security.*BYPASSRLS/);
-    await expect(mend(address(), "SELECT item::char(8), amount FROM stock")).rejects.toThrow('"cap     " is padded');
-    expect(await mend()).toMatchObject({ compared: 2, mended: 2 });
+    await expect(repair(postgres.endpoints[1], "SELECT 'cap', 1")).rejects.toThrow("this server is a standby");
+    await expect(repair(address(), "SELECT * FROM stock_view")).rejects.toThrow("stock_view is a materialized view");
+    await expect(repair(address().replace("postgres@", "tenant@"))).rejects.toThrow(/row-level security.*BYPASSRLS/);
+    await expect(repair(address(), "SELECT item::char(8), amount FROM stock")).rejects.toThrow('"cap     " is padded');
+    expect(await repair()).toMatchObject({ compared: 2, repaired: 2 });
   });
 
-  test("a logical replica and a foreign table mend nothing, also behind a view", async () => {
+  test("a logical replica and a foreign table repair nothing, also behind a view", async () => {
     const [port] = postgres.ports;
     await database.query("CREATE DATABASE reports");
     await database.query("CREATE PUBLICATION shop FOR TABLE stock");
@@ -114,32 +114,32 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     await client.query(
       `CREATE SUBSCRIPTION shop CONNECTION '${address()}' PUBLICATION shop WITH (create_slot = false, enabled = false)`,
     );
-    await expect(mend(reports, "SELECT 'cap', count(*) FROM copied")).rejects.toThrow("stock is a logical replica");
-    await expect(mend(reports, "SELECT * FROM far")).rejects.toThrow("far is a foreign table");
+    await expect(repair(reports, "SELECT 'cap', count(*) FROM copied")).rejects.toThrow("stock is a logical replica");
+    await expect(repair(reports, "SELECT * FROM far")).rejects.toThrow("far is a foreign table");
     await database.query("DROP PUBLICATION shop");
   });
 
-  test("what is still on its way to Quipu or to the database is not mended", async () => {
+  test("what is still on its way to Quipu or to the database is not repaired", async () => {
     const problems = async (): Promise<unknown> =>
-      (await mend()).drifts
+      (await repair()).drifts
         .toSorted((one, other) => one.key.localeCompare(other.key))
         .map(({ key, problem }) => [key, problem]);
     await database.query(schema);
-    onTestFinished(async () => void (await database.query("DROP TABLE quipu_commands")));
+    onTestFinished(async () => void (await database.query("DROP TABLE quipu_outbox")));
     await database.query(
-      "UPDATE stock SET amount = amount + 1; INSERT INTO quipu_commands (command) VALUES ('INCR left:cap')",
+      "UPDATE stock SET amount = amount + 1; INSERT INTO quipu_outbox (command) VALUES ('INCR left:cap')",
     );
-    const waits = expect.stringContaining("row 1 of quipu_commands waits");
+    const waits = expect.stringContaining("row 1 of quipu_outbox waits");
     expect(await problems()).toEqual([
       ["left:cap", waits],
       ["left:hat", waits],
     ]);
-    await database.query("UPDATE quipu_commands SET error = 'OUTOFBOUNDS'");
+    await database.query("UPDATE quipu_outbox SET error = 'OUTOFBOUNDS'");
     expect(await problems()).toEqual([
       ["left:cap", expect.stringContaining("was refused")],
       ["left:hat", undefined],
     ]);
-    await database.query("DELETE FROM quipu_commands");
+    await database.query("DELETE FROM quipu_outbox");
     await database.query("BEGIN; UPDATE stock SET amount = 4 WHERE item = 'cap'; PREPARE TRANSACTION 'late'");
     expect(await problems()).toEqual([
       ["left:cap", expect.stringContaining("a prepared transaction has written to stock")],

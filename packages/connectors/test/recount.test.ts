@@ -1,4 +1,4 @@
-/** `quipu recount`: finds the counters that are wrong, and mends them without losing what is counted meanwhile. */
+/** `quipu recount`: finds the counters that are wrong, and repairs them without losing what is counted meanwhile. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
@@ -62,9 +62,9 @@ describe("recount", () => {
       { key: "largest", truth: 2n ** 63n - 1n, quipu: 2n ** 63n - 2n },
       { key: "missing", truth: 4n, quipu: null },
     ];
-    expect(await compare()).toEqual({ compared: 5, changing: 0, mended: 0, drifts });
-    expect(await compare({ target: client })).toEqual({ compared: 5, changing: 0, mended: 3, drifts });
-    expect(await compare()).toEqual({ compared: 5, changing: 0, mended: 0, drifts: [] });
+    expect(await compare()).toEqual({ compared: 5, changing: 0, repaired: 0, drifts });
+    expect(await compare({ target: client })).toEqual({ compared: 5, changing: 0, repaired: 3, drifts });
+    expect(await compare()).toEqual({ compared: 5, changing: 0, repaired: 0, drifts: [] });
     expect(await client.getMany(["less", "largest", "missing", "of others"])).toEqual([3n, 2n ** 63n - 1n, 4n, 9n]);
   });
 
@@ -86,7 +86,7 @@ describe("recount", () => {
       isHash: true,
       problem: "it is a hash in Quipu, not a counter",
     };
-    expect(await compare({ target: client })).toMatchObject({ mended: 0, drifts: [drift] });
+    expect(await compare({ target: client })).toMatchObject({ repaired: 0, drifts: [drift] });
     expect(await client.run(["HGET", "hash", "field"])).toEqual(Uint8Array.of(49));
   });
 
@@ -98,7 +98,7 @@ describe("recount", () => {
     await client.counter("other").set(7n);
     await client.run(["SET", "sold:name", "Anna"]);
     const result = await compare({ prefix: "sold:", target: client });
-    expect(result).toMatchObject({ compared: 2, mended: 1, drifts: [{ key: "sold:2", truth: 0n, quipu: 7n }] });
+    expect(result).toMatchObject({ compared: 2, repaired: 1, drifts: [{ key: "sold:2", truth: 0n, quipu: 7n }] });
     expect(await client.getMany(["sold:1", "sold:2", "other"])).toEqual([2n, 0n, 7n]);
   });
 
@@ -114,7 +114,7 @@ describe("recount", () => {
       rows.set("early", 6n);
     };
     const result = await compare({ settle, target: client });
-    expect(result).toMatchObject({ changing: 2, mended: 1, drifts: [{ key: "wrong" }] });
+    expect(result).toMatchObject({ changing: 2, repaired: 1, drifts: [{ key: "wrong" }] });
     expect(await client.getMany(["late", "early", "wrong"])).toEqual([5n, 6n, 5n]);
   });
 
@@ -128,7 +128,7 @@ describe("recount", () => {
         return client.transaction(build, options);
       },
     };
-    expect(await compare({ target })).toMatchObject({ mended: 0, drifts: [{ problem: "it has changed meanwhile" }] });
+    expect(await compare({ target })).toMatchObject({ repaired: 0, drifts: [{ problem: "it has changed meanwhile" }] });
     expect(await client.counter("a").get()).toBe(4n);
   });
 
@@ -137,12 +137,12 @@ describe("recount", () => {
     await client.setRule("invoice:", { onlyUp: true });
     await client.counter("invoice:1").add(7n);
     rows.set("invoice:1", 5n);
-    const { mended, drifts } = await compare({ target: client });
-    expect(mended).toBe(0);
+    const { repaired, drifts } = await compare({ target: client });
+    expect(repaired).toBe(0);
     expect(drifts).toMatchObject([{ problem: expect.stringContaining("ONLYUP") }]);
   });
 
-  test("a truth that is not one is refused, and nothing is mended", async () => {
+  test("a truth that is not one is refused, and nothing is repaired", async () => {
     const { client, rows, compare } = await openShop();
     const fileTruth = (text: string): Truth => {
       const file = path.join(root, "truth.csv");

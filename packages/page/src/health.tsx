@@ -1,4 +1,4 @@
-/** One sentence on how the cluster is, and the commands that mend it. */
+/** One sentence on how the cluster is, and the commands that repair it. */
 import type { JSX } from "preact";
 import { withEndpoint } from "./format.ts";
 import type { HealthSection } from "./overview.ts";

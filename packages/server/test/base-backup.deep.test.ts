@@ -13,7 +13,7 @@ import { restoreInto } from "../src/backup/restore-into.ts";
 import type { Configuration } from "../src/config/settings.ts";
 import { holdDataDirectory, restoreBegun } from "../src/data-directory/data-directory.ts";
 import type { QuipuServer } from "../src/node/node.ts";
-import { ReplicaFiles } from "../src/replica-cluster/replica-files.ts";
+import { StandbyFiles } from "../src/standby/standby-files.ts";
 import { healthOf } from "../src/status/node-health.ts";
 
 const root = temporaryDirectory();
@@ -121,16 +121,16 @@ test("numbers that a later cluster has given out are not given out again, also a
 });
 
 test("a replica archives from the moment when it has taken over", async () => {
-  const from = path.join(root, "replica");
+  const from = path.join(root, "standby");
   const first = await openNodeIn(path.join(root, "followed"));
   expect(await add(first, "key", 5n)).toBe(5n);
-  const replicaOf = [`http://127.0.0.1:${first.endpoints.http.port}`];
+  const standbyOf = [`http://127.0.0.1:${first.endpoints.http.port}`];
   const archive = { place: from, keyFile: undefined };
-  const replica = await openNodeIn(path.join(root, "follower"), { replicaOf, archive });
+  const replica = await openNodeIn(path.join(root, "follower"), { standbyOf, archive });
   const files = new BackupFiles(placeOf(from));
   await archiveNow(replica);
   expect(await files.ids()).toEqual([]);
-  await askCluster(`http://127.0.0.1:${replica.endpoints.http.port}`, { type: "promoteReplica", force: true }, {});
+  await askCluster(`http://127.0.0.1:${replica.endpoints.http.port}`, { type: "promoteStandby", force: true }, {});
   await until(async () => (await add(replica, "key", 1n).catch(() => 0n)) > 5n);
   await until(async () => {
     await archiveNow(replica);
@@ -210,8 +210,8 @@ test("an invoice counter that began after the moment of a restore jumps ahead to
 });
 
 /** Resolves when it has what the other one has. */
-async function replicaOf(first: QuipuServer, data: string, changes: Partial<Configuration> = {}): Promise<QuipuServer> {
-  const replica = await openNodeIn(data, { ...changes, replicaOf: [httpOf(first)] });
+async function standbyOf(first: QuipuServer, data: string, changes: Partial<Configuration> = {}): Promise<QuipuServer> {
+  const replica = await openNodeIn(data, { ...changes, standbyOf: [httpOf(first)] });
   await until(() => Promise.resolve(replica.status().shards[0]?.keys === first.status().shards[0]?.keys));
   return replica;
 }
@@ -222,15 +222,15 @@ test("a replica that is stopped while it takes over goes on with that, and never
   const first = await openNodeIn(path.join(root, "lost"));
   await add(first, "key", 5n);
   const data = path.join(root, "interrupted");
-  await (await replicaOf(first, data)).close();
+  await (await standbyOf(first, data)).close();
   await first.close();
-  await expect(openNodeIn(data)).rejects.toThrow("start the server with --replica-of as before");
-  await new ReplicaFiles(data).beginTakeOver();
+  await expect(openNodeIn(data)).rejects.toThrow("start the server with --standby-of as before");
+  await new StandbyFiles(data).beginTakeOver();
   const directory = await holdDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
   await expect(openNodeIn(data)).rejects.toThrow("It was taking over");
-  const second = await openNodeIn(data, { replicaOf: [httpOf(first)] });
+  const second = await openNodeIn(data, { standbyOf: [httpOf(first)] });
   expect(await add(second, "key", 1n)).toBe(6n);
   await second.close();
 });
@@ -243,8 +243,8 @@ test("a cluster that was replaced says so, and its successor can be restored fro
   await add(first, "key", 5n);
   await archiveNow(first);
   await until(async () => (await files.ids()).length === 1);
-  const second = await replicaOf(first, path.join(root, "successor"), { archive });
-  await askCluster(httpOf(second), { type: "promoteReplica", force: true }, {});
+  const second = await standbyOf(first, path.join(root, "successor"), { archive });
+  await askCluster(httpOf(second), { type: "promoteStandby", force: true }, {});
   expect(healthOf(first.status())).toMatchObject({
     acceptsChanges: false,
     sentence: expect.stringContaining("took over"),

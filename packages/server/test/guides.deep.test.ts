@@ -53,7 +53,7 @@ test.skipIf(postgresMissing() !== undefined)("orders in PostgreSQL", async () =>
   afterTest(() => postgres.stop());
   const address = `postgresql://postgres@127.0.0.1:${postgres.ports[0]}/postgres`;
   const { turns, environment, ask } = await open("orders-in-postgresql.md", [`sql() { psql -qAtX ${address} "$@"; }`]);
-  for (const words of [["commands"], ["changes", "--prefix", "stock:"]]) {
+  for (const words of [["outbox"], ["changes", "--prefix", "stock:"]]) {
     const runner = new ServerProcess({
       ...{ name: `quipu ${words[0]}`, program: quipuCommand, environment },
       arguments: [...words, address, "--create"],

@@ -218,7 +218,7 @@ test("a wrong token is refused, a reader can change nothing, and another user se
   await other.getByLabel("Token").waitFor();
 });
 
-test("a dead node: the others say which command mends it, and its own page leads to them", async () => {
+test("a dead node: the others say which command repairs it, and its own page leads to them", async () => {
   const [watching, dying] = [await visit(nodeAt(0).server.httpUrl), await visit(nodeAt(2).server.httpUrl)];
   for (const page of [watching, dying]) await page.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
   await nodeAt(2).server.stop("SIGKILL");

@@ -205,11 +205,11 @@ test("a standby needs a login like the cluster that it follows, and says that it
   vi.stubEnv("QUIPU_TOKEN", token);
   onTestFinished(() => void vi.unstubAllEnvs());
   const [ofStandby] = await clusterFlags();
-  const flags = { ...ofStandby, "replica-of": httpOf(first) };
+  const flags = { ...ofStandby, "standby-of": httpOf(first) };
   await expect(start("standby", flags)).rejects.toThrow("no --admin-secret-file");
   const standby = await start("standby", { ...flags, ...login });
   expect(sentenceOf(standby)).toMatch(/^This cluster follows .* The setting archive was /);
-  await askCluster(httpOf(standby), { type: "promoteReplica", force: true }, { QUIPU_TOKEN: token });
+  await askCluster(httpOf(standby), { type: "promoteStandby", force: true }, { QUIPU_TOKEN: token });
   // The new cluster has stored its settings, so it lets nodes in that have the secret.
   const [, ofNext] = await clusterFlags();
   const next = await start("next", { ...ofNext, ...login, join: `127.0.0.1:${String(ofStandby["peer-port"])}` });

@@ -5,8 +5,8 @@ import { type Clock, QuipuError } from "@quipu/core";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test, vi } from "vitest";
 import { ArchiveFiles } from "../src/backup/archive-files.ts";
-import { FirstCluster } from "../src/replica-cluster/first-cluster.ts";
-import { ReplicaFiles } from "../src/replica-cluster/replica-files.ts";
+import { PrimaryCluster } from "../src/standby/primary-cluster.ts";
+import { StandbyFiles } from "../src/standby/standby-files.ts";
 
 const root = temporaryDirectory();
 
@@ -29,7 +29,7 @@ function hastyClock(): Pick<Clock, "setTimer" | "monotonicMs"> {
 function serves(errors: (QuipuError | undefined)[], changedMs: (nowMs: number) => number = () => 0): Promise<boolean> {
   const clock = hastyClock();
   const unused = (): Promise<never> => Promise.reject(new Error("not asked"));
-  const first = new FirstCluster({
+  const first = new PrimaryCluster({
     name: "http://first",
     source: { cluster: unused, nodes: unused },
     environment: {},
@@ -71,7 +71,7 @@ test("a new copy stays if what is older cannot be removed", async () => {
     openState: () => Promise.resolve({ position: 8, stateHash: "0", logTimeMs: 1, chunks: nothing() }),
     readLog: nothing,
   };
-  const files = new ReplicaFiles(path.join(root, "renewed"));
+  const files = new StandbyFiles(path.join(root, "renewed"));
   const trim = vi.spyOn(ArchiveFiles.prototype, "trim").mockRejectedValue(new Error("EIO"));
   await expect(files.copy(source).finally(() => trim.mockRestore())).rejects.toThrow("EIO");
   expect((await files.stored())?.description.cluster).toBe("7");

@@ -93,12 +93,16 @@ test("replicas and leaders are spread evenly, and every node has the first shard
 
 test("the planner makes each replica of a lost node anew, once, on nodes that copy two at a time", () => {
   const second = { bytesPerShard: 1_000, copyBytesPerSecond: 1_000 };
-  const { copies, waitedSeconds, mendedSeconds, evenSeconds } = evenOutAfterLoss({ nodes: 10, shards: 100, ...second });
+  const { copies, waitedSeconds, repairedSeconds, evenSeconds } = evenOutAfterLoss({
+    nodes: 10,
+    shards: 100,
+    ...second,
+  });
   const lost = placeEvenly(10, 100, 3).filter((nodes, shard) => shard !== 0 && nodes.includes(0)).length;
   expect(copies).toBe(lost);
   expect(waitedSeconds).toBe(600);
   // Nine nodes share the copies, and the planner looks every second.
-  expect(mendedSeconds).toBeGreaterThanOrEqual(lost / 9);
-  expect(mendedSeconds).toBeLessThan(20);
-  expect(evenSeconds).toBeGreaterThanOrEqual(mendedSeconds);
+  expect(repairedSeconds).toBeGreaterThanOrEqual(lost / 9);
+  expect(repairedSeconds).toBeLessThan(20);
+  expect(evenSeconds).toBeGreaterThanOrEqual(repairedSeconds);
 });

@@ -47,7 +47,7 @@ export interface BackupSource {
   readLog(shard: number, after: number, pastMs: number): Chunks;
 }
 
-/** The same, for a replica cluster that follows it. */
+/** The same, for a standby cluster that follows it. */
 export interface FollowedCluster extends BackupSource {
   /**
    * Records above position `after` that a node has applied. It asks no other node, so the latest ones may be missing. Rejects with NOT_FOUND if the

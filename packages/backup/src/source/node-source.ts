@@ -132,7 +132,7 @@ export class NodeBackupSource implements FollowedCluster {
     const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
     const replica = found?.parts.replica;
     if (replica !== undefined) return replica;
-    // Backups and replica clusters wait, or turn to another node, on this code.
+    // Backups and standby clusters wait, or turn to another node, on this code.
     throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
   }
 

@@ -24,7 +24,7 @@ Examples:
   quipu cluster planner off                 # nothing moves by itself, until: quipu cluster planner on
   quipu cluster replicas 5                  # store each shard on five nodes
   quipu cluster autoscale --min 3 --max 9   # how many nodes does the cluster need?
-  quipu cluster promote-replica --endpoint http://10.1.0.1:7380   # the cluster that it follows is lost
+  quipu cluster promote-standby --endpoint http://10.1.0.1:7380   # the cluster that it follows is lost
   quipu cluster recover --data ./data       # a majority is lost for good; run this on a remaining, stopped node`;
 
 export function clusterCommand(): Command {
@@ -171,13 +171,13 @@ function asking(
 }
 
 function promoteReplicaCommand(): Command {
-  return new Command("promote-replica")
+  return new Command("promote-standby")
     .description("let a server that follows another cluster take over from it: it accepts changes from then on")
     .option("--force", "although the other cluster still answers: it accepts no changes from then on")
     .addOption(endpointOption("HTTP address of the server that is to take over"))
     .addOption(outputOption())
     .action(async ({ force, endpoint, output }: ClusterOptions & { readonly force?: true }) => {
-      const answer = await askCluster(endpoint, { type: "promoteReplica", force: force === true }, process.env);
+      const answer = await askCluster(endpoint, { type: "promoteStandby", force: force === true }, process.env);
       printResult(output, answer, () => answer.text);
     });
 }

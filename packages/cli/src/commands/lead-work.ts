@@ -1,4 +1,4 @@
-/** Commands that run on several machines, of which one does the work: `quipu commands`, `quipu changes`. */
+/** Commands that run on several machines, of which one does the work: `quipu outbox`, `quipu changes`. */
 import { setTimeout as pause } from "node:timers/promises";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { standardLines } from "@quipu/platform/process/line-output";

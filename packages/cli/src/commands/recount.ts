@@ -1,4 +1,4 @@
-/** `quipu recount SOURCE`: compares counters with the truth, and mends them. */
+/** `quipu recount SOURCE`: compares counters with the truth, and repairs them. */
 import { fileFormats } from "@quipu/connectors/import-export/import-file";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { endpointOption, outputOption } from "./output.ts";
@@ -9,14 +9,14 @@ const settleSecondsDefault = 5;
 
 export function recountCommand(): Command {
   return new Command("recount")
-    .description("compare counters with the rows of a database or a file, and mend those that are wrong")
+    .description("compare counters with the rows of a database or a file, and repair those that are wrong")
     .argument("<SOURCE>", "postgresql://user:password@host/database, or a CSV or JSON lines file")
     .option("--sql <QUERY>", "of PostgreSQL: returns the name of each counter, and what its value should be")
     .option(
       "--prefix <TEXT>",
       "the counters begin with this: those that the source does not have should be 0. --sql returns the rest of the name",
     )
-    .option("--mend", "correct the counters that are wrong")
+    .option("--repair", "correct the counters that are wrong")
     .option(
       "--settle <SECONDS>",
       "compare again after this time, and ignore what changed",
@@ -30,19 +30,19 @@ export function recountCommand(): Command {
       "after",
       `
 Clients can count meanwhile. A counter is wrong only if neither the counter nor the source has changed between two comparisons. It is
-mended by adding the difference, and only if it still has the compared value, so that no count is lost. --settle must be longer than your
+repaired by adding the difference, and only if it still has the compared value, so that no count is lost. --settle must be longer than your
 application takes from its change in the database to that in Quipu.
 
---mend needs the original tables on the primary. It leaves counters alone while their commands wait in quipu_commands, or while a transaction
+--repair needs the original tables on the primary. It leaves counters alone while their commands wait in quipu_outbox, or while a transaction
 that has written to the tables stays open.
 
-A file does not change. So with --mend, nothing may have counted since it was written.
+A file does not change. So with --repair, nothing may have counted since it was written.
 
-Exit code 1: counters are wrong, and were not mended.
+Exit code 1: counters are wrong, and were not repaired.
 
 Examples:
   quipu recount postgresql://shop@db/shop --sql 'SELECT item, sum(amount) FROM orders GROUP BY item' --prefix sold:
-  quipu recount counts.csv --mend`,
+  quipu recount counts.csv --repair`,
     )
     .action(async (source: string, options: RecountCommandOptions) => {
       const { runRecount } = await import("./run-recount.ts");

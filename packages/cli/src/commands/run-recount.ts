@@ -17,7 +17,7 @@ export interface RecountCommandOptions {
   readonly output: OutputForm;
   readonly sql?: string;
   readonly prefix?: string;
-  readonly mend?: boolean;
+  readonly repair?: boolean;
   readonly settle: number;
   readonly format?: FileFormat;
 }
@@ -25,7 +25,7 @@ export interface RecountCommandOptions {
 export async function runRecount(source: string, options: RecountCommandOptions): Promise<void> {
   const truth = await truthOf(source, options);
   const address = await respAddressOf(options.endpoint, process.env);
-  const client = options.mend === true ? await connectTo(address, process.env) : undefined;
+  const client = options.repair === true ? await connectTo(address, process.env) : undefined;
   const reader = await QuipuReader.open(address);
   const bar = new Progress({ label: "comparing", output: process.stderr, nowMs: () => performance.now() });
   try {
@@ -43,8 +43,8 @@ export async function runRecount(source: string, options: RecountCommandOptions)
     });
     bar.finish(result.compared);
     const document = { ...result, drifts: result.drifts.map(documentOf) };
-    printResult(options.output, document, () => describe(result, options.mend === true));
-    if (result.drifts.length > result.mended) throw new AlreadyReported();
+    printResult(options.output, document, () => describe(result, options.repair === true));
+    if (result.drifts.length > result.repaired) throw new AlreadyReported();
   } finally {
     reader.close();
     await client?.close();
@@ -80,11 +80,11 @@ function documentOf({ key, truth, quipu, problem }: RecountResult["drifts"][numb
 /** The others are in --output json. */
 const rowsShown = 20;
 
-function describe({ compared, changing, mended, drifts }: RecountResult, isMending: boolean): string {
+function describe({ compared, changing, repaired, drifts }: RecountResult, isRepairing: boolean): string {
   const counts = [
     `${formatCount(compared)} compared`,
     `${formatCount(drifts.length)} wrong`,
-    ...(isMending ? [`${formatCount(mended)} mended`] : []),
+    ...(isRepairing ? [`${formatCount(repaired)} repaired`] : []),
     ...(changing > 0 ? [`${formatCount(changing)} changed meanwhile; compare them again`] : []),
   ];
   const lines = [`counters: ${counts.join(", ")}`];

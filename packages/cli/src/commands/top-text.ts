@@ -70,7 +70,7 @@ export function topText(overview: Overview, view: TopView, screen: TopScreen): s
   return [head, ...fitBlocks(blocks, left)].join("\n\n");
 }
 
-/** What is wrong, and what mends it. Of many commands, the first ones: below them has to be room for the rest. */
+/** What is wrong, and what repairs it. Of many commands, the first ones: below them has to be room for the rest. */
 function headText({ health, transactions }: Overview, { columns, linesMax, endpoint }: TopScreen): string {
   const sentence = wrapLine(health.sentence, columns);
   const advice = [

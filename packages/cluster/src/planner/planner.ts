@@ -9,7 +9,7 @@ import type { ClusterPicture } from "./cluster-picture.ts";
 import { Draft } from "./draft.ts";
 import { planLeaders } from "./leaders.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
-import { mendReplicas, spreadReplicas } from "./replicas.ts";
+import { repairReplicas, spreadReplicas } from "./replicas.ts";
 import { planSplit } from "./splits.ts";
 import type { Plan } from "./steps.ts";
 import { remarkWishes } from "./wishes.ts";
@@ -22,7 +22,7 @@ export function planCluster(picture: ClusterPicture, settings: PlannerSettings =
   }
   const draft = new Draft(picture, settings);
   remarkWishes(draft, picture.replicas);
-  mendReplicas(draft);
+  repairReplicas(draft);
   planSplit(draft);
   spreadReplicas(draft);
   planLeaders(draft);

@@ -17,11 +17,11 @@ const gainMin = 0.05;
 const remarkMs = 30_000;
 
 /** Replicas that are lost, missing, or on a node that is to be emptied; and those that are too many. */
-export function mendReplicas(draft: Draft): void {
+export function repairReplicas(draft: Draft): void {
   for (const shard of placed(draft)) {
     if (isOnEveryNode(draft, shard)) continue;
     if (shard.placement === undefined) settleOnFew(draft, shard);
-    else if (hasMajority(draft, shard)) mend(draft, shard);
+    else if (hasMajority(draft, shard)) repair(draft, shard);
     else
       draft.remarks.push(`shard ${shard.shard}: nothing can be moved, because half of its replicas or more are away`);
   }
@@ -71,7 +71,7 @@ function settleOnFew(draft: Draft, shard: DraftShard): void {
 }
 
 /** One replica at a time. */
-function mend(draft: Draft, shard: DraftShard): void {
+function repair(draft: Draft, shard: DraftShard): void {
   const { nodes } = shard;
   const lost = nodes.find((node) => draft.standingOf(node) === "lost");
   if (lost === undefined && !isSettled(draft, shard)) {

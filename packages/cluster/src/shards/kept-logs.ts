@@ -14,13 +14,13 @@ interface KeptLog {
   readonly recordBytesBefore: number;
 }
 
-/** A replica cluster that was restarted goes on where it was if it is back within this time. */
+/** A standby cluster that was restarted goes on where it was if it is back within this time. */
 const absenceMsMax = 30_000;
 
 export class KeptLogs {
-  /** Replica clusters that read lately need them too. */
+  /** Standby clusters that read lately need them too. */
   #newLately = 0;
-  /** By shard, the position from which a replica cluster has read lately. */
+  /** By shard, the position from which a standby cluster has read lately. */
   readonly #lately = new Map<number, number>();
   readonly #isArchived: () => boolean;
   readonly #kept = new Map<number, Set<KeptLog>>();
@@ -38,7 +38,7 @@ export class KeptLogs {
     return () => void ofShard.delete(kept);
   }
 
-  /** A replica cluster reads from this position on, and will come again. */
+  /** A standby cluster reads from this position on, and will come again. */
   expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
     if (position >= (this.#lately.get(shard) ?? Infinity)) return;
     this.#lately.set(shard, position);

@@ -357,7 +357,7 @@ export class NodeShards implements ShardSet {
     return this.#keptLogs.add(shard, position, this.#recordBytesOf(shard));
   }
 
-  /** A replica cluster reads from this position on, and will come again: the same for some time. */
+  /** A standby cluster reads from this position on, and will come again: the same for some time. */
   expectAgain(shard: number, position: number): void {
     this.#keptLogs.expectAgain(shard, position, this.#recordBytesOf(shard), this.#options.common.clock);
   }

@@ -1,4 +1,4 @@
-/** The rows of `quipu_commands`. */
+/** The rows of `quipu_outbox`. */
 import { QuipuError } from "@quipu/core";
 import pg from "pg";
 import { changing, PostgresLink } from "./postgres-link.ts";
@@ -9,7 +9,7 @@ import { charactersLacking } from "./server-encoding.ts";
 import { tableNameSql } from "./table-name.ts";
 import { Vacuum } from "./vacuum.ts";
 
-const name = "quipu commands";
+const name = "quipu outbox";
 
 /** Somebody may switch row-level security on while this process runs. */
 const securityCheckMs = 1_000;
@@ -40,22 +40,22 @@ function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: 
 SET LOCAL enable_seqscan = off;
 SET LOCAL enable_bitmapscan = off;
 WITH done AS (
-  DELETE FROM quipu_commands WHERE id = ANY (${ids(done)}) AND once = ANY (${keys(done)})
+  DELETE FROM quipu_outbox WHERE id = ANY (${ids(done)}) AND once = ANY (${keys(done)})
 ), kept AS (
-  UPDATE quipu_commands AS c SET error = r.error, reply = r.reply::jsonb,
+  UPDATE quipu_outbox AS c SET error = r.error, reply = r.reply::jsonb,
     done_at = CASE WHEN r.error IS NULL THEN clock_timestamp() END,
     sent_at = CASE WHEN r.error IS NULL THEN c.sent_at END,
     once = CASE WHEN r.error IS NULL THEN c.once ELSE gen_random_uuid() END
   FROM unnest(${keys(keptRows)}, ${texts("error")}, ${texts("reply")}) AS r (once, error, reply)
   WHERE c.id = ANY (${ids(keptRows)}) AND c.once = r.once
 )
-UPDATE quipu_commands SET sent_at = coalesce(sent_at, clock_timestamp())
+UPDATE quipu_outbox SET sent_at = coalesce(sent_at, clock_timestamp())
 WHERE id = ANY (ARRAY(
-  SELECT id FROM quipu_commands
+  SELECT id FROM quipu_outbox
   WHERE ${isOpenSql} AND once <> ALL (${keys([...done, ...keptRows])})
   ORDER BY id LIMIT ${limit}
 )) AND ${isOpenSql}
-RETURNING id, once, command, sent_at, reference IS NOT NULL AS has_reference, (${tableNameSql("quipu_commands")}) AS name`;
+RETURNING id, once, command, sent_at, reference IS NOT NULL AS has_reference, (${tableNameSql("quipu_outbox")}) AS name`;
 }
 
 interface TableRow {
@@ -93,19 +93,19 @@ export class PostgresRows {
   async name(): Promise<string> {
     if (!(await this.#exists())) {
       const text =
-        "the database has no table quipu_commands: add --create, or put the output of --schema into a migration";
+        "the database has no table quipu_outbox: add --create, or put the output of --schema into a migration";
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
-    await requireAllRows(this.#link, "quipu_commands");
-    const [row] = await this.#link.query<{ readonly name: string }>(tableNameSql("quipu_commands"));
-    this.#name = row?.name ?? "quipu_commands";
+    await requireAllRows(this.#link, "quipu_outbox");
+    const [row] = await this.#link.query<{ readonly name: string }>(tableNameSql("quipu_outbox"));
+    this.#name = row?.name ?? "quipu_outbox";
     return this.#name;
   }
 
   /** Tables with the same name in other schemas. This process does not see the rows that an application inserts there. */
   async namesakes(): Promise<readonly string[]> {
     const rows = await this.#link.query<{ readonly name: string }>(
-      "SELECT oid::regclass::text AS name FROM pg_class WHERE relname = 'quipu_commands' AND oid <> 'quipu_commands'::regclass",
+      "SELECT oid::regclass::text AS name FROM pg_class WHERE relname = 'quipu_outbox' AND oid <> 'quipu_outbox'::regclass",
     );
     return rows.map((row) => row.name);
   }
@@ -117,7 +117,7 @@ export class PostgresRows {
    */
   async exchange(settled: Settled, limit: number): Promise<readonly CommandRow[] | undefined> {
     if (performance.now() - this.#checkedAtMs >= securityCheckMs) {
-      await requireAllRows(this.#link, "quipu_commands");
+      await requireAllRows(this.#link, "quipu_outbox");
       this.#checkedAtMs = performance.now();
     }
     const kept = await this.#storable(settled);
@@ -152,7 +152,7 @@ export class PostgresRows {
 
   async #exists(): Promise<boolean> {
     const [row] = await this.#link.query<{ readonly found: boolean }>(
-      "SELECT to_regclass('quipu_commands') IS NOT NULL AS found",
+      "SELECT to_regclass('quipu_outbox') IS NOT NULL AS found",
     );
     return row?.found === true;
   }

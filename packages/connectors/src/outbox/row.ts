@@ -1,4 +1,4 @@
-/** What the parts of `quipu commands` tell each other about rows. */
+/** What the parts of `quipu outbox` tell each other about rows. */
 
 /** A row whose command is to be run. */
 export interface CommandRow {

@@ -1,5 +1,5 @@
 /**
- * The table `quipu_commands`. An application inserts commands in its own transactions; `quipu commands` runs them and deletes their rows, or
+ * The table `quipu_outbox`. An application inserts commands in its own transactions; `quipu outbox` runs them and deletes their rows, or
  * writes the result into them. Decisions 0055 and 0074.
  */
 
@@ -14,7 +14,7 @@ export const isOpenSql = "error IS NULL AND done_at IS NULL";
  * - Rows live for milliseconds. So vacuum starts after a number of dead rows, not after a share of the table, and leaves the file as long as
  *   it is: making it shorter needs a lock that stops the application.
  */
-export const schema: string = `CREATE TABLE quipu_commands (
+export const schema: string = `CREATE TABLE quipu_outbox (
   id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   command text NOT NULL CHECK (length(command) BETWEEN 1 AND ${commandCharactersMax}),
   reference text,
@@ -31,9 +31,9 @@ export const schema: string = `CREATE TABLE quipu_commands (
   autovacuum_vacuum_cost_delay = 0,
   vacuum_truncate = false
 );
-COMMENT ON TABLE quipu_commands IS 'Commands for Quipu: "quipu commands" runs each one once';
-COMMENT ON COLUMN quipu_commands.reference IS 'Your own id. A row that has one stays, with its result, until you delete it';
-COMMENT ON COLUMN quipu_commands.error IS 'Why the command was refused. Set it to null to try again';
-CREATE INDEX quipu_commands_open ON quipu_commands (id) WHERE ${isOpenSql};
-CREATE INDEX quipu_commands_reference ON quipu_commands (reference) WHERE reference IS NOT NULL;
+COMMENT ON TABLE quipu_outbox IS 'Commands for Quipu: "quipu outbox" runs each one once';
+COMMENT ON COLUMN quipu_outbox.reference IS 'Your own id. A row that has one stays, with its result, until you delete it';
+COMMENT ON COLUMN quipu_outbox.error IS 'Why the command was refused. Set it to null to try again';
+CREATE INDEX quipu_outbox_open ON quipu_outbox (id) WHERE ${isOpenSql};
+CREATE INDEX quipu_outbox_reference ON quipu_outbox (reference) WHERE reference IS NOT NULL;
 `;

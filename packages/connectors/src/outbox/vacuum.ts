@@ -28,7 +28,7 @@ export class Vacuum {
     this.#deleted = 0;
     try {
       // Without the right to do this, PostgreSQL answers with a warning, and its own vacuum comes later.
-      await this.#link.query("VACUUM quipu_commands");
+      await this.#link.query("VACUUM quipu_outbox");
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
     } finally {

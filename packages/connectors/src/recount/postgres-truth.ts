@@ -95,7 +95,7 @@ UNION ALL SELECT oid::regclass || ' is a materialized view' FROM pg_class WHERE 
 UNION ALL SELECT oid::regclass || ' is a foreign table' FROM pg_class WHERE relkind = 'f' AND oid = ANY (${tables})`);
   const [copy] = rows;
   if (copy === undefined) return;
-  const text = `${copy.why}, so it may lack the newest rows, and nothing was mended. For --mend, query the original tables on the primary`;
+  const text = `${copy.why}, so it may lack the newest rows, and nothing was repaired. For --repair, query the original tables on the primary`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
@@ -108,7 +108,7 @@ WHERE mode = 'RowExclusiveLock' AND relation = ANY (${tables}) AND relation IN (
   AND virtualtransaction IN (SELECT virtualtransaction FROM pg_locks WHERE locktype = 'transactionid')`);
   return rows.map(({ id, pid, name }) => {
     const who = pid === null ? "a prepared transaction" : `a transaction of process ${pid}`;
-    return { id, keys: undefined, why: `${who} has written to ${name} and is still open; mend when it has ended` };
+    return { id, keys: undefined, why: `${who} has written to ${name} and is still open; repair when it has ended` };
   });
 }
 
@@ -118,10 +118,10 @@ interface UnfinishedRow {
   readonly refused: string | null;
 }
 
-/** Rows of `quipu commands` that wait, or that were refused and may be tried again; in all schemas. */
+/** Rows of `quipu outbox` that wait, or that were refused and may be tried again; in all schemas. */
 async function unfinishedCommands(client: pg.Client): Promise<readonly Pending[]> {
   const tables = await client.query<{ readonly name: string }>(
-    "SELECT oid::regclass AS name FROM pg_class WHERE relname = 'quipu_commands' AND relkind IN ('r', 'p')",
+    "SELECT oid::regclass AS name FROM pg_class WHERE relname = 'quipu_outbox' AND relkind IN ('r', 'p')",
   );
   const pending: Pending[] = [];
   for (const { name } of tables.rows) {
@@ -129,7 +129,7 @@ async function unfinishedCommands(client: pg.Client): Promise<readonly Pending[]
 SELECT id, CASE WHEN error IS NOT NULL THEN command END AS refused FROM ${name} WHERE done_at IS NULL ORDER BY id`);
     for (const { id, refused } of rows) {
       const state =
-        refused === null ? "waits; mend when quipu commands has run it" : "was refused; delete it or try it again";
+        refused === null ? "waits; repair when quipu outbox has run it" : "was refused; delete it or try it again";
       pending.push({
         id: `${name} ${id}`,
         keys: refused === null ? undefined : keysOf(refused),
@@ -153,7 +153,7 @@ function countOf(row: readonly (string | null)[], prefix: string): TrueCount {
   if (row.length !== 2) throw unusable(source, `it has ${row.length} columns instead of two, name and value`);
   if (name === null) throw unusable(source, "a name is null");
   if (prefix !== "" && name.startsWith(prefix)) {
-    // With --mend, the counter that was meant would be set to 0.
+    // With --repair, the counter that was meant would be set to 0.
     throw unusable(
       source,
       `it has ${name}, and --prefix puts another ${prefix} before it. Let the query return the rest of the name`,

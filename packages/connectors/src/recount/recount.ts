@@ -1,5 +1,5 @@
 /**
- * Compares counters with the truth, and mends those that are wrong.
+ * Compares counters with the truth, and repairs those that are wrong.
  *
  * While clients count, the truth and the counter change at slightly different times. So what differs is compared twice, some seconds apart:
  * it is wrong only if neither side has changed in between. The difference is added only if the counter still has the value that was compared,
@@ -22,7 +22,7 @@ export interface Drift {
   readonly quipu: bigint | null;
   /** There is a hash with this name, and no counter. */
   isHash?: true;
-  /** Why it could not be mended. Undefined: it was, or this was not asked for. */
+  /** Why it could not be repaired. Undefined: it was, or this was not asked for. */
   problem?: string;
 }
 
@@ -30,7 +30,7 @@ export interface RecountResult {
   compared: number;
   /** Differed at first, but changed meanwhile: the next recount shows whether they are wrong. */
   changing: number;
-  mended: number;
+  repaired: number;
   readonly drifts: Drift[];
 }
 
@@ -54,10 +54,10 @@ const driftsMax = 1_000_000;
 const namesMax = 10_000_000;
 
 const keysPerPage = 1000;
-const mendsOpenMax = 1024;
+const repairsOpenMax = 1024;
 
 export async function recount(options: RecountOptions): Promise<RecountResult> {
-  const result: RecountResult = { compared: 0, changing: 0, mended: 0, drifts: [] };
+  const result: RecountResult = { compared: 0, changing: 0, repaired: 0, drifts: [] };
   const [earlier, lasting] = [new Set<string>(), [] as Pending[]];
   const rows = (onPending: (pending: Pending) => void): AsyncIterable<TrueCount> =>
     options.truth.rows(options.target === undefined ? undefined : onPending);
@@ -72,7 +72,7 @@ export async function recount(options: RecountOptions): Promise<RecountResult> {
   await keepUnchanged(options, again, differing, result);
   notePending(differing, lasting);
   await noteHashes(options.reader, result.drifts);
-  if (options.target !== undefined) await mend(options.target, options.id, result);
+  if (options.target !== undefined) await repair(options.target, options.id, result);
   return result;
 }
 
@@ -104,7 +104,7 @@ async function findDiffering(
   if (prefix === undefined) return differing;
   if (result.compared === 0 && options.target !== undefined) {
     throw unusable(
-      `it is empty, so --mend would set every counter under ${prefix} to 0. If that is right, give it one row with the value 0`,
+      `it is empty, so --repair would set every counter under ${prefix} to 0. If that is right, give it one row with the value 0`,
     );
   }
   for await (const page of reader.pages(prefix)) {
@@ -173,7 +173,7 @@ async function keepUnchanged(
   }
 }
 
-/** They have no value that could be compared or mended. */
+/** They have no value that could be compared or repaired. */
 async function noteHashes(reader: Pick<QuipuReader, "areHashes">, drifts: readonly Drift[]): Promise<void> {
   for await (const page of pagesOf(drifts.filter(({ quipu }) => quipu === null))) {
     const areHashes = await reader.areHashes(page.map(({ key }) => encodeUtf8(key)));
@@ -185,15 +185,15 @@ async function noteHashes(reader: Pick<QuipuReader, "areHashes">, drifts: readon
   }
 }
 
-async function mend(target: Pick<Client, "transaction">, id: string, result: RecountResult): Promise<void> {
-  const window = new Window(mendsOpenMax);
+async function repair(target: Pick<Client, "transaction">, id: string, result: RecountResult): Promise<void> {
+  const window = new Window(repairsOpenMax);
   for (const [index, drift] of result.drifts.entries()) {
     if (drift.problem !== undefined) continue;
     if (!window.hasRoom) await window.room();
     window.enter();
-    mendOne(target, drift, `${id}:${index}`).then(
+    repairOne(target, drift, `${id}:${index}`).then(
       (problem) => {
-        if (problem === undefined) result.mended += 1;
+        if (problem === undefined) result.repaired += 1;
         else drift.problem = problem;
         window.leave();
       },
@@ -203,8 +203,8 @@ async function mend(target: Pick<Client, "transaction">, id: string, result: Rec
   await window.empty();
 }
 
-/** Undefined: it is mended. */
-async function mendOne(
+/** Undefined: it is repaired. */
+async function repairOne(
   target: Pick<Client, "transaction">,
   { key, truth, quipu }: Drift,
   idempotencyKey: string,

@@ -27,7 +27,7 @@ const currentName = "CURRENT";
 export async function checkLevelFiles(directory: string): Promise<void> {
   const names = readdirSync(directory);
   const tables = names.filter((name) => /\.(ldb|sst)$/u.test(name));
-  if (tables.length > 0 || names.some((name) => name.endsWith(".log"))) mendCurrent(directory);
+  if (tables.length > 0 || names.some((name) => name.endsWith(".log"))) repairCurrent(directory);
   const used = usedTables(directory);
   for (const name of tables) {
     // A compaction that was interrupted leaves incomplete tables, which LevelDB deletes.
@@ -47,7 +47,7 @@ function usedTables(directory: string): ReadonlySet<number> | undefined {
 }
 
 /** CURRENT contains only the name of the manifest. If there is exactly one manifest, this function can write it again. */
-function mendCurrent(directory: string): void {
+function repairCurrent(directory: string): void {
   const file = path.join(directory, currentName);
   const content = existsSync(file) ? readFileSync(file, "utf8") : undefined;
   const manifests = readdirSync(directory).filter((name) => /^MANIFEST-\d+$/u.test(name));

@@ -48,7 +48,7 @@ export type ClusterRequest =
       readonly prefix?: string | undefined;
     }
   /** A server that follows another cluster takes over from it. `force`: although the other one answers. */
-  | { readonly type: "promoteReplica"; readonly force: boolean }
+  | { readonly type: "promoteStandby"; readonly force: boolean }
   /** Another cluster has taken over from the cluster with this id. `by`: id of that replica. The node answers when it acknowledges no more changes. */
   | { readonly type: "retire"; readonly cluster: string; readonly by?: string | undefined }
   | VoidRequest
@@ -189,7 +189,7 @@ export const clusterRequestSchema: z.ZodType<ClusterRequest, ClusterRequest> = z
       endpoints: z.array(endpoint).min(1).max(16).optional(),
       prefix: z.string().max(128).optional(),
     }),
-    z.object({ type: z.literal("promoteReplica"), force: z.boolean() }),
+    z.object({ type: z.literal("promoteStandby"), force: z.boolean() }),
     z.object({ type: z.literal("retire"), cluster: z.string().max(32), by: z.string().max(32).optional() }),
     z.object({ type: z.literal("planner"), isPaused: z.boolean() }),
     z.object({

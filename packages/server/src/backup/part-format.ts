@@ -143,7 +143,7 @@ export type OnRead = (name: string, offset: number) => void;
  * The chunks of a part. Throws BACKUP_CORRUPT, which names the part, and INVALID_CONFIGURATION if a key is missing.
  *
  * It decompresses on the calling thread: the threads of Node.js need three times as much processor time for such small pieces. Commands read
- * parts, and replica clusters before they serve; other servers do not.
+ * parts, and standby clusters before they serve; other servers do not.
  */
 export function* chunksOfPart(
   name: string,

@@ -21,7 +21,7 @@ const pauseMsMin = 5_000;
 /** A read lists the whole archive, which takes many seconds if it is large. The pause after it is so many times as long. */
 const pauseFactor = 100;
 const pauseMsMax = 15 * 60_000;
-/** While something is wrong, operators want to see soon that they have mended it. */
+/** While something is wrong, operators want to see soon that they have repaired it. */
 const troubledPauseMsMax = 60_000;
 
 type OwnBackup = StoredBackup & { readonly createdAt: string };

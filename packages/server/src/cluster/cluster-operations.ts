@@ -47,7 +47,7 @@ function refuse(message: string): QuipuError {
 /** A node that was started without others: nothing that concerns them can be done before it is started with them. */
 export function operateAlone(operations: ClusterOperations, request: LeaderRequest): Promise<ClusterAnswer> {
   const how = "start this server again with --cluster-secret-file, and others with --join";
-  if (["splitShard", "promoteReplica", "voidCommand"].includes(request.type)) return operations.run(request);
+  if (["splitShard", "promoteStandby", "voidCommand"].includes(request.type)) return operations.run(request);
   if (request.type !== "switchEngine") {
     return Promise.reject(refuse(`this server was started alone, without others to belong to its cluster: ${how}`));
   }
@@ -154,7 +154,7 @@ export class ClusterOperations {
       case "replicaProgress":
         return Promise.resolve({ text: "", progress: replicaProgress(this.#node, request.shard) });
       case "retire":
-      case "promoteReplica":
+      case "promoteStandby":
         return Promise.reject(refuse("this cluster follows no other one: it accepts changes already"));
       case "planner":
       case "autoscale":

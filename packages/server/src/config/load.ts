@@ -79,7 +79,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     allowedHosts: given.has("allowed-hosts") ? hostNames(read("allowed-hosts", settings["allowed-hosts"].schema)) : [],
     checkpointSeconds: read("checkpoint-seconds", settings["checkpoint-seconds"].schema),
     ...readArchive(given),
-    ...readReplicaOf(given),
+    ...readStandbyOf(given),
     ...readWebhook(given),
     ...readChangeSettings(given),
     trustClock: read("trust-clock", settings["trust-clock"].schema),
@@ -155,16 +155,16 @@ function checkSecretsAlone(configuration: Configuration, given: ReadonlyMap<Sett
 /** What would change or share the log of a server that only follows another one. */
 const notOfReplicas: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 
-function readReplicaOf(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "replicaOf"> {
-  const found = given.get("replica-of");
+function readStandbyOf(given: ReadonlyMap<SettingName, Given>): Pick<Configuration, "standbyOf"> {
+  const found = given.get("standby-of");
   if (found === undefined) return {};
   const other = notOfReplicas.map((name) => given.get(name)).find((each) => each !== undefined);
   if (other !== undefined) {
-    throw refuse(`${other.where} does not work with --replica-of: use it when this server has taken over`);
+    throw refuse(`${other.where} does not work with --standby-of: use it when this server has taken over`);
   }
-  const replicaOf = readSetting("replica-of", settings["replica-of"].schema, found).split(",");
-  const wrong = replicaOf.find((address) => !/^https?:\/\/[^/]/.test(address) || !URL.canParse(address));
-  if (wrong === undefined) return { replicaOf };
+  const standbyOf = readSetting("standby-of", settings["standby-of"].schema, found).split(",");
+  const wrong = standbyOf.find((address) => !/^https?:\/\/[^/]/.test(address) || !URL.canParse(address));
+  if (wrong === undefined) return { standbyOf };
   throw refuse(
     `${found.where}: ${wrong} is not an address like http://10.0.0.1:7380; it is the HTTP port that is needed`,
   );

@@ -48,7 +48,7 @@ interface Settings {
   readonly "checkpoint-seconds": Setting<number>;
   readonly archive: Setting<string>;
   readonly "archive-key-file": Setting<string>;
-  readonly "replica-of": Setting<string>;
+  readonly "standby-of": Setting<string>;
   readonly webhook: Setting<string>;
   readonly "webhook-secret-file": Setting<string>;
   readonly "webhook-secret": Setting<string>;
@@ -159,12 +159,12 @@ export const settings: Settings = {
       "directory or s3://BUCKET/PREFIX to which every change goes some seconds later, so that a restore can go back to any moment; the same as for quipu backup",
   },
   "archive-key-file": { schema: text, argument: "FILE", description: "encrypt the archive with the key in this file" },
-  "replica-of": {
+  "standby-of": {
     schema: text,
     argument: "URL",
     isRepeatable: true,
     description:
-      "HTTP address of a node of another cluster, which this server follows: it answers reads, and can take over (quipu cluster promote-replica)",
+      "HTTP address of a node of another cluster, which this server follows: it answers reads, and can take over (quipu cluster promote-standby)",
   },
   webhook: {
     schema: text,
@@ -383,7 +383,7 @@ export interface Configuration {
   /** Given without `--archive`: for the archive of the cluster. */
   readonly archiveKeyFile?: string;
   /** HTTP addresses of nodes of the cluster that this server follows. Absent: it follows none. */
-  readonly replicaOf?: readonly string[];
+  readonly standbyOf?: readonly string[];
   /** Where warnings are sent. Absent: nowhere. */
   readonly webhook?: WebhookSettings;
   /** Given without `--webhook`: for the webhook of the cluster. */

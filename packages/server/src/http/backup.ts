@@ -10,7 +10,7 @@ import type { HttpApplication } from "./application.ts";
 
 const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardsMax) });
 const count = z.coerce.number().int().min(0);
-/** The cluster that is meant. A replica cluster says it each time: if the nodes were restored, their positions are those of another log. */
+/** The cluster that is meant. A standby cluster says it each time: if the nodes were restored, their positions are those of another log. */
 const cluster = z.string().optional();
 
 /** `present`: undefined while the node does not serve. */

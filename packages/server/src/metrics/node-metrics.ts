@@ -26,7 +26,7 @@ export const nodeMetrics: readonly Family<NodeStatus>[] = [
   ),
   single(
     "gauge",
-    "quipu_replica_lag_seconds",
+    "quipu_standby_lag_seconds",
     "Of a server that follows another cluster: how old its state may be.",
     ({ follows }) => (follows === undefined || follows.lagMs === null ? undefined : follows.lagMs / 1000),
   ),

@@ -20,8 +20,8 @@ import type { HttpServerOptions } from "../http/http-server.ts";
 import type { ClientFigures } from "../metrics/client-metrics.ts";
 import { DiskUsage } from "../metrics/disk-usage.ts";
 import { Metrics } from "../metrics/metrics.ts";
-import { openReplicaCore, requireNoReplica } from "../replica-cluster/replica-core.ts";
-import { SuccessorWatch } from "../replica-cluster/successor.ts";
+import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
+import { PromotionWatch } from "../standby/promotion-watch.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { mebibyte, numberOf } from "../shared-settings/shared-values.ts";
@@ -101,7 +101,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate, { writeTimes }] = [new DirectoryWatch(clock, log), new WriteGate(), metrics];
   const runtime = await openCore({ configuration, log, ports, onFatal, closers, watch, writeTimes, gate, settings });
-  const successor = new SuccessorWatch(runtime, gate, clock);
+  const successor = new PromotionWatch(runtime, gate, clock);
   const held = await HeldPort.open(bind, httpPort);
   closers.add("the HTTP port", () => held.close());
   let phase: Phase = "starting";
@@ -160,15 +160,15 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
 }
 
 function openCore(options: CoreOptions): Promise<NodeRuntime> {
-  const { replicaOf, dataDirectory } = options.configuration;
-  if (replicaOf !== undefined) return openReplicaCore(options, replicaOf);
-  requireNoReplica(dataDirectory);
+  const { standbyOf, dataDirectory } = options.configuration;
+  if (standbyOf !== undefined) return openStandbyRuntime(options, standbyOf);
+  requireNoStandby(dataDirectory);
   return openClusterRuntime(options);
 }
 
 function withProblems(
   status: NodeStatus,
-  { sinceMs }: SuccessorWatch,
+  { sinceMs }: PromotionWatch,
   settings: SettingsController,
   outlets: Outlets,
 ): NodeStatus {
@@ -218,7 +218,7 @@ async function followSettings(
 /** What operators ask of the core, and see of it. */
 function operationsOf(
   runtime: NodeRuntime,
-  successor: SuccessorWatch,
+  successor: PromotionWatch,
   settings: SettingsController,
   phase: () => Phase,
 ): Pick<HttpServerOptions, "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed"> {

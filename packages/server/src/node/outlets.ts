@@ -9,7 +9,7 @@ import type { NodeRuntime } from "../core/node-runtime.ts";
 import { HistoryReader } from "../history/history-reader.ts";
 import type { HeldPort } from "../http/held-port.ts";
 import type { Metrics } from "../metrics/metrics.ts";
-import type { SuccessorWatch } from "../replica-cluster/successor.ts";
+import type { PromotionWatch } from "../standby/promotion-watch.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import { archiveKeyFileOf, webhookSecretsOf } from "../shared-settings/shared-values.ts";
 import { areEqual, lackOf } from "../shared-settings/stored-settings.ts";
@@ -28,7 +28,7 @@ export interface OutletsOptions {
   readonly metrics: Metrics;
   /** For HTTP. */
   readonly held: Pick<HeldPort, "port">;
-  readonly successor: Pick<SuccessorWatch, "lastChangeMs">;
+  readonly successor: Pick<PromotionWatch, "lastChangeMs">;
   readonly clock: Clock;
   readonly log: Log;
 }

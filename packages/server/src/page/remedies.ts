@@ -1,4 +1,4 @@
-/** Which command mends a node or its cluster, besides the sentence that says what is wrong (node-health.ts). */
+/** Which command repairs a node or its cluster, besides the sentence that says what is wrong (node-health.ts). */
 import type { HealthSection, Remedy } from "@quipu/page";
 import { healthOf, warningsOfStatus } from "../status/node-health.ts";
 import type { NodeStatus } from "../status/node-status.ts";
@@ -15,7 +15,7 @@ export function healthSection(status: NodeStatus): HealthSection {
 function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Remedy[] {
   if (follows !== undefined && follows.problem !== null && !follows.isTakingOver) {
     return [
-      { when: "If the other cluster is lost for good", command: "quipu cluster promote-replica", asksNode: true },
+      { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
     ];
   }
   // Nothing is wrong with the nodes that it does not reach.

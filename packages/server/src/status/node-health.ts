@@ -3,7 +3,7 @@
  * It needs only the node's status, so every program with that status gets the same result.
  */
 import type { ErrorCode } from "@quipu/core";
-import type { ClusterNodeStatus, ClusterStatus, FollowingStatus, NodeStatus } from "./node-status.ts";
+import type { ClusterNodeStatus, ClusterStatus, StandbyStatus, NodeStatus } from "./node-status.ts";
 
 export interface NodeHealth {
   /** False: the node refuses or delays some changes. */
@@ -138,11 +138,11 @@ function growingText({ nodes }: ClusterStatus, only: string): string {
   return `The cluster accepts changes, but until ${names(others)} ${is(others)} ready, only ${only} has all data on disk.${todo}`;
 }
 
-function followingText({ endpoint, lagMs, problem, isTakingOver }: FollowingStatus): string {
+function followingText({ endpoint, lagMs, problem, isTakingOver }: StandbyStatus): string {
   if (isTakingOver) return "This cluster takes over from the one that it followed, and accepts changes soon.";
   const lag = lagMs === null ? "" : `, ${(lagMs / 1000).toFixed(1)} s behind`;
   if (problem === null) return `This cluster follows ${endpoint}${lag}: it accepts reads, and no changes.`;
-  const todo = "If that cluster is lost for good, let this one take over: quipu cluster promote-replica";
+  const todo = "If that cluster is lost for good, let this one take over: quipu cluster promote-standby";
   return `This cluster cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
 }
 

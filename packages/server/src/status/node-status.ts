@@ -138,7 +138,7 @@ export interface ClusterStatus {
 }
 
 /** Of a server that follows another cluster. */
-export interface FollowingStatus {
+export interface StandbyStatus {
   /** HTTP address of the other cluster. */
   readonly endpoint: string;
   /** How old its state may be; null: it has none yet. */
@@ -213,7 +213,7 @@ export interface NodeStatus {
   readonly archive?: ArchiveStatus;
   readonly limits: Readonly<Record<string, number>>;
   /** Absent: the server accepts changes itself. */
-  readonly follows?: FollowingStatus;
+  readonly follows?: StandbyStatus;
   /** When another cluster took over from this one, in ISO 8601. Absent: none has. */
   readonly replacedAt?: string;
   /** Of this node and those that it reaches, with the name of the node. Absent: there are none. */

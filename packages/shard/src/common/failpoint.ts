@@ -74,9 +74,9 @@ export type BackupFailpoint =
   | "restore-forgets-late-finishes"
   /** Each shard is restored as its state was stored, without the log up to the cut. */
   | "restore-without-logs"
-  /** A replica cluster takes the latest log time of a shard for one that all shards have passed. */
+  /** A standby cluster takes the latest log time of a shard for one that all shards have passed. */
   | "replica-complete-too-early"
-  /** A replica cluster that is behind takes over at the moment of its own latest record, although it could have everything. */
+  /** A standby cluster that is behind takes over at the moment of its own latest record, although it could have everything. */
   | "replica-finishes-behind";
 
 /** Of the archive. */

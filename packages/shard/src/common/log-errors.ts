@@ -50,7 +50,7 @@ export function isTemporary(error: unknown): boolean {
   return error instanceof QuipuError && temporaryCodes.includes(error.code);
 }
 
-/** A service refuses the login, or has no space. The node goes on by itself when someone has mended that. */
+/** A service refuses the login, or has no space. The node goes on by itself when someone has repaired that. */
 export function isForOperator(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "INVALID_CONFIGURATION" || error.code === "LOG_FULL");
 }
@@ -59,7 +59,7 @@ export function isDamage(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "LOG_CORRUPT");
 }
 
-/** For something that is repeated anyway: true if the error is a bug or damage, which no repetition mends. */
+/** For something that is repeated anyway: true if the error is a bug or damage, which no repetition repairs. */
 export function isBeyondRetry(error: unknown): boolean {
   return !(error instanceof QuipuError) || isDamage(error);
 }

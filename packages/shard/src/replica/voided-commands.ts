@@ -3,7 +3,7 @@
  * the cluster's metadata, or of the service, so they can be stored while their shard is stopped.
  *
  * A log never changes. Instead, everybody who reads the log of a shard passes its records through
- * {@link VoidedCommands.mark}. Backups, archives and replica clusters get the marked records, and need no register.
+ * {@link VoidedCommands.mark}. Backups, archives and standby clusters get the marked records, and need no register.
  */
 import { ByteReader, ByteWriter, lsn, QuipuError } from "@quipu/core";
 import { type LinePlace, withVoided } from "@quipu/state";

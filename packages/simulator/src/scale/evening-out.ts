@@ -19,7 +19,7 @@ export interface EveningOutResult {
   /** From the loss until the planner gives up the node. */
   readonly waitedSeconds: number;
   /** From then until every shard has all its replicas again. */
-  readonly mendedSeconds: number;
+  readonly repairedSeconds: number;
   /** And until no node has more than a fifth more replicas than the average. */
   readonly evenSeconds: number;
   readonly copies: number;
@@ -41,14 +41,14 @@ const evenShare = 0.2;
 export function evenOutAfterLoss(options: EveningOutOptions): EveningOutResult {
   const cluster = new ShrunkCluster(options);
   const { lostMs } = defaultPlannerSettings;
-  let mendedMs: number | undefined;
+  let repairedMs: number | undefined;
   for (let nowMs = 0; nowMs <= looksMax * lookMs; nowMs += lookMs) {
     cluster.plan(nowMs);
-    if (mendedMs === undefined && cluster.isMended(nowMs)) mendedMs = nowMs;
-    if (mendedMs === undefined || !cluster.isEven(nowMs)) continue;
+    if (repairedMs === undefined && cluster.isRepaired(nowMs)) repairedMs = nowMs;
+    if (repairedMs === undefined || !cluster.isEven(nowMs)) continue;
     return {
       waitedSeconds: lostMs / 1000,
-      mendedSeconds: mendedMs / 1000,
+      repairedSeconds: repairedMs / 1000,
       evenSeconds: nowMs / 1000,
       copies: cluster.copies,
     };
@@ -81,7 +81,7 @@ class ShrunkCluster {
     for (const step of planCluster(this.#picture(nowMs)).steps) this.#take(step, nowMs);
   }
 
-  isMended(nowMs: number): boolean {
+  isRepaired(nowMs: number): boolean {
     return this.#shards.every(
       ({ placement, servesFromMs }, shard) =>
         shard === 0 || placement.every((node) => (servesFromMs.get(node) ?? Number.POSITIVE_INFINITY) <= nowMs),
@@ -94,7 +94,9 @@ class ShrunkCluster {
       for (const node of placement) counts.set(node, (counts.get(node) ?? 0) + 1);
     }
     const average = (3 * (this.#shards.length - 1)) / (this.#options.nodes - 1);
-    return this.isMended(nowMs) && [...counts.values()].every((count) => count <= Math.ceil((1 + evenShare) * average));
+    return (
+      this.isRepaired(nowMs) && [...counts.values()].every((count) => count <= Math.ceil((1 + evenShare) * average))
+    );
   }
 
   #picture(nowMs: number): ClusterPicture {

@@ -6,17 +6,17 @@ import type { RestoredMachine, StoredBackup } from "@quipu/backup";
 import { SeededRandom } from "@quipu/core";
 import { backUp, restored } from "../cluster/backups.ts";
 import type { LoadOptions } from "../cluster/load.ts";
-import { ReplicaCluster } from "../cluster/replica-cluster.ts";
+import { StandbyCluster } from "../cluster/standby-cluster.ts";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { Asker } from "./asker.ts";
 import type { BankWorkload } from "./bank.ts";
 import { numberOf } from "./workload.ts";
 
-/** Between two backups, and two replica clusters. */
+/** Between two backups, and two standby clusters. */
 const pauseUs = 100_000;
 const backupUsMax = 3_000_000;
 const followUsMax = 2_000_000;
-/** Between two checks of a replica cluster that follows. */
+/** Between two checks of a standby cluster that follows. */
 const lookUsMax = 20_000;
 /** Any: runs without copies are what they would be if there were none. */
 const backupSeed = 0xbac1;
@@ -50,7 +50,7 @@ export class SecondCopies {
     }
   }
 
-  /** One replica cluster after another: each follows for a while, and takes over. */
+  /** One standby cluster after another: each follows for a while, and takes over. */
   async follow(): Promise<void> {
     const { bank, hosts, failpoints, scheduler, seed, asker, guard, effects } = this.#options;
     const random = new SeededRandom((seed ^ replicaSeed) >>> 0);
@@ -64,7 +64,7 @@ export class SecondCopies {
       const backup = await this.#backup(random);
       if (backup === undefined) continue;
       const failpoint = failpoints.backup;
-      const replica = await ReplicaCluster.start({ hosts, random, clock, backup, failpoint }, onBug);
+      const replica = await StandbyCluster.start({ hosts, random, clock, backup, failpoint }, onBug);
       for (let looks = random.below(followUsMax / lookUsMax); looks > 0; looks--) {
         await asker.pause(lookUsMax);
         guard(() => replica.checkMoment());

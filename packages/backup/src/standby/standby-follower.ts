@@ -1,7 +1,7 @@
 /**
  * Follows another cluster (decision 0048): reads the logs of its shards over and over, applies them, and stores them like an archive.
  *
- * Clients read through {@link ClusterFollower.clientsHandler}. Its shards are those of the other cluster, and are split when that one splits them.
+ * Clients read through {@link StandbyFollower.clientsHandler}. Its shards are those of the other cluster, and are split when that one splits them.
  */
 import { fromStoredMap } from "@quipu/cluster";
 import { type Clock, type ErrorCode, invariant, QuipuError, type Random } from "@quipu/core";
@@ -14,7 +14,7 @@ import { lastPositionOf } from "../format/content.ts";
 import { withSplit } from "../restore/more-shards.ts";
 import { type Born, divided, replayed } from "../restore/restored-machine.ts";
 import { FetchedLogs } from "./fetched-logs.ts";
-import { FollowedShard } from "./followed-shard.ts";
+import { StandbyShard } from "./standby-shard.ts";
 
 /** Between two requests for the log of a shard. Doubles while nothing happens. */
 const pauseMsMin = 20;
@@ -39,7 +39,7 @@ const awayCodes: ReadonlySet<ErrorCode> = new Set([
   "UNAUTHENTICATED",
 ]);
 
-export interface ClusterFollowerOptions {
+export interface StandbyFollowerOptions {
   readonly source: FollowedCluster;
   readonly sink: ArchiveSink;
   readonly clock: Clock;
@@ -56,9 +56,9 @@ export interface ClusterFollowerOptions {
   readonly failpoint?: BackupFailpoint;
 }
 
-export class ClusterFollower implements ShardSet {
-  readonly #options: ClusterFollowerOptions;
-  readonly #shards = new Map<number, FollowedShard>();
+export class StandbyFollower implements ShardSet {
+  readonly #options: StandbyFollowerOptions;
+  readonly #shards = new Map<number, StandbyShard>();
   readonly #fetched: FetchedLogs;
   /** Of each shard, the request in progress: one at a time. */
   readonly #fetching = new Map<number, Promise<void>>();
@@ -75,7 +75,7 @@ export class ClusterFollower implements ShardSet {
   #completeMs: number;
   #isStopped = false;
 
-  private constructor(options: ClusterFollowerOptions, { description }: StoredBackup) {
+  private constructor(options: StandbyFollowerOptions, { description }: StoredBackup) {
     this.#options = options;
     this.#fetched = new FetchedLogs(options.sink);
     this.#map = fromStoredMap(description.map);
@@ -83,9 +83,9 @@ export class ClusterFollower implements ShardSet {
   }
 
   /** From what is stored here. Rejects with BACKUP_CORRUPT. */
-  static async load(backup: StoredBackup, options: ClusterFollowerOptions): Promise<ClusterFollower> {
+  static async load(backup: StoredBackup, options: StandbyFollowerOptions): Promise<StandbyFollower> {
     const { clock } = options;
-    const follower = new ClusterFollower(options, backup);
+    const follower = new StandbyFollower(options, backup);
     // The other cluster has gone on while this process did not run.
     const upToDateMs = clock.monotonicMs() - Math.max(0, clock.wallMs() - backup.description.cutMs);
     for (const shard of backup.description.shards) {
@@ -131,7 +131,7 @@ export class ClusterFollower implements ShardSet {
     await this.#store();
   }
 
-  get shards(): readonly FollowedShard[] {
+  get shards(): readonly StandbyShard[] {
     return [...this.#shards.values()];
   }
 
@@ -155,7 +155,7 @@ export class ClusterFollower implements ShardSet {
     return this.#options.clock.monotonicMs() - Math.min(...this.#upToDateMs.values());
   }
 
-  /** The present one: see {@link ClusterFollowerOptions.onHandler}. */
+  /** The present one: see {@link StandbyFollowerOptions.onHandler}. */
   get clientsHandler(): RequestHandler {
     const [only] = this.#shards.values();
     return this.#shards.size === 1 && only !== undefined ? only : this.#routerNow();
@@ -180,7 +180,7 @@ export class ClusterFollower implements ShardSet {
     return this.#map;
   }
 
-  handler(shard: number): FollowedShard {
+  handler(shard: number): StandbyShard {
     const found = this.#shards.get(shard);
     invariant(found !== undefined, `there is no shard ${shard}`);
     return found;
@@ -194,13 +194,13 @@ export class ClusterFollower implements ShardSet {
       this.#catchUp(followed, 0).catch((error: unknown) => {
         throw mayAnswerLater(error) ? notTheLatest(error) : error;
       });
-    const followed = new FollowedShard({ shard, machine, clock, catchUp, readOnly });
+    const followed = new StandbyShard({ shard, machine, clock, catchUp, readOnly });
     this.#shards.set(shard, followed);
     this.#upToDateMs.set(shard, upToDateMs);
     if (split !== undefined) this.#map = withSplit(this.#map, split, { map: this.#map, splits: [] });
   }
 
-  #poll(shard: FollowedShard, pauseMs: number): void {
+  #poll(shard: StandbyShard, pauseMs: number): void {
     this.#after(pauseMs, () => {
       const { onAway } = this.#options;
       const before = shard.machine.appliedLsn;
@@ -220,7 +220,7 @@ export class ClusterFollower implements ShardSet {
   }
 
   /** `isQuiet`: no record has come for a while. */
-  async #fetchNew(shard: FollowedShard, isQuiet: boolean): Promise<void> {
+  async #fetchNew(shard: StandbyShard, isQuiet: boolean): Promise<void> {
     const { source, clock } = this.#options;
     await this.#fetch(shard, (after) => source.readApplied(shard.shard, after));
     const confirmed = this.#confirmations.get(shard.shard);
@@ -234,7 +234,7 @@ export class ClusterFollower implements ShardSet {
   }
 
   /** Finds out how far the log is acknowledged. Under load that takes a while, so new records do not wait for it. */
-  async #confirm({ shard, machine }: FollowedShard): Promise<void> {
+  async #confirm({ shard, machine }: StandbyShard): Promise<void> {
     const { source, clock } = this.#options;
     const atMs = clock.monotonicMs();
     this.#confirmations.set(shard, { atMs, position: Infinity });
@@ -248,12 +248,12 @@ export class ClusterFollower implements ShardSet {
     }
   }
 
-  #upToDateOf({ shard }: FollowedShard): number {
+  #upToDateOf({ shard }: StandbyShard): number {
     return this.#upToDateMs.get(shard) ?? -Infinity;
   }
 
   /** Applies everything that was acknowledged before the call, and up to where the shard has passed the log time `pastMs`. */
-  #catchUp(shard: FollowedShard, pastMs: number): Promise<void> {
+  #catchUp(shard: StandbyShard, pastMs: number): Promise<void> {
     const { source, clock } = this.#options;
     const beganMs = clock.monotonicMs();
     return this.#fetch(shard, (after) => source.readLog(shard.shard, after, pastMs)).then(
@@ -262,7 +262,7 @@ export class ClusterFollower implements ShardSet {
   }
 
   /** Applies what `read` returns, when earlier requests for the shard are done. */
-  #fetch(shard: FollowedShard, read: (after: number) => Chunks): Promise<void> {
+  #fetch(shard: StandbyShard, read: (after: number) => Chunks): Promise<void> {
     const before = this.#fetching.get(shard.shard) ?? Promise.resolve();
     const fetch = async (): Promise<void> => {
       if (this.#isStopped) throw stopped();
@@ -274,7 +274,7 @@ export class ClusterFollower implements ShardSet {
   }
 
   /** True: the shard was split, and there may be more. */
-  async #applyUpToSplit(shard: FollowedShard, chunks: Chunks): Promise<boolean> {
+  async #applyUpToSplit(shard: StandbyShard, chunks: Chunks): Promise<boolean> {
     for await (const chunk of chunks) {
       if (this.#isStopped) throw stopped();
       this.#fetched.add(shard.shard, shard.machine.appliedLsn, chunk);
@@ -288,7 +288,7 @@ export class ClusterFollower implements ShardSet {
     return false;
   }
 
-  async #divide(shard: FollowedShard): Promise<void> {
+  async #divide(shard: StandbyShard): Promise<void> {
     const { clock, onHandler } = this.#options;
     const slots = this.#map.slotsOf(shard.shard);
     shard.beginSplit();

@@ -11,13 +11,13 @@ const silenceMs = 1_500;
 /** For each of the three steps of a move. The command that asks for it waits 30 seconds. */
 const stepMsMax = 6_000;
 
-/** What a takeover needs of a `ClusterFollower`. */
+/** What a takeover needs of a `StandbyFollower`. */
 interface Follower {
   readonly shards: readonly { readonly changedMs: number }[];
   finish(): Promise<void>;
 }
 
-export interface FirstClusterOptions {
+export interface PrimaryClusterOptions {
   /** Its HTTP address, for messages. */
   readonly name: string;
   readonly source: Pick<RemoteSource, "cluster" | "nodes">;
@@ -25,10 +25,10 @@ export interface FirstClusterOptions {
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
 }
 
-export class FirstCluster {
-  readonly #options: FirstClusterOptions;
+export class PrimaryCluster {
+  readonly #options: PrimaryClusterOptions;
 
-  constructor(options: FirstClusterOptions) {
+  constructor(options: PrimaryClusterOptions) {
     this.#options = options;
   }
 
@@ -95,7 +95,7 @@ export class FirstCluster {
       (await this.#atEach(nodes, stepMsMax, retire)) ??
       (await this.#within(stepMsMax, follower.finish()))?.message;
     if (problem === undefined) return;
-    const back = "quipu cluster promote-replica --force at one of its nodes lets it accept changes again";
+    const back = "quipu cluster promote-standby --force at one of its nodes lets it accept changes again";
     throw new QuipuError(
       "CONFLICT",
       `${name} may refuse changes by now, but this server cannot be sure that it has all of them: ${problem.split(";")[0]}. Run the command again, or: ${back}`,

@@ -1,5 +1,5 @@
 /**
- * Group `commands-table`: how soon a counter follows a transaction in PostgreSQL, and how many rows `quipu commands` runs in a second. Without
+ * Group `outbox`: how soon a counter follows a transaction in PostgreSQL, and how many rows `quipu outbox` runs in a second. Without
  * and with a synchronous replica of the database.
  */
 import path from "node:path";
@@ -18,7 +18,7 @@ const callers = 32;
 const singleRows = 2000;
 const secondsPerRun = 5;
 
-export async function benchmarkCommandsTable({ scale }: BenchOptions): Promise<void> {
+export async function benchmarkOutbox({ scale }: BenchOptions): Promise<void> {
   print("\n### Commands in a table of PostgreSQL\n");
   print(
     `| database | latency of one row: median | 99 % | rows that have waited, per s | orders of ${callers} callers, per s |`,
@@ -31,8 +31,8 @@ export async function benchmarkCommandsTable({ scale }: BenchOptions): Promise<v
     const pool = new pg.Pool({ connectionString: address, max: callers });
     const server = await ChildServer.start({ dataDirectory: directory.path, extraArguments: ["--log-level", "warn"] });
     const client = await connect(server.url);
-    const words = ["commands", address, "--create", "--endpoint", server.url];
-    const runner = new processes.ServerProcess({ name: "quipu commands", program, arguments: words });
+    const words = ["outbox", address, "--create", "--endpoint", server.url];
+    const runner = new processes.ServerProcess({ name: "quipu outbox", program, arguments: words });
     try {
       await runner.untilReady(() => runner.stdout.includes("is ready"), startTimeoutMs);
       await pool.query("CREATE TABLE orders (item integer, amount integer)");
@@ -64,7 +64,7 @@ async function latenciesOf(pool: pg.Pool, client: Client, count: number): Promis
     // The first one is the present value.
     if (committedMs > 0) latencies.push(performance.now() - committedMs);
     if (latencies.length === count) break;
-    await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCR single')");
+    await pool.query("INSERT INTO quipu_outbox (command) VALUES ('INCR single')");
     committedMs = performance.now();
   }
   return latencies.sort((one, other) => one - other);
@@ -72,7 +72,7 @@ async function latenciesOf(pool: pg.Pool, client: Client, count: number): Promis
 
 /** As after an outage. */
 async function waitingPerSecond(pool: pg.Pool, count: number): Promise<number> {
-  const insert = `INSERT INTO quipu_commands (command) SELECT 'DECR stock:' || n % ${counters} FROM generate_series(1, ${count}) AS n`;
+  const insert = `INSERT INTO quipu_outbox (command) SELECT 'DECR stock:' || n % ${counters} FROM generate_series(1, ${count}) AS n`;
   await pool.query(insert);
   const startedMs = performance.now();
   await untilEmpty(pool);
@@ -90,7 +90,7 @@ async function ordersPerSecond(pool: pg.Pool, seconds: number): Promise<number> 
       const item = orders++ % counters;
       // One message with two statements is one transaction.
       await pool.query(
-        `INSERT INTO orders VALUES (${item}, 1); INSERT INTO quipu_commands (command) VALUES ('DECR stock:${item}')`,
+        `INSERT INTO orders VALUES (${item}, 1); INSERT INTO quipu_outbox (command) VALUES ('DECR stock:${item}')`,
       );
     }
   };
@@ -101,7 +101,7 @@ async function ordersPerSecond(pool: pg.Pool, seconds: number): Promise<number> 
 
 async function untilEmpty(pool: pg.Pool): Promise<void> {
   for (;;) {
-    const { rows } = await pool.query("SELECT FROM quipu_commands LIMIT 1");
+    const { rows } = await pool.query("SELECT FROM quipu_outbox LIMIT 1");
     if (rows.length === 0) return;
     await new Promise((resolve) => setTimeout(resolve, 5));
   }

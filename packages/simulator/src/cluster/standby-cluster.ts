@@ -3,7 +3,7 @@
  * what an audit at that moment could have found.
  */
 import {
-  ClusterFollower,
+  StandbyFollower,
   type Chunks,
   type FollowedCluster,
   type RestoredMachine,
@@ -16,7 +16,7 @@ import { ClusterSource, restored } from "./backups.ts";
 import type { ClusterHost } from "./host.ts";
 import { MemoryArchive } from "./memory-archive.ts";
 
-export interface ReplicaClusterOptions {
+export interface StandbyClusterOptions {
   readonly hosts: readonly ClusterHost[];
   readonly random: Random;
   readonly clock: Clock;
@@ -28,15 +28,15 @@ export interface ReplicaClusterOptions {
 /** A node that dies in the middle of an answer is noticed then. */
 const answerMsMax = 1_000;
 
-export class ReplicaCluster {
+export class StandbyCluster {
   readonly #archive: MemoryArchive;
-  readonly #follower: ClusterFollower;
+  readonly #follower: StandbyFollower;
   readonly #source: ImpatientSource;
   readonly #failpoint: BackupFailpoint | undefined;
 
   private constructor(
     archive: MemoryArchive,
-    follower: ClusterFollower,
+    follower: StandbyFollower,
     source: ImpatientSource,
     failpoint: BackupFailpoint | undefined,
   ) {
@@ -47,11 +47,11 @@ export class ReplicaCluster {
   }
 
   /** `onBug` gets what no cluster may do to those that follow it. */
-  static async start(options: ReplicaClusterOptions, onBug: (error: unknown) => void): Promise<ReplicaCluster> {
+  static async start(options: StandbyClusterOptions, onBug: (error: unknown) => void): Promise<StandbyCluster> {
     const { hosts, random, clock, backup, failpoint } = options;
     const archive = new MemoryArchive(backup);
     const source = new ImpatientSource(new ClusterSource(hosts, random), clock);
-    const follower = await ClusterFollower.load(archive, {
+    const follower = await StandbyFollower.load(archive, {
       source,
       sink: archive,
       clock,
@@ -59,14 +59,14 @@ export class ReplicaCluster {
       readOnly: () => new QuipuError("READ_ONLY", "this cluster follows another one"),
       onHandler: () => undefined,
       onAway: () => undefined,
-      // The cluster may have trimmed its log too early. A server copies the state anew then; here the next replica cluster does.
+      // The cluster may have trimmed its log too early. A server copies the state anew then; here the next standby cluster does.
       onStopped: (error) => {
         if (!(error instanceof QuipuError)) onBug(error);
       },
       ...(failpoint === undefined ? {} : { failpoint }),
     });
     follower.start();
-    return new ReplicaCluster(archive, follower, source, failpoint);
+    return new StandbyCluster(archive, follower, source, failpoint);
   }
 
   /** It does not reach the other cluster until `pause` resolves, and so falls behind. */

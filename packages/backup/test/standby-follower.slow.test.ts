@@ -13,7 +13,7 @@ import {
   type ArchiveReach,
   type ArchiveSink,
   type BackupDescription,
-  ClusterFollower,
+  StandbyFollower,
   type Chunks,
   type FollowedCluster,
   type StoredBackup,
@@ -23,7 +23,7 @@ import { backUp, during, type MemoryBackup, restoreInto, sourceOf } from "./memo
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const accounts = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-/** What the replica cluster has on its disk: a backup, and the logs since. */
+/** What the standby cluster has on its disk: a backup, and the logs since. */
 class Stored implements ArchiveSink, StoredBackup {
   readonly #backup: MemoryBackup;
   readonly #pieces: (ArchivedPiece & { readonly shard: number; readonly chunks: readonly Uint8Array[] })[] = [];
@@ -127,11 +127,11 @@ class Link implements FollowedCluster {
 class Replica {
   readonly link: Link;
   readonly stored: Stored;
-  readonly follower: ClusterFollower;
+  readonly follower: StandbyFollower;
   readonly #cluster: PlacedCluster;
   handler: RequestHandler;
 
-  private constructor(cluster: PlacedCluster, link: Link, stored: Stored, follower: ClusterFollower) {
+  private constructor(cluster: PlacedCluster, link: Link, stored: Stored, follower: StandbyFollower) {
     this.link = link;
     this.#cluster = cluster;
     this.stored = stored;
@@ -145,9 +145,9 @@ class Replica {
 
   static async on(stored: Stored, cluster: PlacedCluster): Promise<Replica> {
     const link = new Link(cluster);
-    const follower: ClusterFollower = await during(
+    const follower: StandbyFollower = await during(
       cluster,
-      ClusterFollower.load(stored, {
+      StandbyFollower.load(stored, {
         source: link,
         sink: stored,
         clock: cluster.clock,
@@ -221,7 +221,7 @@ class Bank {
   }
 }
 
-describe("a replica cluster", () => {
+describe("a standby cluster", () => {
   test("answers reads a moment later, and refuses changes", async () => {
     const cluster = new PlacedCluster(3, { shards: 1 });
     await cluster.startAll();
@@ -318,7 +318,7 @@ describe("a replica cluster", () => {
   });
 });
 
-describe("what a replica cluster has stored", () => {
+describe("what a standby cluster has stored", () => {
   async function clusterOf(shards: number): Promise<PlacedCluster> {
     const cluster = new PlacedCluster(3, { shards });
     await cluster.startAll();

@@ -2,7 +2,7 @@
  * The core of a server that follows another cluster (decision 0048), until it takes over. Then it opens the core of a cluster, on what it has
  * stored, and passes everything on. Clients stay connected.
  */
-import { ClusterFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
+import { StandbyFollower, mayAnswerLater, type StoredBackup } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import type { PeerStatus } from "@quipu/platform/peers/peer-status";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
@@ -22,9 +22,9 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-face.ts";
 import type { NodeEndpoints } from "../status/node-status.ts";
 import { shardStatus } from "../status/shard-status.ts";
-import { FirstCluster, reasonOf } from "./first-cluster.ts";
+import { PrimaryCluster, reasonOf } from "./primary-cluster.ts";
 import { keepTelling } from "./notice.ts";
-import { ReplicaFiles } from "./replica-files.ts";
+import { StandbyFiles } from "./standby-files.ts";
 
 /** After a failed attempt to copy the state. */
 const retryMs = 1_000;
@@ -37,13 +37,13 @@ const skip = 1_000;
 const noLog = { chain: () => ({ version: 1, segments: [] }), tailNow: () => undefined } as const;
 
 /** `endpoints`: HTTP addresses of the other cluster. */
-export async function openReplicaCore(options: CoreOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
+export async function openStandbyRuntime(options: CoreOptions, endpoints: readonly string[]): Promise<NodeRuntime> {
   const { configuration, log } = options;
-  const files = new ReplicaFiles(configuration.dataDirectory);
+  const files = new StandbyFiles(configuration.dataDirectory);
   const taken = await takeDataDirectory(configuration.dataDirectory, files.isTakingOver);
   const { owner } = files;
-  if (owner === "replica" || owner === "none") {
-    const runtime = new ReplicaCore(options, endpoints, taken, files);
+  if (owner === "standby" || owner === "none") {
+    const runtime = new StandbyRuntime(options, endpoints, taken, files);
     runtime.open();
     return runtime;
   }
@@ -54,21 +54,21 @@ export async function openReplicaCore(options: CoreOptions, endpoints: readonly 
   }
   log.warn(
     {},
-    "this cluster has taken over from the one that it followed, so --replica-of has no effect: leave it out",
+    "this cluster has taken over from the one that it followed, so --standby-of has no effect: leave it out",
   );
   const runtime = await openClusterRuntime(options);
   await tellReplaced(options, endpoints, files);
   return runtime;
 }
 
-/** Throws if a server without --replica-of would begin with no counters on the directory of a replica. */
-export function requireNoReplica(dataDirectory: string): void {
-  const files = new ReplicaFiles(dataDirectory);
-  if (files.owner !== "replica") return;
+/** Throws if a server without --standby-of would begin with no counters on the directory of a replica. */
+export function requireNoStandby(dataDirectory: string): void {
+  const files = new StandbyFiles(dataDirectory);
+  if (files.owner !== "standby") return;
   const next = files.isTakingOver
     ? "It was taking over from that cluster, and goes on with that"
-    : "To let it take over, run quipu cluster promote-replica then";
-  const text = `${files.data} has the copy of another cluster: start the server with --replica-of as before, also if that cluster is gone. ${next}`;
+    : "To let it take over, run quipu cluster promote-standby then";
+  const text = `${files.data} has the copy of another cluster: start the server with --standby-of as before, also if that cluster is gone. ${next}`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
@@ -76,7 +76,7 @@ export function requireNoReplica(dataDirectory: string): void {
 async function tellReplaced(
   { configuration, ports, log, closers }: CoreOptions,
   endpoints: readonly string[],
-  files: ReplicaFiles,
+  files: StandbyFiles,
 ): Promise<void> {
   const { untold: cluster, id: by } = await files.tookOver();
   // Servers in front of a service are no cluster that could be told.
@@ -96,17 +96,17 @@ function environmentOf({ adminSecrets }: Configuration): ClientEnvironment {
   return { QUIPU_TOKEN: process.env["QUIPU_TOKEN"] ?? adminSecrets[0] };
 }
 
-class ReplicaCore implements NodeRuntime {
+class StandbyRuntime implements NodeRuntime {
   readonly dataDirectory: string;
   readonly #options: CoreOptions;
   readonly #endpoints: readonly string[];
-  readonly #files: ReplicaFiles;
+  readonly #files: StandbyFiles;
   readonly #source: RemoteSource;
-  readonly #first: FirstCluster;
+  readonly #first: PrimaryCluster;
   readonly #start: RuntimeStart;
   /** Released while another part of the process holds the directory. */
   #taken: TakenDirectory | undefined;
-  #follower: ClusterFollower | undefined;
+  #follower: StandbyFollower | undefined;
   /** The cluster that it follows. */
   #followed: string | undefined;
   /** Since this cluster has taken over. */
@@ -128,7 +128,7 @@ class ReplicaCore implements NodeRuntime {
   #isPromoting = false;
   #isTakingOver = false;
 
-  constructor(options: CoreOptions, endpoints: readonly string[], taken: TakenDirectory, files: ReplicaFiles) {
+  constructor(options: CoreOptions, endpoints: readonly string[], taken: TakenDirectory, files: StandbyFiles) {
     this.#options = options;
     this.#endpoints = endpoints;
     this.#taken = taken;
@@ -136,7 +136,7 @@ class ReplicaCore implements NodeRuntime {
     this.dataDirectory = taken.path;
     const environment = environmentOf(options.configuration);
     this.#source = new RemoteSource(endpoints, environment);
-    this.#first = new FirstCluster({
+    this.#first = new PrimaryCluster({
       name: endpoints[0] ?? "",
       source: this.#source,
       environment,
@@ -177,7 +177,7 @@ class ReplicaCore implements NodeRuntime {
     const { log, ports } = this.#options;
     const { cluster } = stored.description;
     const random = new CryptoRandom();
-    const follower: ClusterFollower = await ClusterFollower.load(stored, {
+    const follower: StandbyFollower = await StandbyFollower.load(stored, {
       ...{ source: this.#source.ofCluster(cluster), sink: this.#files.sink(cluster), clock: ports.clock, random },
       readOnly: () => this.#readOnly(),
       onHandler: (handler) => this.#start.serve(handler),
@@ -202,7 +202,7 @@ class ReplicaCore implements NodeRuntime {
   }
 
   /** A start would have to replay a log that is longer than the state. If it fails, the old copy and the log since go on to count. */
-  async #renew(follower: ClusterFollower, cluster: string): Promise<void> {
+  async #renew(follower: StandbyFollower, cluster: string): Promise<void> {
     if (follower.storedBytes - this.#copiedAtBytes < Math.max(logBytesMin, this.#stateBytes)) return;
     try {
       this.#stateBytes = await this.#files.copy(this.#source.ofCluster(cluster));
@@ -230,7 +230,7 @@ class ReplicaCore implements NodeRuntime {
   }
 
   /** The log of the other cluster begins later than this one has come. Clients go on reading the old state meanwhile. */
-  async #copyAgain(follower: ClusterFollower, cluster: string, error: unknown): Promise<void> {
+  async #copyAgain(follower: StandbyFollower, cluster: string, error: unknown): Promise<void> {
     if (!(error instanceof QuipuError) || error.code !== "NOT_FOUND") throw error;
     this.#options.log.warn(
       { error: error.message },
@@ -250,7 +250,7 @@ class ReplicaCore implements NodeRuntime {
   }
 
   #readOnly(): QuipuError {
-    const text = `this cluster follows ${this.#endpoints[0]}: send changes there, or let this one take over (quipu cluster promote-replica)`;
+    const text = `this cluster follows ${this.#endpoints[0]}: send changes there, or let this one take over (quipu cluster promote-standby)`;
     return new QuipuError("READ_ONLY", text);
   }
 
@@ -258,7 +258,7 @@ class ReplicaCore implements NodeRuntime {
 
   async operate(request: ClusterRequest): Promise<ClusterAnswer> {
     if (this.#successor !== undefined) return await this.#successor.operate(request);
-    if (request.type !== "promoteReplica") throw this.#readOnly();
+    if (request.type !== "promoteStandby") throw this.#readOnly();
     const follower = this.#follower;
     if (this.#isPromoting || this.#isTakingOver) {
       throw new QuipuError(
@@ -275,7 +275,7 @@ class ReplicaCore implements NodeRuntime {
     }
   }
 
-  async #promote(follower: ClusterFollower, force: boolean): Promise<ClusterAnswer> {
+  async #promote(follower: StandbyFollower, force: boolean): Promise<ClusterAnswer> {
     const upToDateMs = Date.now() - follower.lagMs;
     await this.#verifyFiles();
     const isAnswering = await this.#first.serves(follower);
@@ -305,7 +305,7 @@ class ReplicaCore implements NodeRuntime {
   }
 
   /** While the state is copied again, the follower gets nothing, although the other cluster may be well. */
-  async #requireFollowing(follower: ClusterFollower): Promise<void> {
+  async #requireFollowing(follower: StandbyFollower): Promise<void> {
     const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#first.answers());
     if (hasAllItCanGet && follower === this.#follower) return;
     const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cluster";
@@ -314,7 +314,7 @@ class ReplicaCore implements NodeRuntime {
   }
 
   /** The other cluster serves. Resolves when it accepts no changes any more, and this one has all of them. */
-  async #moveHere(follower: ClusterFollower, force: boolean): Promise<void> {
+  async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
     const cluster = this.#followed;
     if (force && cluster !== undefined) return await this.#first.retire(follower, cluster, await this.#files.id());
     const next =
@@ -325,7 +325,7 @@ class ReplicaCore implements NodeRuntime {
   }
 
   /** From then on, this cluster takes over, also after a crash. If it rejects, the server follows the other cluster again, or stops. */
-  async #stopFollowing(follower: ClusterFollower): Promise<void> {
+  async #stopFollowing(follower: StandbyFollower): Promise<void> {
     this.#isTakingOver = true;
     try {
       await this.#copyingAgain;
@@ -390,7 +390,7 @@ class ReplicaCore implements NodeRuntime {
       node: 1,
       incarnation: 1,
       overloaded: false,
-      engine: "replica",
+      engine: "standby",
       chain: [],
       shards: shards.map(({ shard, machine }) =>
         shardStatus({ shard, machine, log: noLog, replica: undefined, checkpointer: undefined }, isHashed),

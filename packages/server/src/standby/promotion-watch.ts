@@ -31,7 +31,7 @@ const knownToAllMs = 1_000;
 /** So long a node waits for the changes that it had accepted before. */
 const drainMsMax = 4_000;
 
-export class SuccessorWatch {
+export class PromotionWatch {
   readonly #runtime: NodeRuntime;
   readonly #gate: WriteGate;
   readonly #clock: Pick<Clock, "setTimer" | "monotonicMs">;
@@ -76,7 +76,7 @@ export class SuccessorWatch {
   /** What concerns the successor. Undefined: the request is for the core. */
   operate(request: ClusterRequest): Promise<ClusterAnswer> | undefined {
     if (request.type === "retire") return this.#retire(request.cluster, request.by);
-    if (request.type === "promoteReplica" && this.#gate.replaced !== undefined) return this.#resume(request.force);
+    if (request.type === "promoteStandby" && this.#gate.replaced !== undefined) return this.#resume(request.force);
     return undefined;
   }
 
@@ -121,5 +121,5 @@ export class SuccessorWatch {
 function replaced(sinceMs: number): QuipuError {
   const since = new Date(sinceMs).toISOString();
   const text = `another cluster has taken over from this one at ${since}: send changes there`;
-  return new QuipuError("READ_ONLY", `${text}. If that was a mistake: quipu cluster promote-replica --force`);
+  return new QuipuError("READ_ONLY", `${text}. If that was a mistake: quipu cluster promote-standby --force`);
 }

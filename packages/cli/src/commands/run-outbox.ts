@@ -1,4 +1,4 @@
-/** Runs `quipu commands` until a signal ends it. */
+/** Runs `quipu outbox` until a signal ends it. */
 import { setTimeout as pause } from "node:timers/promises";
 import { openFirst } from "@quipu/connectors/links/resp-link";
 import { OnceSender, type Sent } from "@quipu/connectors/outbox/once-sender";
@@ -19,12 +19,12 @@ export interface CommandsOptions {
   readonly logLevel: LogLevel;
 }
 
-export async function runCommandsTable(address: string | undefined, options: CommandsOptions): Promise<void> {
+export async function runOutbox(address: string | undefined, options: CommandsOptions): Promise<void> {
   if (options.schema === true) {
     process.stdout.write(schema);
     return;
   }
-  const database = checkDatabaseAddress("commands", address);
+  const database = checkDatabaseAddress("outbox", address);
   const log = createLog(options.logLevel);
   const clock = new NodeClock();
   const waker = new Waker(clock);
@@ -39,12 +39,12 @@ export async function runCommandsTable(address: string | undefined, options: Com
   };
   try {
     await whenReachable(log, async () => {
-      if (options.create === true && (await rows.create())) log.info({}, "created the table quipu_commands");
+      if (options.create === true && (await rows.create())) log.info({}, "created the table quipu_outbox");
       // Without the table, the command ends here.
       const table = await rows.name();
       const others = await rows.namesakes();
       if (others.length === 0) return;
-      const text = "other schemas have a table quipu_commands too, and this process does not run their rows";
+      const text = "other schemas have a table quipu_outbox too, and this process does not run their rows";
       log.warn({ table, others }, `${text}; the search_path of its role chooses the table`);
     });
     const onSettled = ({ refused, open }: Sent): void => {
@@ -56,7 +56,7 @@ export async function runCommandsTable(address: string | undefined, options: Com
       signal.addEventListener("abort", () => waker.wake(), { once: true });
       return serveTable(service, leadership, signal);
     };
-    await leadUntilStopped("quipu commands", { client, name: () => rows.name(), work, log, onTrouble }, close);
+    await leadUntilStopped("quipu outbox", { client, name: () => rows.name(), work, log, onTrouble }, close);
   } finally {
     await close();
   }

@@ -1,5 +1,5 @@
 /**
- * Group `replica-lag`: how long after its acknowledgement a change can be read in a cluster that follows. The first cluster gets half of the most that
+ * Group `standby-lag`: how long after its acknowledgement a change can be read in a cluster that follows. The first cluster gets half of the most that
  * it can do without a follower.
  */
 import { once } from "node:events";
@@ -30,10 +30,10 @@ interface Lag {
   readonly p99Ms: number;
 }
 
-export async function benchmarkReplicaLag({ pairs, scale, nodes }: BenchOptions): Promise<void> {
+export async function benchmarkStandbyLag({ pairs, scale, nodes }: BenchOptions): Promise<void> {
   const cluster = await startCluster(nodes);
   const directory = new TemporaryDirectory("bench");
-  const extraArguments = [...cluster.httpUrls.flatMap((url) => ["--replica-of", url]), "--log-level", "warn"];
+  const extraArguments = [...cluster.httpUrls.flatMap((url) => ["--standby-of", url]), "--log-level", "warn"];
   const replica = await ChildServer.prepare({ dataDirectory: directory.path, extraArguments });
   try {
     const port = nodes === 1 ? (cluster.ports[0] ?? 0) : cluster.port((await cluster.leader()) ?? "");

@@ -44,8 +44,8 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   const order = { idempotencyKey: "order 1" };
   expect(await client.counter("stock").add(-3n, order)).toBe(-3n);
 
-  const dataDirectory = path.join(root, "replica");
-  const extraArguments = cluster.nodes.flatMap(({ server }) => ["--replica-of", server.httpUrl]);
+  const dataDirectory = path.join(root, "standby");
+  const extraArguments = cluster.nodes.flatMap(({ server }) => ["--standby-of", server.httpUrl]);
   let replica = await ChildServer.start({ dataDirectory, startTimeoutMs, extraArguments });
   stops.push(() => replica.stop("SIGKILL"));
   const reading = await clientOf(replica.url);
@@ -59,7 +59,7 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   replica = await ChildServer.start({ dataDirectory, startTimeoutMs, extraArguments });
   const again = await clientOf(replica.url);
   expect(await again.counter("stock").get()).toBe(-7n);
-  const promote = ["cluster", "promote-replica", "--endpoint", replica.httpUrl];
+  const promote = ["cluster", "promote-standby", "--endpoint", replica.httpUrl];
   expect((await runCli(promote)).stderr).toContain("still serves");
   const status = async (): Promise<string> => (await runCli(["status", "--endpoint", replica.httpUrl])).stdout;
   expect(await status()).toContain("it accepts reads, and no changes");
@@ -109,13 +109,13 @@ test(
     const second = await ChildServer.start({
       dataDirectory: path.join(root, "second"),
       startTimeoutMs,
-      extraArguments: ["--replica-of", first.httpUrl],
+      extraArguments: ["--standby-of", first.httpUrl],
     });
     stops.push(() => second.stop("SIGKILL"));
     const third = await ChildServer.start({
       dataDirectory: path.join(root, "third"),
       startTimeoutMs,
-      extraArguments: ["--replica-of", first.httpUrl],
+      extraArguments: ["--standby-of", first.httpUrl],
     });
     stops.push(() => third.stop("SIGKILL"));
     const client = await clientOf(`quipu://127.0.0.1:${first.respPort},127.0.0.1:${second.respPort}`);
@@ -136,7 +136,7 @@ test(
     const total = (): number => counted.reduce((sum, count) => sum + count, 0);
     await until(() => Promise.resolve(total() > 500));
     // Two operators at once: the takeover happens once.
-    const promote = ["cluster", "promote-replica", "--force", "--endpoint", second.httpUrl];
+    const promote = ["cluster", "promote-standby", "--force", "--endpoint", second.httpUrl];
     const [one, other] = await Promise.all([runCli(promote), runCli(promote)]);
     const [moved, refused] = one.code === 0 ? [one, other] : [other, one];
     expect(moved.code, moved.stderr).toBe(0);
@@ -147,11 +147,11 @@ test(
     isOver = true;
     await working;
     // Another replica of the same cluster does not take over too.
-    const promoteThird = ["cluster", "promote-replica", "--force", "--endpoint", third.httpUrl];
+    const promoteThird = ["cluster", "promote-standby", "--force", "--endpoint", third.httpUrl];
     expect((await runCli(promoteThird)).stderr).toContain("another replica has taken over");
     await first.stop("SIGKILL");
     // A takeover from damaged files does not begin, and the server goes on running.
-    const logs = path.join(root, "third", "replica", "log");
+    const logs = path.join(root, "third", "standby", "log");
     const pieces = (await readdir(logs, { recursive: true })).filter((name) => /shard-\d+\/\d+-\d+$/.test(name));
     await writeFile(path.join(logs, pieces.toSorted().at(-1) ?? ""), "damaged");
     expect((await runCli(promoteThird)).stderr).toContain("quipu restore --from");

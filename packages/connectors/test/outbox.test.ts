@@ -1,4 +1,4 @@
-/** The parts of `quipu commands` that need no database. */
+/** The parts of `quipu outbox` that need no database. */
 import fc from "fast-check";
 import { QuipuError, redisErrorText } from "@quipu/core";
 import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";

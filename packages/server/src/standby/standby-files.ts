@@ -1,9 +1,9 @@
 /**
- * What a replica cluster has on its disk: a backup of the other cluster, and the logs since, like an archive. It can take over from that alone.
+ * What a standby cluster has on its disk: a backup of the other cluster, and the logs since, like an archive. It can take over from that alone.
  *
- *     replica/backups, replica/parts, replica/log   see backup/
- *     replica/id                                    tells it from other replicas of the same cluster
- *     replica/taking-over                           this cluster takes over, or was interrupted when it did
+ *     standby/backups, standby/parts, standby/log   see backup/
+ *     standby/id                                    tells it from other replicas of the same cluster
+ *     standby/taking-over                           this cluster takes over, or was interrupted when it did
  *     took-over                                     it has taken over, and is a cluster of its own since
  */
 import path from "node:path";
@@ -28,7 +28,7 @@ import { DirectoryStore } from "../backup/directory-store.ts";
 import { metadataDirectory, volumeEntries } from "../data-directory/data-directory.ts";
 import { version } from "../version.ts";
 
-const replicaDirectory = "replica";
+const standbyDirectory = "standby";
 const idFile = "id";
 const markFile = "taking-over";
 const tookOverFile = "took-over";
@@ -40,7 +40,7 @@ interface TookOver {
   readonly id?: string;
 }
 
-export class ReplicaFiles {
+export class StandbyFiles {
   /** The data directory, as an absolute path. */
   readonly data: string;
   readonly #root: string;
@@ -50,16 +50,16 @@ export class ReplicaFiles {
   /** `data`: the data directory. */
   constructor(data: string) {
     this.data = path.resolve(data);
-    this.#root = path.join(this.data, replicaDirectory);
+    this.#root = path.join(this.data, standbyDirectory);
     this.#place = { blobs: new DirectoryStore(this.#root), key: undefined };
     this.#files = new BackupFiles(this.#place);
   }
 
   /** Whose the data directory is. `own`: of a cluster that has never followed another one. */
-  get owner(): "none" | "replica" | "tookOver" | "own" {
+  get owner(): "none" | "standby" | "tookOver" | "own" {
     // First: after a power failure the copy may be back, and the cluster may have accepted changes since.
     if (existsSync(path.join(this.data, tookOverFile))) return "tookOver";
-    if (existsSync(this.#root)) return "replica";
+    if (existsSync(this.#root)) return "standby";
     return existsSync(path.join(this.data, metadataDirectory)) ? "own" : "none";
   }
 
@@ -159,7 +159,7 @@ export class ReplicaFiles {
   /** Removes what an interrupted restore has left beside the copy. */
   clearData(): void {
     for (const name of readdirSync(this.data)) {
-      if (name !== replicaDirectory && !volumeEntries.has(name))
+      if (name !== standbyDirectory && !volumeEntries.has(name))
         rmSync(path.join(this.data, name), { recursive: true, force: true });
     }
   }

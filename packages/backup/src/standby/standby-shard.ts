@@ -1,4 +1,4 @@
-/** One shard of the cluster that a replica cluster follows, and its door, which answers reads only. */
+/** One shard of the cluster that a standby cluster follows, and its door, which answers reads only. */
 import { type Clock, lsn, type Lsn, QuipuError } from "@quipu/core";
 import {
   Applier,
@@ -28,7 +28,7 @@ export interface FollowedShardOptions {
   readonly readOnly: () => QuipuError;
 }
 
-export class FollowedShard implements ReplicaHandler {
+export class StandbyShard implements ReplicaHandler {
   readonly shard: number;
   readonly machine: CounterMachine;
   readonly #options: FollowedShardOptions;

@@ -1,4 +1,4 @@
-/** `quipu commands` against a real PostgreSQL: whoever crashes at whatever moment, each row is applied once. */
+/** `quipu outbox` against a real PostgreSQL: whoever crashes at whatever moment, each row is applied once. */
 import path from "node:path";
 import fastify, { type FastifyInstance } from "fastify";
 import knex, { type Knex } from "knex";
@@ -50,7 +50,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   });
 
   beforeEach(async () => {
-    await pool.query("DROP TABLE IF EXISTS orders, quipu_commands");
+    await pool.query("DROP TABLE IF EXISTS orders, quipu_outbox");
     await pool.query("CREATE TABLE orders (item text NOT NULL, amount integer NOT NULL)");
   });
 
@@ -71,9 +71,9 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
 
   const start = async (database: string = address()): Promise<ServerProcess> => {
     const runner = new ServerProcess({
-      name: "quipu commands",
+      name: "quipu outbox",
       program: quipuCommand,
-      arguments: ["commands", database, "--create", "--endpoint", server.url],
+      arguments: ["outbox", database, "--create", "--endpoint", server.url],
     });
     runners.add(runner);
     await runner.untilReady(() => runner.stdout.includes("is ready"), takeOverMsMax);
@@ -99,12 +99,12 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     transaction(async (query) => {
       await query.query("INSERT INTO orders VALUES ($1, $2)", [item, amount]);
       const command = JSON.stringify(["INCRBY", `left:${item}`, -amount]);
-      await query.query("INSERT INTO quipu_commands (command) VALUES ($1)", [command]);
+      await query.query("INSERT INTO quipu_outbox (command) VALUES ($1)", [command]);
     });
 
   const openRows = async (): Promise<number> => {
     const { rows } = await pool.query<{ readonly count: string }>(
-      "SELECT count(*) FROM quipu_commands WHERE error IS NULL AND done_at IS NULL",
+      "SELECT count(*) FROM quipu_outbox WHERE error IS NULL AND done_at IS NULL",
     );
     return Number(rows[0]?.count);
   };
@@ -115,7 +115,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     const item = "shirt";
     await Promise.all(Array.from({ length: 200 }, (_, index) => order(item, (index % 3) + 1)));
     const failing = transaction(async (query) => {
-      await query.query("INSERT INTO quipu_commands (command) VALUES ('INCRBY left:shirt -1000')");
+      await query.query("INSERT INTO quipu_outbox (command) VALUES ('INCRBY left:shirt -1000')");
       await query.query("INSERT INTO orders VALUES (NULL, 1)");
     });
     await expect(failing).rejects.toThrow(/null value/);
@@ -128,20 +128,20 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     await client.setRule("ticket:", { min: 0n });
     await client.counter("ticket:may").set(3n);
     await start();
-    const insert = "INSERT INTO quipu_commands (command) VALUES";
+    const insert = "INSERT INTO quipu_outbox (command) VALUES";
     await pool.query(
       `${insert} ('DECRBY ticket:may 2'), ('DECRBY ticket:may 2'), ('DECR ticket:may'), ('NONSENSE'), ('SET "a')`,
     );
     await untilDone();
     expect(await client.counter("ticket:may").get()).toBe(0n);
-    const { rows } = await pool.query("SELECT command, error FROM quipu_commands ORDER BY id");
+    const { rows } = await pool.query("SELECT command, error FROM quipu_outbox ORDER BY id");
     expect(rows).toEqual([
       { command: "DECRBY ticket:may 2", error: expect.stringMatching(/^OUTOFBOUNDS /) },
       { command: "NONSENSE", error: expect.stringMatching(/^ERR unknown command/) },
       { command: 'SET "a', error: "ERR unbalanced quotes in the command" },
     ]);
     await client.counter("ticket:may").add(5n);
-    await pool.query("UPDATE quipu_commands SET error = NULL WHERE command LIKE 'DECRBY%'");
+    await pool.query("UPDATE quipu_outbox SET error = NULL WHERE command LIKE 'DECRBY%'");
     await untilDone();
     expect(await client.counter("ticket:may").get()).toBe(3n);
   });
@@ -149,8 +149,8 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   test("a transaction that commits late is not forgotten", async () => {
     await start();
     await transaction(async (query) => {
-      await query.query("INSERT INTO quipu_commands (command) VALUES ('INCRBY late 1')");
-      await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCRBY late 10')");
+      await query.query("INSERT INTO quipu_outbox (command) VALUES ('INCRBY late 1')");
+      await pool.query("INSERT INTO quipu_outbox (command) VALUES ('INCRBY late 10')");
       await until(async () => (await client.counter("late").get()) === 10n);
     });
     await until(async () => (await client.counter("late").get()) === 11n);
@@ -159,27 +159,27 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   test("a database that was restored repeats neither commands nor idempotency keys", async () => {
     const first = await start();
     await first.stop("SIGTERM");
-    await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCR restored')");
-    const { rows } = await pool.query("SELECT * FROM quipu_commands");
+    await pool.query("INSERT INTO quipu_outbox (command) VALUES ('INCR restored')");
+    const { rows } = await pool.query("SELECT * FROM quipu_outbox");
     await start();
     await untilDone();
     const [{ id, once }] = rows as [{ readonly id: string; readonly once: string }];
     const restore =
-      "INSERT INTO quipu_commands (id, command, once) OVERRIDING SYSTEM VALUE VALUES ($1, 'INCR restored', $2)";
+      "INSERT INTO quipu_outbox (id, command, once) OVERRIDING SYSTEM VALUE VALUES ($1, 'INCR restored', $2)";
     await pool.query(restore, [id, once]);
     await untilDone();
     expect(await client.counter("restored").get()).toBe(1n);
-    const again = "INSERT INTO quipu_commands (id, command) OVERRIDING SYSTEM VALUE VALUES ($1, 'INCR restored')";
+    const again = "INSERT INTO quipu_outbox (id, command) OVERRIDING SYSTEM VALUE VALUES ($1, 'INCR restored')";
     await pool.query(again, [id]);
     await untilDone();
     expect(await client.counter("restored").get()).toBe(2n);
   });
 
   test("after pg_restore, commands that were done are not done again, and no refusal invites to try again", async () => {
-    await pool.query(await runCli(["commands", "--schema"]).then(({ stdout }) => stdout));
-    await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCRBY back:c 5')");
+    await pool.query(await runCli(["outbox", "--schema"]).then(({ stdout }) => stdout));
+    await pool.query("INSERT INTO quipu_outbox (command) VALUES ('INCRBY back:c 5')");
     const dump = path.join(root, "dump");
-    await promisify(execFile)("pg_dump", ["-Fc", "-t", "quipu_commands", "-f", dump, address()]);
+    await promisify(execFile)("pg_dump", ["-Fc", "-t", "quipu_outbox", "-f", dump, address()]);
     const first = await start();
     await untilDone();
     await first.stop("SIGTERM");
@@ -197,11 +197,11 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     await restore(other);
     await start(other);
     await until(
-      async () => (await there.query("SELECT FROM quipu_commands WHERE error IS NULL")).rowCount === 0,
+      async () => (await there.query("SELECT FROM quipu_outbox WHERE error IS NULL")).rowCount === 0,
       takeOverMsMax,
     );
     for (const database of [pool, there])
-      expect((await database.query("SELECT error FROM quipu_commands")).rows).toEqual([]);
+      expect((await database.query("SELECT error FROM quipu_outbox")).rows).toEqual([]);
     expect(await client.counter("back:c").get()).toBe(5n);
     await there.end();
   });
@@ -211,16 +211,16 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     onTestFinished(() => rows.close());
     await rows.create();
     const name = await rows.name();
-    const order = "INSERT INTO quipu_commands (command) VALUES ('INCR a')";
+    const order = "INSERT INTO quipu_outbox (command) VALUES ('INCR a')";
     await pool.query(order);
     await pool.query(
-      "CREATE TABLE copy (LIKE quipu_commands INCLUDING ALL); INSERT INTO copy (command) VALUES ('INCR b')",
+      "CREATE TABLE copy (LIKE quipu_outbox INCLUDING ALL); INSERT INTO copy (command) VALUES ('INCR b')",
     );
-    await pool.query("DROP TABLE quipu_commands; ALTER TABLE copy RENAME TO quipu_commands");
+    await pool.query("DROP TABLE quipu_outbox; ALTER TABLE copy RENAME TO quipu_outbox");
     expect(await rows.exchange(nothingSettled, 10)).toMatchObject([{ command: "INCR b" }]);
     expect(await rows.name()).toBe(name);
     // The same address leads to another table: PostgreSQL looks into the schema of the user first.
-    await pool.query("CREATE SCHEMA postgres; ALTER TABLE quipu_commands SET SCHEMA postgres");
+    await pool.query("CREATE SCHEMA postgres; ALTER TABLE quipu_outbox SET SCHEMA postgres");
     onTestFinished(async () => void (await pool.query("DROP SCHEMA postgres CASCADE")));
     expect(await rows.exchange(nothingSettled, 10)).toBeUndefined();
     expect(await rows.name()).not.toBe(name);
@@ -251,7 +251,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
       await server.restart();
       await progress();
       await pool.query(
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'quipu commands'",
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'quipu outbox'",
       );
     }
     isOpen = false;
@@ -306,14 +306,14 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     }
 
     test("leaves nothing half done, and nothing is done twice", async () => {
-      await pool.query(await runCli(["commands", "--schema"]).then(({ stdout }) => stdout));
+      await pool.query(await runCli(["outbox", "--schema"]).then(({ stdout }) => stdout));
       await client.setRule("crash:", { min: 0n });
       const steps: string[] = [];
       for (let crashAt = 0; ; crashAt++) {
         const key = `crash:${crashAt}`;
         await client.counter(key).set(5n);
         const commands = [`DECRBY ${key} 2`, `DECRBY ${key} 9`, `DECR ${key}`, `SET ${key}:last 1`, `INCR ${key}:last`];
-        await pool.query("INSERT INTO quipu_commands (command) SELECT unnest($1::text[])", [commands]);
+        await pool.query("INSERT INTO quipu_outbox (command) SELECT unnest($1::text[])", [commands]);
         const passed: string[] = [];
         const crash = (name: string): void => {
           if (passed.length === crashAt) throw new Crash(name);
@@ -326,7 +326,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
           (rows) => rows === 0,
         );
         expect(await client.getMany([key, `${key}:last`]), passed.join()).toEqual([2n, 2n]);
-        const { rows } = await pool.query("DELETE FROM quipu_commands RETURNING command, error");
+        const { rows } = await pool.query("DELETE FROM quipu_outbox RETURNING command, error");
         expect(rows).toEqual([{ command: `DECRBY ${key} 9`, error: expect.stringMatching(/^OUTOFBOUNDS /) }]);
         if (end === undefined) {
           steps.push(...passed);
@@ -382,10 +382,10 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     ];
     const unknown = [`EVAL "return redis.call('INCRBY', KEYS[1], 0)" 1 no:a`, "Q.HOLD no:some 60000 UPTO ADD no:a -1"];
     await start();
-    await pool.query("INSERT INTO quipu_commands (command) SELECT unnest($1::text[])", [[...no, ...yes, ...unknown]]);
+    await pool.query("INSERT INTO quipu_outbox (command) SELECT unnest($1::text[])", [[...no, ...yes, ...unknown]]);
     await untilDone();
     const { rows } = await pool.query(
-      "SELECT command, split_part(error, ' ', 1) AS word FROM quipu_commands ORDER BY id",
+      "SELECT command, split_part(error, ' ', 1) AS word FROM quipu_outbox ORDER BY id",
     );
     expect(rows).toEqual([
       ...no.map((command, index) => ({ command, word: index === 0 ? "GONE" : "DECLINED" })),
@@ -396,17 +396,16 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   test("the application reads each result by its own id, also of a prepared transaction", async () => {
     await start();
     await pool.query(String.raw`BEGIN;
-      INSERT INTO quipu_commands (reference, command) VALUES
+      INSERT INTO quipu_outbox (reference, command) VALUES
         ('large', 'INCRBY own:a 9223372036854775807'), ('full', 'INCR own:a'), ('taken', 'Q.CAS own:a 0 1'),
         ('set', 'SET own:text "it''s \"\\\x00"'), ('text', 'GET own:text');
       PREPARE TRANSACTION 'order'`);
     await pool.query("COMMIT PREPARED 'order'");
     await untilDone();
     // Rows that stay are not run again with later ones.
-    await pool.query("INSERT INTO quipu_commands (command) VALUES ('DECR own:a')");
+    await pool.query("INSERT INTO quipu_outbox (command) VALUES ('DECR own:a')");
     await untilDone();
-    const text =
-      "SELECT reference, reply::text, done_at IS NOT NULL, error IS NOT NULL FROM quipu_commands ORDER BY id";
+    const text = "SELECT reference, reply::text, done_at IS NOT NULL, error IS NOT NULL FROM quipu_outbox ORDER BY id";
     expect((await pool.query({ text, rowMode: "array" })).rows).toEqual([
       ["large", "9223372036854775807", true, false],
       ["full", null, false, true],
@@ -418,16 +417,16 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
 
   test("it says so if it cannot see all rows, at the start and later, and goes on with a policy", async () => {
     await pool.query(schema);
-    await pool.query(`CREATE ROLE blind LOGIN; GRANT SELECT, UPDATE, DELETE ON quipu_commands TO blind;
-      CREATE SCHEMA tenant; CREATE TABLE tenant.quipu_commands ()`);
+    await pool.query(`CREATE ROLE blind LOGIN; GRANT SELECT, UPDATE, DELETE ON quipu_outbox TO blind;
+      CREATE SCHEMA tenant; CREATE TABLE tenant.quipu_outbox ()`);
     onTestFinished(async () => void (await pool.query("DROP SCHEMA tenant CASCADE")));
     const blind = address().replace("postgres@", "blind@");
     const runner = await start(blind);
-    await until(() => runner.stderr.includes("tenant.quipu_commands"), takeOverMsMax);
-    await pool.query(`ALTER TABLE quipu_commands ENABLE ROW LEVEL SECURITY;
-      CREATE POLICY some_rows ON quipu_commands USING (id < 0); INSERT INTO quipu_commands (command) VALUES ('INCR seen')`);
+    await until(() => runner.stderr.includes("tenant.quipu_outbox"), takeOverMsMax);
+    await pool.query(`ALTER TABLE quipu_outbox ENABLE ROW LEVEL SECURITY;
+      CREATE POLICY some_rows ON quipu_outbox USING (id < 0); INSERT INTO quipu_outbox (command) VALUES ('INCR seen')`);
     await until(() => runner.stderr.includes("row-level security"), takeOverMsMax);
-    const { code, stderr } = await runCli(["commands", blind, "--endpoint", server.url]);
+    const { code, stderr } = await runCli(["outbox", blind, "--endpoint", server.url]);
     expect(code).toBe(2);
     await pool.query(/CREATE POLICY .*\(true\)/.exec(stderr)?.[0] ?? "");
     await untilDone();
@@ -488,16 +487,16 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   });
 
   test("roles need no more rights than the guide says", async () => {
-    await pool.query(await runCli(["commands", "--schema"]).then(({ stdout }) => stdout));
+    await pool.query(await runCli(["outbox", "--schema"]).then(({ stdout }) => stdout));
     await pool.query(`
       DROP ROLE IF EXISTS shop, runner;
-      CREATE ROLE shop LOGIN; GRANT INSERT ON quipu_commands TO shop;
-      CREATE ROLE runner LOGIN; GRANT SELECT, UPDATE, DELETE ON quipu_commands TO runner`);
+      CREATE ROLE shop LOGIN; GRANT INSERT ON quipu_outbox TO shop;
+      CREATE ROLE runner LOGIN; GRANT SELECT, UPDATE, DELETE ON quipu_outbox TO runner`);
     const as = (role: string): string => address().replace("postgres@", `${role}@`);
     await start(as("runner"));
     const shop = new pg.Client(as("shop"));
     await shop.connect();
-    await shop.query("INSERT INTO quipu_commands (command) VALUES ('INCR by:shop'), ('MISTAKE')");
+    await shop.query("INSERT INTO quipu_outbox (command) VALUES ('INCR by:shop'), ('MISTAKE')");
     await shop.end();
     await untilDone();
     expect(await client.counter("by:shop").get()).toBe(1n);
@@ -509,8 +508,8 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     onTestFinished(() => late.killNow());
     await pool.query("CREATE DATABASE late ALLOW_CONNECTIONS false");
     const runner = (database: string): ServerProcess => {
-      const words = ["commands", address().replace(/postgres$/, database), "--create", "--endpoint", late.httpUrl];
-      const started = new ServerProcess({ name: "quipu commands", program: quipuCommand, arguments: words });
+      const words = ["outbox", address().replace(/postgres$/, database), "--create", "--endpoint", late.httpUrl];
+      const started = new ServerProcess({ name: "quipu outbox", program: quipuCommand, arguments: words });
       runners.add(started);
       return started;
     };
@@ -525,12 +524,12 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
   });
 
   test("without the table it says what to do", async () => {
-    const result = await runCli(["commands", address(), "--endpoint", server.url]);
+    const result = await runCli(["outbox", address(), "--endpoint", server.url]);
     expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("add --create") });
-    const { stdout } = await runCli(["commands", "--schema"]);
+    const { stdout } = await runCli(["outbox", "--schema"]);
     await pool.query(stdout);
     await start();
-    await pool.query("INSERT INTO quipu_commands (command) VALUES ('INCR polled')");
+    await pool.query("INSERT INTO quipu_outbox (command) VALUES ('INCR polled')");
     await untilDone();
     expect(await client.counter("polled").get()).toBe(1n);
   });
