@@ -166,7 +166,7 @@ export class Dispatcher implements AttemptOwner {
     if (batch.settled) return;
     batch.lastRefusal = replyQuipuError(error);
     if (code === "INDOUBT") batch.inDoubt = true;
-    if (this.#isUnderWay(batch)) return;
+    if (this.#isInProgress(batch)) return;
     if (isPassing) {
       this.#queue.putBack(batch);
       if (!this.#route.refused(attempt.link, this.#options.ports.clock.monotonicMs())) this.#pause();
@@ -196,7 +196,7 @@ export class Dispatcher implements AttemptOwner {
     this.#ended(attempt, "lost");
     batch.inDoubt = true;
     batch.lastRefusal = cause ?? batch.lastRefusal;
-    if (!batch.settled && !this.#isUnderWay(batch)) this.#queue.putBack(batch);
+    if (!batch.settled && !this.#isInProgress(batch)) this.#queue.putBack(batch);
   }
 
   #ended(attempt: Attempt, result: AttemptResult): void {
@@ -208,7 +208,7 @@ export class Dispatcher implements AttemptOwner {
   }
 
   /** True if a later attempt is in flight or queued. */
-  #isUnderWay(batch: Batch): boolean {
+  #isInProgress(batch: Batch): boolean {
     return batch.queued || this.#inFlight.has(batch);
   }
 

@@ -28,9 +28,9 @@ export class Route {
   }
 
   /** The link to send on now. Undefined: there is none, or the batches in flight must be answered first. */
-  choose(underWay: boolean, nowMs: number): Link | undefined {
+  choose(inProgress: boolean, nowMs: number): Link | undefined {
     const link = this.#link;
-    if (underWay && link?.connection !== undefined) {
+    if (inProgress && link?.connection !== undefined) {
       if (!this.#pool.balanced || link.suspect || nowMs - this.#chosenAtMs < stayMs) return link;
       if (this.#pool.hasHealthy(new Set([...this.#avoid, link]), nowMs)) return undefined;
     }

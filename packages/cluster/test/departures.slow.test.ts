@@ -160,7 +160,7 @@ describe("a node that leaves", () => {
     await cluster.until(() => cluster.members.length === 3);
   });
 
-  test("has to be emptied first", async () => {
+  test("has to be drained first", async () => {
     const cluster = await clusterOfFour();
     const leaving = cluster.leader === 4 ? 2 : 4;
     expect(await cluster.ask("remove", leaving)).toContain(

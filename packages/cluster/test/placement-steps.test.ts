@@ -92,7 +92,7 @@ test("a node that was let go does not found the next group, though it still vote
   expect(nextInitialMembers({ ...options, areFixed: true })).toEqual([1, 3]);
 });
 
-describe("a node that is emptied", () => {
+describe("a node that is drained", () => {
   const on = (...of: number[]): Placement => place(undefined, { ...request, nodes: of });
   const nameOf = (node: number): string => `n${node}`;
 

@@ -296,7 +296,7 @@ describe("a node that is away during a split", () => {
       for (const number of [1, 2]) void cluster.host(number).up.checkpoint();
       await cluster.run(8_000);
     }
-    // A command that is under way when the state is fetched stays in doubt.
+    // A command that is in progress when the state is fetched stays in doubt.
     if (!isTrimmed) late.go();
     cluster.host(3).isCut = false;
     await cluster.until(() => isDivided(3));

@@ -28,7 +28,7 @@ function write(cluster: TestCluster, number: number, shard: number): void {
 
 for (const initialEngine of ["raft", "multi-paxos"]) {
   for (const aloneMs of [0, 300, 2_000, 12_000]) {
-    test(`${initialEngine}: alone for ${aloneMs} ms, with changes under way`, async () => {
+    test(`${initialEngine}: alone for ${aloneMs} ms, with changes in progress`, async () => {
       const cluster = new TestCluster(3, { shards: 2, settings, initialEngine });
       await cluster.startAll();
       for (const shard of [0, 1]) write(cluster, 1, shard);

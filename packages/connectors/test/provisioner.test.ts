@@ -120,7 +120,7 @@ class PaperCluster implements NodeProvider {
       const isNew = !this.draining.includes(request.name);
       if (isNew) this.draining.push(request.name);
       // The first answer comes before it is empty.
-      if (isNew) return Promise.reject(new QuipuError("INDOUBT", `${request.name} is being emptied`));
+      if (isNew) return Promise.reject(new QuipuError("INDOUBT", `${request.name} is being drained`));
     }
     if (request.type === "remove") {
       const { lostAnswer } = this;
@@ -187,7 +187,7 @@ describe("a cluster", () => {
     expect(cluster.calls).toContain("./provider remove n2");
   });
 
-  test("is left alone after a restart in the middle: the node that was being emptied leaves", async () => {
+  test("is left alone after a restart in the middle: the node that was being drained leaves", async () => {
     const cluster = new PaperCluster(4);
     cluster.draining.push("n4");
     await cluster.run(20_000);

@@ -58,7 +58,7 @@ test("a batch comes back as it was, and no byte of it can be changed or lost, no
   expect(() => decodeBatch(bytes, checksumSeed("another"))).toThrow("wrong checksum");
 });
 
-test("appends that wait for the one under way go together, within the limits of a batch", async () => {
+test("appends that wait for the one in progress go together, within the limits of a batch", async () => {
   const cluster = new TestService({ faults: { delayMsMax: 5 }, valueBytesMax: 500 });
   const { log, texts } = await open(cluster, await cluster.engine().prepare(), { settings: { batchRecordsMax: 10 } });
   await Promise.all(Array.from({ length: 100 }, (_, i) => log.append([record(`${i}`)])));

@@ -109,7 +109,7 @@ describe.each(bothEngines)("%s:", (engine) => {
     });
   });
 
-  describe("changes of the leader with appends under way", () => {
+  describe("changes of the leader with appends in progress", () => {
     test.each(sample([11, 12, 13, 14, 15, 16]))("isolation and crashes (seed %i)", async (seed) => {
       const cluster = await openAt({ engine, seed, lossPercent: 3, repeatPercent: 10, delayMsMax: 15 });
       const { member } = cluster.node(cluster.follower());

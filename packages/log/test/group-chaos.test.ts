@@ -94,7 +94,7 @@ class Chaos {
   readonly #random: SeededRandom;
   readonly #followers: Map<MemberId, Follower> = new Map();
   readonly ended: Ended[] = [];
-  /** Calls under way, with the life of the process that they were made in. */
+  /** Calls in progress, with the life of the process that they were made in. */
   readonly #open: Map<Promise<void>, { readonly alive: boolean }> = new Map();
   /** Highest acknowledged position so far. */
   #acknowledged = 0;

@@ -44,9 +44,9 @@ describe("groups", () => {
     const { log } = cluster.node(member);
     expect(await cluster.openGroup(member, "raft", first(cluster))).toBe(log);
     await cluster.until(log.append([bytesOf("a")]));
-    const underWay = log.append([bytesOf("b")]).catch(() => undefined);
+    const inProgress = log.append([bytesOf("b")]).catch(() => undefined);
     await log.close();
-    await underWay;
+    await inProgress;
     const again = await cluster.openGroup(member, "raft", first(cluster));
     expect(again).not.toBe(log);
     const reading = new Reading(again);
@@ -98,14 +98,14 @@ describe("groups", () => {
     expect(encodeGroupParameters({ group: 7, members: cluster.initialMembers })).toBe('{"group":7,"members":[1,2,3]}');
   });
 
-  test("closed: nothing is taken any more, what was under way ends, a start later finds everything", async () => {
+  test("closed: nothing is taken any more, what was in progress ends, a start later finds everything", async () => {
     const cluster = await TestCluster.open({ seed: 3 });
     const { member, engines, log } = cluster.node(cluster.follower());
     await cluster.until(log.append([bytesOf("a")]));
     const reading = new Reading(log);
-    const underWay = log.append([bytesOf("b")]).catch((error: unknown) => error);
+    const inProgress = log.append([bytesOf("b")]).catch((error: unknown) => error);
     await engines.close();
-    expect(await underWay).toMatchObject({ code: "SHUTTING_DOWN" });
+    expect(await inProgress).toMatchObject({ code: "SHUTTING_DOWN" });
     for (const refused of [log.append([bytesOf("c")]), log.tail(), log.seal()]) {
       await expect(refused).rejects.toMatchObject({ code: "SHUTTING_DOWN", outcome: "definite" });
     }

@@ -153,7 +153,7 @@ describe.each(bothEngines)("%s:", (engine) => {
           () => undefined,
         );
       }
-      void log.append([bytesOf(`${i} under way`)]).catch(() => undefined);
+      void log.append([bytesOf(`${i} in progress`)]).catch(() => undefined);
       if (i % 8 === 7) {
         const all = [...cluster.nodes.keys()];
         for (const one of all) cluster.crash(one);

@@ -42,9 +42,9 @@ async function crashBefore(
 
 /** The upkeep of a log: a busy group that is trimmed, a quiet one that is written again at the head, snapshots. */
 class Upkeep {
-  /** What was acknowledged, and what would be there if the write under way were. */
+  /** What was acknowledged, and what would be there if the write in progress were. */
   readonly settled: Map<number, ModelGroup> = new Map();
-  readonly underWay: Map<number, ModelGroup> = new Map();
+  readonly inProgress: Map<number, ModelGroup> = new Map();
   rewrites = 0;
   #record = 0;
 
@@ -71,7 +71,7 @@ class Upkeep {
 
   async #write(wal: WriteAheadLog, write: ModelWrite): Promise<void> {
     const after = applyWrite(this.#of(write.group), write);
-    this.underWay.set(write.group, after);
+    this.inProgress.set(write.group, after);
     await new Promise<void>((resolve, reject) => {
       queue(wal, write, (error) => (error === undefined ? resolve() : reject(error as Error)));
     });
@@ -98,12 +98,12 @@ describe("P2 etcd 14685 (defragmentation), 17780 (compaction): upkeep that a cra
       expect(upkeep.rewrites).toBeGreaterThan(0);
       expect(whole.paths()).not.toContain(first);
       for (const crashAt of sweep(1, whole.operations)) {
-        const { settled, underWay, disk } = await interrupted(crashAt, keeps);
+        const { settled, inProgress, disk } = await interrupted(crashAt, keeps);
         const { wal } = await openLog(disk, tinyLimits);
         for (const group of [1, 2, 3]) {
           const before = settled.get(group) ?? emptyGroup;
           const found = await recoveredGroup(wal, group);
-          expect([before, underWay.get(group) ?? emptyGroup]).toContainEqual(found);
+          expect([before, inProgress.get(group) ?? emptyGroup]).toContainEqual(found);
           // No position that was told to anybody goes back.
           expect(wal.firstIndex(group)).toBeGreaterThanOrEqual(before.first);
           expect(wal.nextIndex(group)).toBeGreaterThanOrEqual(before.first + before.records.length);

@@ -276,7 +276,7 @@ test("a segment that is followed already is not followed by what was meant for i
 test("a switch waits for no pause between appends", async () => {
   const log = await memorySetup().open();
   let isOver = false;
-  // Two writers that never rest: there is always an append under way.
+  // Two writers that never rest: there is always an append in progress.
   const write = async (): Promise<void> => {
     while (!isOver) await log.append([record("a")]);
   };

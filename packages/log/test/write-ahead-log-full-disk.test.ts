@@ -51,7 +51,7 @@ class Owner {
     this.#random = random;
   }
 
-  /** Queues several writes, some of them while others are under way, and waits for all. */
+  /** Queues several writes, some of them while others are in progress, and waits for all. */
   async burst(): Promise<void> {
     const random = this.#random;
     this.#expected = new Map(this.durable);

@@ -11,7 +11,7 @@ function zeroLast(disk: SimulatedDisk, blockBytes: number): void {
   disk.overwrite(first, Math.floor(last / blockBytes) * blockBytes, new Uint8Array(blockBytes));
 }
 
-/** Lets what is under way end: the disk answers in microtasks. */
+/** Lets what is in progress end: the disk answers in microtasks. */
 async function settled(): Promise<void> {
   for (let turn = 0; turn < 100; turn++) await Promise.resolve();
 }

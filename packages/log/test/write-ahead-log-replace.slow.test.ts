@@ -112,7 +112,7 @@ describe("a replaced suffix", () => {
     expect(await numbers(again.wal, 1)).toEqual(model);
   });
 
-  test("a read under way when its records are overwritten gives the new ones, or says that they are gone", async () => {
+  test("a read in progress when its records are overwritten gives the new ones, or says that they are gone", async () => {
     const { wal } = await openLog(makeDisk());
     await append(wal, 1, [record(1), record(2), record(3)]);
     const replaced = wal.read(1, 2);

@@ -7,27 +7,27 @@ export interface Gathering {
 /** `work` must not reject. */
 export function gather(waitMs: number, work: () => Promise<void>): Gathering {
   let timer: ReturnType<typeof setTimeout> | undefined;
-  let isUnderWay = false;
+  let isInProgress = false;
   let hasChanged = false;
   const begin = (): void => {
-    isUnderWay = true;
+    isInProgress = true;
     timer = setTimeout(run, waitMs);
   };
   const run = (): void => {
     hasChanged = false;
     void work().then(() => {
-      isUnderWay = false;
+      isInProgress = false;
       if (hasChanged) begin();
     });
   };
   return {
     changed: () => {
       hasChanged = true;
-      if (!isUnderWay) begin();
+      if (!isInProgress) begin();
     },
     end: () => {
       clearTimeout(timer);
-      isUnderWay = true;
+      isInProgress = true;
       hasChanged = false;
     },
   };

@@ -256,7 +256,7 @@ function Shards({ cluster: { shards } }: { readonly cluster: ClusterSection }): 
   return (
     <Section title="Shards" note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
       <table>
-        <Headings columns={["Shard", "Leader", "Under way", { number: "Commands/s" }]} />
+        <Headings columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]} />
         <tbody>
           {busiestFirst.slice(0, shardsShown).map(({ shard, leader, move, split, disputed, commandsPerSecond }) => (
             <tr key={shard}>

@@ -22,7 +22,7 @@ test("changes that never pause are shown all the same", async () => {
   expect(runs).toBe(10);
 });
 
-test("a change while the work is under way is worth another run, after it", async () => {
+test("a change while the work is in progress is worth another run, after it", async () => {
   const ends: (() => void)[] = [];
   const { changed } = gather(200, () => new Promise((resolve) => ends.push(resolve)));
   changed();

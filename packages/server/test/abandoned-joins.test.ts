@@ -38,7 +38,7 @@ class Leader {
   }
 }
 
-test("it is emptied and removed after some time in which it could not be reached", async () => {
+test("it is drained and removed after some time in which it could not be reached", async () => {
   const leader = new Leader();
   await leader.run(abandonedMs);
   expect(leader.asked).toEqual([]);

@@ -39,8 +39,8 @@ test(
     });
     clusters.push(cluster);
     await cluster.startAll();
-    const guest = cluster.nodes[3] as LocalNode;
-    for (const shard of ["1", "2", "3"]) await operate(guest, "shards", "move", shard, "--to", "n1,n2,n3");
+    const forwarder = cluster.nodes[3] as LocalNode;
+    for (const shard of ["1", "2", "3"]) await operate(forwarder, "shards", "move", shard, "--to", "n1,n2,n3");
 
     const wanted = new Map(keys.map((key) => [key, 0]));
     let isOver = false;
@@ -52,7 +52,7 @@ test(
         const id = `${number}-${request}`;
         for (let isDone = false; !isDone;) {
           try {
-            const reply = await ask(guest, "Q.ONCE", id, "INCR", key);
+            const reply = await ask(forwarder, "Q.ONCE", id, "INCR", key);
             isDone = typeof reply === "number";
             if (!isDone) errors += 1;
           } catch {
@@ -75,20 +75,20 @@ test(
     const expected = keys.map((key) => String(wanted.get(key)));
     for (const node of cluster.nodes) expect(await ask(node, "MGET", ...keys)).toEqual(expected);
 
-    expect(await ask(guest, "DBSIZE")).toBe(keys.length);
-    expect(((await ask(guest, "KEYS", "stock:*")) as readonly string[]).length).toBe(keys.length);
+    expect(await ask(forwarder, "DBSIZE")).toBe(keys.length);
+    expect(((await ask(forwarder, "KEYS", "stock:*")) as readonly string[]).length).toBe(keys.length);
     expect(
-      await ask(guest, "Q.TRANSACTION", "ADD", "stock:1", "1", "ADD", "stock:2", "1", "ADD", "stock:3", "1"),
+      await ask(forwarder, "Q.TRANSACTION", "ADD", "stock:1", "1", "ADD", "stock:2", "1", "ADD", "stock:3", "1"),
     ).toHaveLength(3);
     // Counters that break a rule are found on all shards.
-    await ask(guest, "SET", "debt:1", "-1");
-    await ask(guest, "SET", "debt:2", "-1");
-    await ask(guest, "SET", "debt:3", "-1");
-    await ask(guest, "SET", "debt:4", "-1");
+    await ask(forwarder, "SET", "debt:1", "-1");
+    await ask(forwarder, "SET", "debt:2", "-1");
+    await ask(forwarder, "SET", "debt:3", "-1");
+    await ask(forwarder, "SET", "debt:4", "-1");
     const refused = { text: expect.stringContaining("4 counters break the rule") as string };
-    expect(await ask(guest, "Q.RULE", "SET", "debt:", "MIN", "0")).toMatchObject(refused);
+    expect(await ask(forwarder, "Q.RULE", "SET", "debt:", "MIN", "0")).toMatchObject(refused);
     // Figures of other nodes are up to a second old.
-    const keyspace = (): Promise<unknown> => ask(guest, "INFO", "keyspace");
+    const keyspace = (): Promise<unknown> => ask(forwarder, "INFO", "keyspace");
     await expect.poll(keyspace, { timeout: 10_000 }).toContain(`keys=${keys.length + 4}`);
   },
 );

@@ -27,7 +27,7 @@ async function operate(cluster: LocalCluster, ...words: readonly string[]): Prom
 const keys = Array.from({ length: 30 }, (_, number) => `stock:${number}`);
 
 test(
-  "every counter is exact after moves with kill -9, and after a node was emptied and removed",
+  "every counter is exact after moves with kill -9, and after a node was drained and removed",
   { timeout: 600_000 },
   async () => {
     const extraArguments = ["--shards", "3"];

@@ -64,7 +64,7 @@ test("a cluster of four continues with two nodes, on every engine", { timeout: 2
   expect(await addToAll(two)).toEqual(keys.map(() => 2));
 });
 
-test("the node that leads the cluster is emptied and removed like any other", { timeout: 240_000 }, async () => {
+test("the node that leads the cluster is drained and removed like any other", { timeout: 240_000 }, async () => {
   const extraArguments = ["--shards", "3"];
   const cluster = await LocalCluster.start({
     directory: temporaryDirectory(),

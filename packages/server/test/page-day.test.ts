@@ -220,7 +220,7 @@ test.each<[what: string, before: Cluster, after: Cluster, events: readonly strin
   ["nothing", {}, {}, []],
   ["a leader dies", {}, { away: ["n1"], leaders: ["n2"] }, ["n1 is not reachable", "n2 leads now"]],
   [
-    "an election is under way",
+    "an election is in progress",
     {},
     { away: ["n1"], leaders: [null] },
     ["n1 is not reachable", "changes are not accepted"],

@@ -148,7 +148,7 @@ test(
     await working;
     // Another replica of the same cluster does not take over too.
     const promoteThird = ["cluster", "promote-standby", "--force", "--endpoint", third.httpUrl];
-    expect((await runCli(promoteThird)).stderr).toContain("another replica has taken over");
+    expect((await runCli(promoteThird)).stderr).toContain("another standby has taken over");
     await first.stop("SIGKILL");
     // A takeover from damaged files does not begin, and the server goes on running.
     const logs = path.join(root, "third", "standby", "log");

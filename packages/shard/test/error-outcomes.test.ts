@@ -8,7 +8,7 @@ import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ClusterLog, CommonLog } from "./cluster-log.ts";
 
 /** A batch with an addition, a read, a command that is too large, and another read. Its record may be in the log. */
-async function mixedBatchUnderWay(): Promise<{ clock: ManualClock; replica: Replica; caller: RecordingCaller }> {
+async function mixedBatchInProgress(): Promise<{ clock: ManualClock; replica: Replica; caller: RecordingCaller }> {
   const clock = new ManualClock();
   const log = new ClusterLog(new CommonLog());
   const replica = new Replica({
@@ -40,7 +40,7 @@ async function mixedBatchUnderWay(): Promise<{ clock: ManualClock; replica: Repl
 }
 
 test("if the log makes no progress, only commands in the record have an unknown outcome", async () => {
-  const { clock, caller } = await mixedBatchUnderWay();
+  const { clock, caller } = await mixedBatchInProgress();
   for (let i = 0; i < 10; i++) {
     clock.advance(1_000);
     await clock.settle();
@@ -49,19 +49,19 @@ test("if the log makes no progress, only commands in the record have an unknown 
     "1:!INDOUBT/unknown",
     "2:!OVERLOADED/definite",
     "3:!VALUE_TOO_LARGE/definite",
-    "4:ride",
+    "4:localReply",
     "5:!OVERLOADED/definite",
   ]);
 });
 
 test("the same if the replica stops", async () => {
-  const { replica, caller } = await mixedBatchUnderWay();
+  const { replica, caller } = await mixedBatchInProgress();
   replica.close();
   expect(caller.replies).toEqual([
     "1:!INDOUBT/unknown",
     "2:!SHUTTING_DOWN/definite",
     "3:!VALUE_TOO_LARGE/definite",
-    "4:ride",
+    "4:localReply",
     "5:!SHUTTING_DOWN/definite",
   ]);
 });

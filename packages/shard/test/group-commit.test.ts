@@ -29,10 +29,10 @@ class Turns {
 }
 
 /** Returns the turns in which three submissions leave, if each is made one turn after the previous one. */
-function leavesAt(underWay: number): readonly number[] {
+function leavesAt(inProgress: number): readonly number[] {
   const turns = new Turns();
   const groupCommit = new GroupCommit(turns);
-  groupCommit.count(underWay);
+  groupCommit.count(inProgress);
   const left: number[] = [];
   for (let come = 0; turns.now <= 10; come++) {
     if (come < 3) groupCommit.schedule(() => left.push(turns.now));
@@ -64,11 +64,11 @@ test("a failing submission does not delay others", () => {
 
 /** Records the calls of replicas. */
 class Watched extends GroupCommit {
-  underWay = 0;
+  inProgress = 0;
   scheduled = 0;
 
   override count(change: number): void {
-    this.underWay += change;
+    this.inProgress += change;
     super.count(change);
   }
 
@@ -85,14 +85,14 @@ test.each(["kept-and-acknowledged", "refused", "closed"] as const)(
     const made: { groupCommit?: Watched } = {};
     const { clock, replica, add } = await world({}, log, 1, (of) => (made.groupCommit = new Watched(of)));
     const groupCommit = made.groupCommit as Watched;
-    expect(groupCommit).toMatchObject({ underWay: 0, scheduled: 0 });
+    expect(groupCommit).toMatchObject({ inProgress: 0, scheduled: 0 });
     log.automatic = false;
     add(new RecordingCaller(), 1, "a");
     await clock.settle();
-    expect(groupCommit).toMatchObject({ underWay: 1, scheduled: 1 });
+    expect(groupCommit).toMatchObject({ inProgress: 1, scheduled: 1 });
     if (fate === "closed") replica.close();
     else log.settle(fate);
     await clock.settle();
-    expect(groupCommit.underWay).toBe(0);
+    expect(groupCommit.inProgress).toBe(0);
   },
 );

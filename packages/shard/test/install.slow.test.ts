@@ -337,12 +337,12 @@ test("chunks of a snapshot that is no longer wanted are not stored", async () =>
   const store = emptyStore(power);
   const chunks = new ReceivedChunks(store);
   const first = chunks.begin();
-  const underWay = first.write(0, [text("a"), text("b")]);
+  const inProgress = first.write(0, [text("a"), text("b")]);
   const second = chunks.begin();
   const late = expect(first.write(2, [text("c")])).rejects.toMatchObject({ code: "OVERLOADED" });
   const newest = second.write(0, [text("d")]);
   await power.run(Number.POSITIVE_INFINITY);
-  await Promise.all([underWay.catch(() => undefined), late, newest]);
+  await Promise.all([inProgress.catch(() => undefined), late, newest]);
   const closed = chunks.close();
   const afterEnd = expect(second.write(1, [text("e")])).rejects.toMatchObject({ code: "OVERLOADED" });
   await power.run(Number.POSITIVE_INFINITY);

@@ -173,7 +173,12 @@ describe("without a quorum", () => {
       await node.clock.settle();
       node.clock.advance(100);
     }
-    expect(caller.replies).toEqual(["1:!INDOUBT/unknown", "2:!INDOUBT/unknown", "3:!OVERLOADED/definite", "4:ride"]);
+    expect(caller.replies).toEqual([
+      "1:!INDOUBT/unknown",
+      "2:!INDOUBT/unknown",
+      "3:!OVERLOADED/definite",
+      "4:localReply",
+    ]);
     expect(node.replica.statistics.queuedItems).toBe(0);
     node.log.connected = true;
     node.add(caller, 5, "a");

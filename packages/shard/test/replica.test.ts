@@ -17,7 +17,7 @@ describe("order of replies", () => {
     add(caller, 4, "a");
     replica.submit(caller, 5, { type: "readInOrder", operation: get("a") });
     await clock.settle();
-    expect(caller.replies).toEqual(["1:1", "2:1", "3:ride", "4:2", "5:2"]);
+    expect(caller.replies).toEqual(["1:1", "2:1", "3:localReply", "4:2", "5:2"]);
     expect(caller.flushes).toBeGreaterThan(0);
   });
 
@@ -46,7 +46,7 @@ describe("order of replies", () => {
     expect(caller.replies).toEqual([]);
     log.settle("kept-and-acknowledged");
     await clock.settle();
-    expect(caller.replies).toEqual(["1:1", "2:ride"]);
+    expect(caller.replies).toEqual(["1:1", "2:localReply"]);
   });
 });
 

@@ -65,7 +65,7 @@ describe("order of replies", () => {
     expect(caller.flushes).toBe(0);
     shards.logs[0]?.settle("kept-and-acknowledged");
     await shards.clock.settle();
-    expect(caller.replies).toEqual(["1:1", "2:5", "3:ride", `4:${2n ** 60n}`, "5:2"]);
+    expect(caller.replies).toEqual(["1:1", "2:5", "3:localReply", `4:${2n ** 60n}`, "5:2"]);
     expect(caller.flushes).toBe(1);
   });
 

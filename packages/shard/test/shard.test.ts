@@ -159,7 +159,7 @@ describe("restarts of a shard", () => {
     expect(caller.replies).toEqual([
       "1:!INDOUBT/unknown",
       "2:!OVERLOADED/definite",
-      "3:ride",
+      "3:localReply",
       "4:!OVERLOADED/definite",
       "5:!OVERLOADED/definite",
       "6:!OVERLOADED/definite",

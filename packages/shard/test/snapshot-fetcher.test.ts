@@ -146,15 +146,15 @@ describe("transfer of a snapshot", () => {
   test("never requests more chunks at a time than the window allows", async () => {
     const wire = new Wire([2], { windowChunks: 3, chunkTimeoutMs: 1_000_000, peerTimeoutMs: 10_000_000 });
     wire.offers.set(2, await offered(9, 20_000, 1));
-    let underWay = 0;
-    let underWayMax = 0;
+    let inProgress = 0;
+    let inProgressMax = 0;
     wire.fate = (_, __, message) => {
-      underWay += message.type === "snapshotRequest" ? 1 : -1;
-      underWayMax = Math.max(underWayMax, underWay);
+      inProgress += message.type === "snapshotRequest" ? 1 : -1;
+      inProgressMax = Math.max(inProgressMax, inProgress);
       return [3];
     };
     await wire.fetch(2);
-    expect(underWayMax).toBe(3);
+    expect(inProgressMax).toBe(3);
   });
 
   test("continues with another node that has the same snapshot, without transferring a byte twice", async () => {

@@ -84,7 +84,7 @@ test("replies to a caller stay in order, and its reads return its earlier writes
   expect(await finish(2)).toBe("committed");
   expect(caller.replies).toEqual([]);
   expect(await finish(1)).toBe("committed");
-  expect(caller.replies).toEqual(["1:ok", "2:ok", "3:1", "4:ok", "5:3", "6:4", "7:nil", "8:1", "9:ride"]);
+  expect(caller.replies).toEqual(["1:ok", "2:ok", "3:1", "4:ok", "5:3", "6:4", "7:nil", "8:1", "9:localReply"]);
   expect(fatal).toEqual([]);
 });
 

@@ -71,7 +71,7 @@ export class SimulatedDisk implements Disk {
   }
 
   /**
-   * Power off. This disk answers nothing any more, not even what was under way; the returned one, without
+   * Power off. This disk answers nothing any more, not even what was in progress; the returned one, without
    * faults, is what the machine finds when it comes up again.
    */
   crash(keeps: CrashKeeps = "random"): SimulatedDisk {

@@ -47,7 +47,7 @@ test("a name that was not synced is lost or kept; one that was is kept", async (
   expect([...seen].sort()).toEqual(["a", "a c", "b", "b c"]);
 });
 
-test("a sync under way when the power fails promises nothing; one that completed promises all", async () => {
+test("a sync in progress when the power fails promises nothing; one that completed promises all", async () => {
   const disk = makeDisk(1);
   const file = await durableFile(disk, 1);
   await file.write(new Uint8Array(512).fill(7), 0);

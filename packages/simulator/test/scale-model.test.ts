@@ -44,14 +44,14 @@ describe("one caller waits for each part of the way once", () => {
   });
 });
 
-test("commands that come while a record is under way share the next one", () => {
+test("commands that come while a record is in progress share the next one", () => {
   const few = runModelCluster({ nodes: 3, shards: 1, costs, callers: 3 });
   const many = runModelCluster({ nodes: 3, shards: 1, costs, callers: 300 });
   expect(many.perSecond).toBeGreaterThan(50 * few.perSecond);
   expect(many.nodeUs).toBeLessThan(few.nodeUs / 20);
 });
 
-test("a busy node waits for the group commit, and one with few records under way does not", () => {
+test("a busy node waits for the group commit, and one with few records in progress does not", () => {
   const cpuOf = (callers: number, turnUs: number): number =>
     runModelCluster({ nodes: 3, shards: 12, costs: { ...costs, turnUs }, callers }).nodeUs;
   expect(cpuOf(9, 500)).toBe(cpuOf(9, 0));

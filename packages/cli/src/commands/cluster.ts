@@ -29,7 +29,7 @@ Examples:
 
 export function clusterCommand(): Command {
   const command = new Command("cluster")
-    .description("add, empty, remove and replace nodes of a cluster, or change its leader")
+    .description("add, drain, remove and replace nodes of a cluster, or change its leader")
     .addHelpText("after", clusterHelp);
   command.addCommand(
     asking(

@@ -183,7 +183,7 @@ function describeSlots(slots: readonly SlotRange[]): string {
   return slots.map(({ first, last }) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
 }
 
-/** "moves from n1 to n4: the data is copied … (n1 is emptied)" */
+/** "moves from n1 to n4: the data is copied … (n1 is drained)" */
 function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
   const origin = from.length === 0 ? "" : ` from ${from.join(", ")}`;
   return `moves${origin} to ${to.join(", ")}: ${state} (${reason})`;

@@ -1,5 +1,5 @@
 /**
- * How nodes leave a cluster when an operator asks for it, on the node that leads the metadata group: a node is emptied, and then taken out.
+ * How nodes leave a cluster when an operator asks for it, on the node that leads the metadata group: a node is drained, and then taken out.
  * Everything is checked before the first change. What takes too long is refused with the reason; asked again, it goes on where it was.
  */
 import { type CoreView, type MemberId, membersOf, nodeOf } from "@quipu/consensus";

@@ -50,14 +50,14 @@ export class ShardMoves {
     // One of them may have been asked to leave in the same moment.
     for (const each of nodes) if (this.#placements.draining.includes(each)) await this.moveAway(each);
     this.#requireStaying(nodes);
-    const isUnderWay = { code: "INDOUBT", state: `shard ${shard} is being moved` } as const;
-    await this.#until(untilMs, isUnderWay, () => this.#unmoved(shard));
+    const isInProgress = { code: "INDOUBT", state: `shard ${shard} is being moved` } as const;
+    await this.#until(untilMs, isInProgress, () => this.#unmoved(shard));
   }
 
   #requireStaying(nodes: readonly number[]): void {
     const draining = nodes.filter((each) => this.#placements.draining.includes(each));
     if (draining.length === 0) return;
-    const what = `${draining.map(this.#options.nameOf).join(" and ")} ${draining.length === 1 ? "is" : "are"} being emptied`;
+    const what = `${draining.map(this.#options.nameOf).join(" and ")} ${draining.length === 1 ? "is" : "are"} being drained`;
     throw new QuipuError(
       "INVALID_ARGUMENT",
       `${what}. Choose other nodes, or first: quipu cluster drain NAME --cancel`,
@@ -69,14 +69,14 @@ export class ShardMoves {
    * INVALID_ARGUMENT, and changes nothing, if there are too few other nodes.
    */
   async drain(node: number, untilMs: number): Promise<void> {
-    const isUnderWay = { code: "INDOUBT", state: `${this.#options.nameOf(node)} is being emptied` } as const;
+    const isInProgress = { code: "INDOUBT", state: `${this.#options.nameOf(node)} is being drained` } as const;
     // Both throw if there are too few other nodes.
     this.#drainPlan(node);
     this.#requireTakers(node);
     await this.beginDrain(node);
     await this.#until(
       untilMs,
-      isUnderWay,
+      isInProgress,
       () => this.#undrained(node),
       () => this.moveAway(node),
     );
@@ -119,7 +119,7 @@ export class ShardMoves {
     const { nameOf, clock } = this.#options;
     const { all } = this.#nodes();
     for (const [shard, nodes] of this.#drainPlan(node)) {
-      const request = { nodes, clusterNodes: all, reason: `${nameOf(node)} is emptied`, nowMs: clock.wallMs() };
+      const request = { nodes, clusterNodes: all, reason: `${nameOf(node)} is drained`, nowMs: clock.wallMs() };
       await this.#placements.change(shard, (present) => {
         return present?.nodes.includes(node) === true ? place(present, request) : present;
       });
@@ -234,7 +234,9 @@ export function moveText(
     return `${names(away)} cannot be reached; start ${away.length === 1 ? "it" : "them"}, or move the shard to other nodes`;
   }
   if (!isCopied) return `the data is copied to each of ${names(nodes)} that lacks it`;
-  return leaving.length > 0 ? `what is under way on ${names(leaving)} is answered` : "the log lets the old replicas go";
+  return leaving.length > 0
+    ? `what is in progress on ${names(leaving)} is answered`
+    : "the log lets the old replicas go";
 }
 
 function nodesOf(members: readonly MemberId[]): readonly number[] {

@@ -15,7 +15,7 @@ import {
 } from "./service-directory.ts";
 
 /** In the service: what log it is, and the next number. */
-const frontsKey = "fronts";
+const numbersKey = "fronts";
 /** The state machine remembers so many writers. */
 const nodesMax = 65_535;
 const incarnationMax = 0xffff_ffff;
@@ -24,7 +24,7 @@ const readsAtOnce = 32;
 /** Several nodes may take numbers at the same time; one of them succeeds in each attempt. */
 const attemptsMax = 100;
 
-interface Fronts {
+interface StoredNumbers {
   readonly log: string;
   readonly next: number;
 }
@@ -59,7 +59,7 @@ export class NodeNumbers {
   async node(): Promise<number> {
     const own = await loadExternalLog(this.#metadata);
     if (own !== undefined) {
-      const fronts = await this.#fronts();
+      const fronts = await this.#numbers();
       if (fronts?.value.log === own.identity.log) return own.identity.node;
       const found = fronts === undefined ? "nothing of it is there" : "what is there now is another log";
       throw new QuipuError(
@@ -107,7 +107,7 @@ export class NodeNumbers {
   /** The other nodes that have ever started, are not retired, and have not left this report since their last start. */
   async othersWithout(report: string): Promise<readonly number[]> {
     const own = (await this.#own()).identity.node;
-    const count = ((await this.#fronts())?.value.next ?? 1) - 1;
+    const count = ((await this.#numbers())?.value.next ?? 1) - 1;
     const others = Array.from({ length: count }, (_, at) => at + 1).filter((node) => node !== own);
     const found: number[] = [];
     for (let from = 0; from < others.length; from += readsAtOnce) {
@@ -155,23 +155,23 @@ export class NodeNumbers {
 
   async #takeNumber(): Promise<{ readonly log: string; readonly node: number }> {
     for (let attempt = 0; attempt < attemptsMax; attempt++) {
-      const stored = await this.#fronts();
+      const stored = await this.#numbers();
       const { log, next } = stored?.value ?? { log: this.#drawId(), next: 1 };
       if (next > nodesMax) {
         const why = `${nodesMax} data directories were made for this log; start one of those again`;
         throw new QuipuError("INVALID_CONFIGURATION", why);
       }
-      const value = encode({ log, next: next + 1 } satisfies Fronts);
-      if (await this.#registers.compareAndSet(frontsKey, stored?.version ?? 0, value)) return { log, node: next };
+      const value = encode({ log, next: next + 1 } satisfies StoredNumbers);
+      if (await this.#registers.compareAndSet(numbersKey, stored?.version ?? 0, value)) return { log, node: next };
     }
     throw new QuipuError("OVERLOADED", "others take node numbers at the same time, again and again");
   }
 
-  async #fronts(): Promise<{ readonly version: number; readonly value: Fronts } | undefined> {
-    const stored = await this.#registers.get(frontsKey);
+  async #numbers(): Promise<{ readonly version: number; readonly value: StoredNumbers } | undefined> {
+    const stored = await this.#registers.get(numbersKey);
     if (stored === undefined) return undefined;
-    const { log, next } = decode(frontsKey, stored.value) as Partial<Fronts>;
-    if (typeof log !== "string" || !Number.isSafeInteger(next)) throw notOurs(frontsKey);
+    const { log, next } = decode(numbersKey, stored.value) as Partial<StoredNumbers>;
+    if (typeof log !== "string" || !Number.isSafeInteger(next)) throw notOurs(numbersKey);
     return { version: stored.version, value: { log, next: next as number } };
   }
 
@@ -190,7 +190,7 @@ function startsKey(node: number): string {
   return `front/${node}`;
 }
 
-function encode(value: Starts | Fronts): Uint8Array {
+function encode(value: Starts | StoredNumbers): Uint8Array {
   return new TextEncoder().encode(JSON.stringify(value));
 }
 

@@ -17,9 +17,9 @@ export async function kindOfDirectory(
   metadata: MetadataStore,
   metadataDamage: string | undefined,
 ): Promise<DirectoryKind> {
-  const front = await loadExternalLog(metadata);
-  if (front !== undefined) {
-    throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(front.identity)}`);
+  const externalLog = await loadExternalLog(metadata);
+  if (externalLog !== undefined) {
+    throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${describeExternalLog(externalLog.identity)}`);
   }
   const hasState = await holdsState(store);
   // A cluster's state says how its log goes on; this one would be mistaken for a part of whatever cluster the node joins.

@@ -216,9 +216,9 @@ export class BootstrapProtocol {
   async #found(fresh: ReadonlyMap<string, Heard>, isTick: boolean): Promise<void> {
     const { link, kind } = this.#options;
     const { names } = link;
-    const stranger = [...fresh].find(([, heard]) => !isSameNames(heard.names, names));
-    if (stranger !== undefined) {
-      const lists = `${stranger[0]} was started with ${stranger[1].names.join(", ")}, this node with ${names.join(", ")}`;
+    const mismatch = [...fresh].find(([, heard]) => !isSameNames(heard.names, names));
+    if (mismatch !== undefined) {
+      const lists = `${mismatch[0]} was started with ${mismatch[1].names.join(", ")}, this node with ${names.join(", ")}`;
       return this.#wait(`the nodes list different peers: ${lists}`);
     }
     const isDamaged = (name: string): boolean =>
@@ -259,7 +259,7 @@ export class BootstrapProtocol {
     else this.#wait(`${missing.join(", ")} to join the new cluster`);
   }
 
-  /** The one under way, unless this node has meanwhile accepted another. */
+  /** The one in progress, unless this node has meanwhile accepted another. */
   #presentAttempt(): Attempt {
     if (this.#attempt !== undefined) return this.#attempt;
     const { link, random } = this.#options;

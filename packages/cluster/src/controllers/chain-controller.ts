@@ -49,7 +49,7 @@ export class ChainController {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** A look under way is not waited for: it ends when the logs are closed. */
+  /** A look in progress is not waited for: it ends when the logs are closed. */
   close(): void {
     void this.#looks.close();
   }

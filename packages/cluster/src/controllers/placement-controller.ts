@@ -33,7 +33,7 @@ export interface PlacementControllerOptions {
 }
 
 const lookMs = 200;
-/** A node that was not heard of for so long has no clients whose commands are under way. */
+/** A node that was not heard of for so long has no clients whose commands are in progress. */
 const goneMs = 10_000;
 
 /** What the node that leads a log knows of it. */
@@ -44,7 +44,7 @@ export interface PlacedLog {
   readonly segmentMembers: SegmentMembers | undefined;
   /** The configuration of the present group. */
   readonly at: SettledAt;
-  /** Nothing of an earlier segment is needed any more, and no switch is under way. */
+  /** Nothing of an earlier segment is needed any more, and no switch is in progress. */
   readonly isWhole: boolean;
   readonly serves: (member: MemberId) => boolean;
   readonly isGone: (member: MemberId) => boolean;
@@ -92,7 +92,7 @@ export class PlacementController {
     this.#looks = new Recurring({ clock, random, everyMs: lookMs, run: () => this.#look() });
   }
 
-  /** A look under way is not waited for: it ends when the logs are closed. */
+  /** A look in progress is not waited for: it ends when the logs are closed. */
   close(): void {
     void this.#looks.close();
   }
@@ -146,7 +146,7 @@ export class PlacementController {
       segmentMembers: isUnseen ? undefined : segmentMembers,
       at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
       isWhole: failpoint === "moves-before-copied" || (segments.length === 1 && next === undefined),
-      // A node that is being emptied may leave at any moment: no shard may depend on a replica that it gets now.
+      // A node that is being drained may leave at any moment: no shard may depend on a replica that it gets now.
       serves: (member) => this.#serves(chain, member) && !placements.draining.includes(nodeOf(member)),
       isGone: (member) => leadsForMs >= goneMs && !chain.isAlive(member),
     };

@@ -1,6 +1,6 @@
 /**
  * Has the planner's steps carried out, on the node that leads the metadata group: every second it looks at the cluster, makes a plan, and writes
- * the new placements down. What is under way stands in the metadata, so another leader goes on with it.
+ * the new placements down. What is in progress stands in the metadata, so another leader goes on with it.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";

@@ -3,7 +3,7 @@
  * more. Each step is durable before the next one begins, and each can be repeated, so that a crash leaves nothing half done:
  *
  *   to come: remove what an earlier replica has left → open the log → copy the state → serve
- *   to go:   serve no client → answer what is under way → archive its log → say so → (the group lets it go) → renounce its groups →
+ *   to go:   serve no client → answer what is in progress → archive its log → say so → (the group lets it go) → renounce its groups →
  *            delete the state → delete the groups
  */
 import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
@@ -44,7 +44,7 @@ export class ReplicaController {
   readonly #node: number;
   readonly #looks: Recurring;
   readonly #watch: { close(): void };
-  /** Shards with a step under way; true: look again when it is over. */
+  /** Shards with a step in progress; true: look again when it is over. */
   readonly #busy: Map<number, boolean> = new Map();
   readonly #steps: Set<Promise<void>> = new Set();
   /** Shards without a replica here of which nothing is left, either. */
@@ -59,7 +59,7 @@ export class ReplicaController {
     this.#look();
   }
 
-  /** Resolves when no step is under way any more. */
+  /** Resolves when no step is in progress any more. */
   async close(): Promise<void> {
     this.#watch.close();
     await this.#looks.close();

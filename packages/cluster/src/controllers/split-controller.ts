@@ -65,7 +65,7 @@ export class SplitController {
     this.#learn();
   }
 
-  /** A look under way is not waited for: it ends when the logs are closed. */
+  /** A look in progress is not waited for: it ends when the logs are closed. */
   close(): void {
     this.#watch.close();
     void this.#looks.close();

@@ -25,7 +25,7 @@ export class WatermarkRegister {
   #stored: ReadonlyMap<MemberId, DiskWatermark> = new Map();
   #storedMs: number;
   #writing: Promise<void> = Promise.resolve();
-  /** Shared by all who want something written while another write is under way. */
+  /** Shared by all who want something written while another write is in progress. */
   #next: Promise<void> | undefined;
 
   constructor(metadata: MetadataStore, clock: Pick<Clock, "monotonicMs">) {

@@ -72,7 +72,7 @@ export class ServiceAppends {
 
   append(records: readonly Uint8Array[]): Promise<Appended> {
     const count = this.#waiting.length + this.#sent.length + this.#own;
-    if (count >= appendsMax) return Promise.reject(new QuipuError("OVERLOADED", `${count} appends are under way`));
+    if (count >= appendsMax) return Promise.reject(new QuipuError("OVERLOADED", `${count} appends are in progress`));
     return new Promise((resolve, reject) => {
       this.#waiting.push({ records, resolve, reject, isRefused: false });
       this.#pump();

@@ -56,7 +56,7 @@ export class ClusterMetadata implements MetadataStore {
   #stored: MetadataState;
   #fileVersion: number;
   #isStoring = false;
-  /** Of commands of this node under way: whether one of their copies changed something; undefined: none was applied yet. */
+  /** Of commands of this node in progress: whether one of their copies changed something; undefined: none was applied yet. */
   readonly #outcomes: Map<number, boolean | undefined> = new Map();
   #waiting: Waiting[] = [];
   readonly #watchers: Set<() => void> = new Set();

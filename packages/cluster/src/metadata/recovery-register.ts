@@ -1,5 +1,5 @@
 /**
- * The recovery that made a node's cluster, or is about to, in a register of its metadata file. It is under way as long as the
+ * The recovery that made a node's cluster, or is about to, in a register of its metadata file. It is in progress as long as the
  * identity is that of another cluster: the state store may then be ahead of what the old cluster has decided, so a node that
  * started under the old identity could differ from the others.
  */
@@ -52,7 +52,7 @@ export class RecoveryRegister {
   }
 }
 
-/** Of a node's start: rejects with INVALID_CONFIGURATION while a recovery is under way. */
+/** Of a node's start: rejects with INVALID_CONFIGURATION while a recovery is in progress. */
 export async function requireNoRecovery(metadata: MetadataStore, identity: ClusterIdentity): Promise<void> {
   const register = new RecoveryRegister(metadata);
   await register.load();

@@ -309,7 +309,7 @@ export class ClusterNode {
     this.#logs = new Map();
   }
 
-  /** Answers what is under way, writes a last checkpoint, closes everything but the ports it was given. */
+  /** Answers what is in progress, writes a last checkpoint, closes everything but the ports it was given. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#stopShards();

@@ -13,7 +13,7 @@ export interface PlannedNode {
   readonly isAlive: boolean;
   /** For how long it has been alive, or away. */
   readonly sinceMs: number;
-  /** Its operator wants to switch it off: it is emptied. */
+  /** Its operator wants to switch it off: it is drained. */
   readonly isDraining: boolean;
   /** Of its processor time, 0 to 1, over the last minute or so. */
   readonly cpuShare: number;

@@ -1,5 +1,5 @@
 /**
- * The cluster as it will be when everything that is under way, and every step of this plan so far, is done: which nodes have which
+ * The cluster as it will be when everything that is in progress, and every step of this plan so far, is done: which nodes have which
  * shards, and how much work that makes. The rules of the planner look at it, and change it with each step that they add.
  */
 import { invariant } from "@quipu/core";
@@ -29,7 +29,7 @@ export interface DraftShard extends PlannedShard {
   /** Nodes that are to have a replica in the end. */
   nodes: readonly number[];
   leader: number | undefined;
-  /** No step for it any more in this plan: it has one, or something else is under way. */
+  /** No step for it any more in this plan: it has one, or something else is in progress. */
   isTaken: boolean;
 }
 
@@ -177,7 +177,7 @@ function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settin
 }
 
 function standingOf({ isAlive, sinceMs, isDraining }: PlannedNode, { lostMs, wellMs }: PlannerSettings): Standing {
-  // A node that is being emptied was going to be switched off anyway.
+  // A node that is being drained was going to be switched off anyway.
   if (!isAlive) return isDraining || sinceMs >= lostMs ? "lost" : "away";
   if (isDraining) return "draining";
   return sinceMs >= wellMs ? "well" : "new";

@@ -23,7 +23,7 @@ function leaveDraining(draft: Draft, shard: DraftShard): void {
   if (shard.leader === undefined || draft.standingOf(shard.leader) !== "draining") return;
   const taker = smallest(heirsOf(draft, shard), (node) => [(node.leading + leaderWork(shard)) / node.size]);
   if (taker === undefined) return;
-  handOver(draft, shard, taker, `${draft.nameOf(shard.leader)} is emptied`);
+  handOver(draft, shard, taker, `${draft.nameOf(shard.leader)} is drained`);
 }
 
 function evenOut(draft: Draft): boolean {

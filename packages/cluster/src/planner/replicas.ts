@@ -16,7 +16,7 @@ const gainMin = 0.05;
 
 const remarkMs = 30_000;
 
-/** Replicas that are lost, missing, or on a node that is to be emptied; and those that are too many. */
+/** Replicas that are lost, missing, or on a node that is to be drained; and those that are too many. */
 export function repairReplicas(draft: Draft): void {
   for (const shard of placed(draft)) {
     if (isOnEveryNode(draft, shard)) continue;
@@ -84,7 +84,7 @@ function repair(draft: Draft, shard: DraftShard): void {
   const why =
     leaving === undefined
       ? `it has ${nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`} and is to have ${draft.replicas}`
-      : `${draft.nameOf(leaving)} is ${lost === undefined ? "emptied" : "lost"}`;
+      : `${draft.nameOf(leaving)} is ${lost === undefined ? "drained" : "lost"}`;
   if (staying.length < draft.replicas) addReplica(draft, shard, staying, why);
   else if (nodes.length > draft.replicas) place(draft, shard, onlyNeeded(draft, staying), why);
 }

@@ -3,7 +3,7 @@
  * sends again what was on its way then.
  *
  * Where the replica of this node serves the clients, that is when it applies the split. Where a guest does, it is when the guest has no record
- * of the old epoch under way any more. So the maps of two nodes may differ for a while.
+ * of the old epoch in progress any more. So the maps of two nodes may differ for a while.
  */
 import type { Clock } from "@quipu/core";
 import type { ShardMap, ShardSplit, SlotSet } from "@quipu/routing";
@@ -51,7 +51,7 @@ export class NodeSplits {
   #register: ShardMap;
   /** Of new shards whose replica on this node does not serve yet. */
   readonly #held = new Map<number, BufferingHandler>();
-  /** Shards whose guest finishes what it has under way. */
+  /** Shards whose guest finishes what it has in progress. */
   readonly #retiring = new Set<number>();
   /** Refused by hosts, and not sent again yet. */
   readonly #returned = new Map<number, readonly TakenBack[]>();

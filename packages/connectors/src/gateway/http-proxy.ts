@@ -66,7 +66,7 @@ function isRepeatable(request: IncomingMessage): boolean {
 }
 
 /** A request that was sent to a node and is not fully answered. */
-interface UnderWay {
+interface InProgress {
   readonly node: GatewayNode;
   readonly upstream: ClientRequest;
 }
@@ -78,7 +78,7 @@ export class HttpProxy {
   readonly server: Server;
   readonly #options: HttpProxyOptions;
   readonly #agents = { plain: new Agent(agentOptions), tls: new TlsAgent(agentOptions) };
-  readonly #underWay = new Set<UnderWay>();
+  readonly #inProgress = new Set<InProgress>();
   readonly #unauthenticated: UnauthenticatedConnections;
   #connections = 0;
   #isClosed = false;
@@ -87,7 +87,12 @@ export class HttpProxy {
     this.#options = options;
     this.#unauthenticated = new UnauthenticatedConnections({ clock: options.clock });
     const shares = new TokenShares(options.connectionsMax ?? connectionsMax);
-    const shared = { shares, agents: this.#agents, underWay: this.#underWay, unauthenticated: this.#unauthenticated };
+    const shared = {
+      shares,
+      agents: this.#agents,
+      inProgress: this.#inProgress,
+      unauthenticated: this.#unauthenticated,
+    };
     const answer = (request: IncomingMessage, response: ServerResponse): void => {
       inTurn(request, response, () => new Forwarding(options, shared, request, response).begin());
     };
@@ -127,7 +132,7 @@ export class HttpProxy {
     const { nodes, clock } = this.#options;
     const sinceMs = clock.monotonicMs() - unreadyMsMax - closeWaitMs;
     if (!nodes.all.some(({ isReady }) => isReady)) return;
-    for (const { node, upstream } of this.#underWay) {
+    for (const { node, upstream } of this.#inProgress) {
       if (!node.isReady && node.unreadySinceMs < sinceMs) upstream.destroy(new Error("the node is no longer ready"));
     }
   }
@@ -147,7 +152,7 @@ export class HttpProxy {
 interface Shared {
   readonly shares: TokenShares;
   readonly agents: { readonly plain: Agent; readonly tls: TlsAgent };
-  readonly underWay: Set<UnderWay>;
+  readonly inProgress: Set<InProgress>;
   readonly unauthenticated: UnauthenticatedConnections;
 }
 
@@ -205,9 +210,9 @@ class Forwarding {
     const upstream = isTls
       ? sendTlsRequest({ ...options, agent: agents.tls })
       : sendRequest({ ...options, agent: agents.plain });
-    const underWay: UnderWay = { node, upstream };
-    this.#shared.underWay.add(underWay);
-    upstream.on("close", () => this.#shared.underWay.delete(underWay));
+    const inProgress: InProgress = { node, upstream };
+    this.#shared.inProgress.add(inProgress);
+    upstream.on("close", () => this.#shared.inProgress.delete(inProgress));
     let isSent = false;
     // Read the body only when there is a connection: until then, another node can still take the request.
     whenConnected(upstream, isTls, this.#options.clock, () => {

@@ -100,9 +100,9 @@ export class OnceSender {
     { round, fence, signal }: { readonly round: Round; readonly fence: Fence; readonly signal: AbortSignal },
   ): Promise<boolean> {
     const { clock } = this.#options;
-    const { underWay } = this.#reign;
-    for (const sending of wave) if (underWay.has(sending.row.once)) round.hold(sending);
-    let open: readonly Sending[] = wave.filter(({ row }) => !underWay.has(row.once));
+    const { inProgress } = this.#reign;
+    for (const sending of wave) if (inProgress.has(sending.row.once)) round.hold(sending);
+    let open: readonly Sending[] = wave.filter(({ row }) => !inProgress.has(row.once));
     const known = open.filter(({ row }) => answers.has(row.once));
     const replies = known.map(({ row }) => answers.get(row.once) ?? null);
     const again = this.#judgeAll(known, replies, round, fence);
@@ -178,7 +178,7 @@ export class OnceSender {
     return refusal({ error: errorOf(reply) });
   }
 
-  /** Undefined: they are under way, and their answers come later. */
+  /** Undefined: they are in progress, and their answers come later. */
   async #ask(sendings: readonly Sending[], fence: Fence): Promise<readonly ReplyValue[] | undefined> {
     const asked = await this.#links.ask(sendings.length, (out) => {
       for (const { row, words } of sendings) appendCommand(out, [...headOf(row, words, fence), ...words]);
@@ -186,12 +186,12 @@ export class OnceSender {
     if (asked.type !== "slow") return this.#repliesOf(asked, sendings.length);
     this.#options.onTrouble("Quipu does not answer some commands yet; the others go on");
     const reign = this.#reign;
-    for (const { row } of sendings) reign.underWay.add(row.once);
+    for (const { row } of sendings) reign.inProgress.add(row.once);
     void asked.answer.then((answer) => {
       const replies = this.#repliesOf(answer, sendings.length);
       for (const [index, { row }] of sendings.entries()) {
         const reply = replies[index] ?? null;
-        reign.underWay.delete(row.once);
+        reign.inProgress.delete(row.once);
         reign.answers.set(row.once, reply);
         // The answer may be dropped, but not this.
         if (reply instanceof ReplyError && reply.code === "INDOUBT") reign.doubts.add(row.once);

@@ -16,7 +16,7 @@ export interface Sending {
 /** What is known of commands under one token, by idempotency key. Commands with earlier tokens are not done any more. */
 export class Reign {
   readonly token: bigint;
-  readonly underWay: Set<string> = new Set();
+  readonly inProgress: Set<string> = new Set();
   /** Late ones. */
   answers: Map<string, ReplyValue> = new Map();
   /** A copy of the command has no answer: a cut-off node may still have it, and do it later. */

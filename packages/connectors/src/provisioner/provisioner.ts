@@ -199,7 +199,7 @@ export class Provisioner {
 
   /** The machine runs until the cluster needs nothing of it any more. */
   async #giveBack({ name, node }: ClusterNodeStatus): Promise<void> {
-    this.#tell(`${name} is emptied`);
+    this.#tell(`${name} is drained`);
     await this.#repeat({ type: "drain", name, isCancelled: false });
     const machine = node === null ? undefined : { name, node };
     // Before the request that takes the node out: from then on, only this says that there is a machine.
@@ -257,8 +257,9 @@ export class Provisioner {
         return;
       } catch (error) {
         // It led the cluster, or still has something.
-        const isUnderWay = error instanceof QuipuError && (error.code === "OVERLOADED" || error.outcome === "unknown");
-        if (!isUnderWay || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) throw error;
+        const isInProgress =
+          error instanceof QuipuError && (error.code === "OVERLOADED" || error.outcome === "unknown");
+        if (!isInProgress || this.#isStopped || this.#options.clock.monotonicMs() >= untilMs) throw error;
         await this.#wait(this.#settings.lookMs);
       }
     }

@@ -16,7 +16,7 @@ interface Issued {
 
 export class Durability {
   readonly #failpoint: RaftFailpoint | undefined;
-  #underWay: Issued[] = [];
+  #inProgress: Issued[] = [];
   #persisted: LogIndex;
   #completedToken = 0;
   #issuedToken = 0;
@@ -40,20 +40,20 @@ export class Durability {
   issued(token: number, end: LogIndex): void {
     if (token !== this.#issuedToken + 1) invariant(false, `persist ${token} behind ${this.#issuedToken}`);
     this.#issuedToken = token;
-    this.#underWay.push({ token, end });
+    this.#inProgress.push({ token, end });
   }
 
   truncatedFrom(from: LogIndex): void {
     const kept = moved(from, -1);
     this.#persisted = lower(this.#persisted, kept);
     if (this.#failpoint === "stale-acknowledgement") return;
-    for (const issued of this.#underWay) issued.end = lower(issued.end, kept);
+    for (const issued of this.#inProgress) issued.end = lower(issued.end, kept);
   }
 
   /** The log restarts after `index`; the state snapshot below it is durable. */
   restartedAt(index: LogIndex): void {
     this.#persisted = index;
-    for (const issued of this.#underWay) issued.end = lower(issued.end, index);
+    for (const issued of this.#inProgress) issued.end = lower(issued.end, index);
   }
 
   /** The disk has completed a persist; `last` is the current end of the log. */
@@ -63,14 +63,14 @@ export class Durability {
     if (token <= this.#completedToken) return;
     this.#completedToken = token;
     let done = 0;
-    for (const issued of this.#underWay) {
+    for (const issued of this.#inProgress) {
       if (issued.token > token) break;
       done += 1;
       const end = lower(issued.end, last);
       if (end > this.#persisted) this.#persisted = end;
     }
     // Usually there is one, and splice would allocate an array.
-    if (done === 1) this.#underWay.shift();
-    else this.#underWay.splice(0, done);
+    if (done === 1) this.#inProgress.shift();
+    else this.#inProgress.splice(0, done);
   }
 }

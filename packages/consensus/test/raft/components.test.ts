@@ -141,7 +141,7 @@ describe("durability", () => {
     expect(durability.persisted).toBe(2);
   });
 
-  test("a log that begins anew is durable up to its start, whatever is still under way for the old one", () => {
+  test("a log that begins anew is durable up to its start, whatever is still in progress for the old one", () => {
     const durability = new Durability(at(0), undefined);
     durability.issued(1, at(10));
     durability.restartedAt(at(20));

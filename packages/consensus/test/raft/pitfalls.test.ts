@@ -135,7 +135,7 @@ describe("P5 openraft io_ordering: entries on disk before the term they came in"
 });
 
 describe("P6 etcd-raft async_storage_writes_append_aba_race: an answer of the disk for what was overwritten", () => {
-  test("entries 2, 3 of term 1, replaced by others of term 2 while under way, are not durable when the first write is", () => {
+  test("entries 2, 3 of term 1, replaced by others of term 2 while in progress, are not durable when the first write is", () => {
     const one = new Lone({ log: [1] });
     one.input({ type: "receive", from: memberId(2), message: append({ term: 1, previous: [1, 1], terms: [1, 1] }) });
     one.input({ type: "receive", from: memberId(3), message: append({ term: 2, previous: [1, 1], terms: [2, 2] }) });
@@ -183,7 +183,7 @@ describe("P6 etcd-raft async_storage_writes_append_aba_race: an answer of the di
   test("a leader that lost and won again counts only what of its own is durable", () => {
     const one = new Lone();
     one.lead();
-    one.input(proposal(one)); // 2/1, under way.
+    one.input(proposal(one)); // 2/1, in progress.
     one.input({ type: "receive", from: memberId(2), message: append({ term: 2, previous: [1, 1], terms: [2] }) });
     one.persist(1);
     expect(one.view.persisted).toBe(1);
@@ -292,7 +292,7 @@ describe("P11 snapshots", () => {
   test("openraft eed681d5: installed while entries are being committed and delivered", () => {
     const one = new Lone();
     one.receive(2, append({ term: 1, terms: [1, 1, 1] }));
-    // Two more are under way to the disk, all five are committed, when a snapshot of 4 is there.
+    // Two more are in progress to the disk, all five are committed, when a snapshot of 4 is there.
     one.input({
       type: "receive",
       from: memberId(2),
@@ -305,7 +305,7 @@ describe("P11 snapshots", () => {
     expect(upTo).toEqual([...upTo].sort((a, b) => a - b));
   });
 
-  test("openraft eed681d5: the other way round, entries that come while the restart is under way", () => {
+  test("openraft eed681d5: the other way round, entries that come while the restart is in progress", () => {
     const one = new Lone({ log: [1] });
     one.receive(2, heartbeat(2));
     one.input({ type: "installed", start: startOf(6, 2) });

@@ -308,8 +308,8 @@ export class WriteAheadLog {
   fail(error: unknown): void {
     if (this.#state === "failed") return;
     this.#state = "failed";
-    const underWay = this.#inFlight.slice(this.#published);
-    const waiters = [...underWay, ...(this.#refusal?.writes ?? []), ...this.#queue.clear()];
+    const inProgress = this.#inFlight.slice(this.#published);
+    const waiters = [...inProgress, ...(this.#refusal?.writes ?? []), ...this.#queue.clear()];
     this.#inFlight = [];
     this.#refusal = undefined;
     this.#onFatal(error);

@@ -79,7 +79,7 @@ export class ClusterOperations {
   readonly #admittedMs: Map<number, number> = new Map();
   /** Numbers of the nodes that this one was asked to remove, by name. */
   readonly #leaving: Map<string, number> = new Map();
-  /** A change of members or of the engine is under way. */
+  /** A change of members or of the engine is in progress. */
   #isChanging = false;
 
   constructor({ node, clock, reports, askLeader, members }: ClusterOperationsOptions) {
@@ -229,7 +229,10 @@ export class ClusterOperations {
     const startMs = this.#clock.monotonicMs();
     while (this.#isChanging) {
       if (this.#clock.monotonicMs() - startMs > turnMsMax) {
-        throw new QuipuError("OVERLOADED", "another change of the cluster is still under way; retry when it has ended");
+        throw new QuipuError(
+          "OVERLOADED",
+          "another change of the cluster is still in progress; retry when it has ended",
+        );
       }
       await this.#pause();
     }

@@ -67,9 +67,9 @@ class ClusterRuntime implements NodeRuntime {
   dataDirectory = "";
   readonly #options: CoreOptions;
   readonly #start: RuntimeStart;
-  readonly #way: StartMode;
+  readonly #startMode: StartMode;
   /** Undefined: this node has a log of its own. */
-  readonly #front: ExternalLogBackend | undefined;
+  readonly #externalLog: ExternalLogBackend | undefined;
   #membership: ClusterMembership | undefined;
   #node: ClusterNode | undefined;
   #services: ServiceEngines | undefined;
@@ -93,9 +93,9 @@ class ClusterRuntime implements NodeRuntime {
     const { configuration, ports, log } = options;
     const { cluster } = configuration;
     this.#removal = new RemovalWatch(options.gate, ports.clock);
-    this.#front = externalLogBackendOf(configuration);
-    this.#start = new RuntimeStart(this.#front?.place ?? (cluster === undefined ? "its log" : "the start"));
-    this.#way = new StartMode({
+    this.#externalLog = externalLogBackendOf(configuration);
+    this.#start = new RuntimeStart(this.#externalLog?.place ?? (cluster === undefined ? "its log" : "the start"));
+    this.#startMode = new StartMode({
       ...{ cluster, ports, log, onFatal: options.onFatal, signal: this.#stopSignal, settings: options.settings },
       shards: configuration.shards,
       onWaiting: (text) => this.#wait(text),
@@ -107,11 +107,11 @@ class ClusterRuntime implements NodeRuntime {
 
   /** Undefined: this node is alone, or has not joined its cluster yet. */
   get #clusterPeers(): ClusterPeers | undefined {
-    return this.#way.clusterPeers;
+    return this.#startMode.clusterPeers;
   }
 
   get #name(): string {
-    return this.#way.name;
+    return this.#startMode.name;
   }
 
   /** For as long as the node runs. The router itself, if it is there already: one step less for each command. */
@@ -137,12 +137,16 @@ class ClusterRuntime implements NodeRuntime {
     const { configuration, ports, log, closers, watch } = this.#options;
     // First: LevelDB's lock keeps a second process away from everything else in the directory.
     const isReplaceable = (directory: string): Promise<boolean> => isStoreReplaceable(ports.openDisk(directory));
-    const damaged = tellDamagedStore(log, isReplaceable, this.#front === undefined ? "log and peers" : "the service");
+    const damaged = tellDamagedStore(
+      log,
+      isReplaceable,
+      this.#externalLog === undefined ? "log and peers" : "the service",
+    );
     const taken = await takeDataDirectory(configuration.dataDirectory);
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
     closers.add("the watch over the data directory", () => watch.stop());
-    if (this.#front === undefined) await this.#way.begin(ports.openDisk(taken.path));
+    if (this.#externalLog === undefined) await this.#startMode.begin(ports.openDisk(taken.path));
     closers.add("the links to other nodes", () => this.#clusterPeers?.closeLinks());
     closers.add("the node", () => this.#close());
     // After it served, a failure is the node's own affair, which it reports as fatal.
@@ -155,7 +159,7 @@ class ClusterRuntime implements NodeRuntime {
     if (this.#node?.isServing !== true || this.#node.logProblem !== undefined) return false;
     if (this.#options.watch.lost !== undefined) return false;
     const { view } = this.#node;
-    if (view === undefined) return this.#front !== undefined;
+    if (view === undefined) return this.#externalLog !== undefined;
     const nowMs = this.#options.ports.clock.monotonicMs();
     if (this.#node.knowsLeaders) this.#leaderKnownMs = nowMs;
     return nowMs - this.#leaderKnownMs < leaderlessMsMax && membersOf(view.configuration).includes(view.member);
@@ -206,7 +210,7 @@ class ClusterRuntime implements NodeRuntime {
         return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);
       }),
       ...this.#stoppedReplicas(),
-      ...(this.#front === undefined
+      ...(this.#externalLog === undefined
         ? { cluster: this.#clusterStatus() }
         : { cluster: null, waitingFor: this.#obstacle ?? null }),
       ...this.#services?.noticeOf(engine),
@@ -227,7 +231,7 @@ class ClusterRuntime implements NodeRuntime {
     return clusterStatus({
       name: this.#name,
       cluster: this.#membership?.cluster ?? 0,
-      listed: this.#way.listed,
+      listed: this.#startMode.listed,
       peers: this.#clusterPeers?.peers ?? [],
       node: node?.openShard === undefined ? undefined : node,
       view: node?.view,
@@ -285,11 +289,11 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   async operate(request: ClusterRequest): Promise<ClusterAnswer> {
-    if (this.#front !== undefined) {
+    if (this.#externalLog !== undefined) {
       this.#options.log.info({ request }, "an operator asks");
       if (request.type === "voidCommand") return await voidCommandInService(this.#node, request);
       if (this.#node?.isServing !== true) throw this.#start.refusal();
-      return await this.#front.operate(this.#node, this.#options.ports.clock, request);
+      return await this.#externalLog.operate(this.#node, this.#options.ports.clock, request);
     }
     return await this.#askLeader(request);
   }
@@ -330,9 +334,9 @@ class ClusterRuntime implements NodeRuntime {
     if (this.#isClosed) return;
     const disk = ports.openDisk(data.path);
     watch.start({ data, disk, onChange: (lost) => this.#onDirectory(lost) });
-    const backend = await (this.#front === undefined
+    const backend = await (this.#externalLog === undefined
       ? this.#joinCluster(data, disk)
-      : this.#openExternalLog(this.#front, data, disk));
+      : this.#openExternalLog(this.#externalLog, data, disk));
     if (backend === undefined || this.#isClosed) return;
     const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
     const node = new ClusterNode({ ...this.#nodeOptions(data), ...backend, isArchived });
@@ -349,8 +353,12 @@ class ClusterRuntime implements NodeRuntime {
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 
-  async #openExternalLog(front: ExternalLogBackend, { store }: DataDirectory, disk: Disk): Promise<ServiceMember> {
-    const opening = front.open(disk, store, this.#openServices("nodes without a cluster"), this.#options.onFatal);
+  async #openExternalLog(
+    externalLog: ExternalLogBackend,
+    { store }: DataDirectory,
+    disk: Disk,
+  ): Promise<ServiceMember> {
+    const opening = externalLog.open(disk, store, this.#openServices("nodes without a cluster"), this.#options.onFatal);
     this.#preparing = opening;
     return await opening;
   }
@@ -363,7 +371,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
-    const preparing = this.#way.enter(disk, data.store);
+    const preparing = this.#startMode.enter(disk, data.store);
     this.#preparing = preparing;
     const membership = await preparing;
     if (this.#isClosed) return undefined;
@@ -385,7 +393,7 @@ class ClusterRuntime implements NodeRuntime {
   #nodeOptions({ store }: DataDirectory): NodeOptions {
     const { configuration, ports, log, watch, writeTimes, gate } = this.#options;
     const { engine, shards, replicas, checkpointSeconds } = configuration;
-    const isAlone = this.#front === undefined && !this.#way.bootstrapsWithOthers;
+    const isAlone = this.#externalLog === undefined && !this.#startMode.bootstrapsWithOthers;
     const services = this.#services;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
     return {
@@ -405,7 +413,8 @@ class ClusterRuntime implements NodeRuntime {
         raft: { admits: (number) => this.#admitted.admits(number) },
       },
       isStoreMissing: () => watch.lost !== undefined,
-      onWaiting: ({ message }) => this.#wait(this.#front === undefined ? message : `${this.#front.place}: ${message}`),
+      onWaiting: ({ message }) =>
+        this.#wait(this.#externalLog === undefined ? message : `${this.#externalLog.place}: ${message}`),
       onFatal: (error) => this.#fatal(error),
       onDamage: (damage) => this.#tellDamage(damage),
       ...nodeWarnings(log),
@@ -426,7 +435,7 @@ class ClusterRuntime implements NodeRuntime {
 
   /** No other node can ever have a part of the data. */
   get #isPrivate(): boolean {
-    return this.#options.configuration.cluster === undefined && this.#front === undefined;
+    return this.#options.configuration.cluster === undefined && this.#externalLog === undefined;
   }
 
   #withAdvice(error: unknown): unknown {
@@ -475,7 +484,7 @@ class ClusterRuntime implements NodeRuntime {
     this.#removal.close();
     await this.#node?.stop();
     await this.#services?.close();
-    await this.#front?.close();
+    await this.#externalLog?.close();
   }
 
   // What the nodes tell each other

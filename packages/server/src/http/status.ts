@@ -50,7 +50,7 @@ const shardSchema = z
 const planningSchema = z.object({
   isPaused: z.boolean().describe("An operator has paused the planner: it moves and splits nothing"),
   remarks: z.array(z.string()).describe("What the planner cannot do now, or not as well as asked for, and why"),
-  draining: z.array(z.string()).describe("Nodes that are emptied, because they are to be switched off"),
+  draining: z.array(z.string()).describe("Nodes that are drained, because they are to be switched off"),
   machines: z
     .array(z.object({ name: z.string(), node: z.number() }))
     .describe("Machines of nodes that have left the cluster, which the provider has yet to take back"),

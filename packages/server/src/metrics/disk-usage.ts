@@ -44,8 +44,8 @@ export class DiskUsage {
     }
     if (this.#looking === undefined) return;
     let cancel = (): void => undefined;
-    const patience = new Promise<void>((resolve) => (cancel = this.#clock.setTimer(timeoutMs, resolve)));
-    await Promise.race([this.#looking, patience]);
+    const timeout = new Promise<void>((resolve) => (cancel = this.#clock.setTimer(timeoutMs, resolve)));
+    await Promise.race([this.#looking, timeout]);
     cancel();
   }
 

@@ -22,7 +22,7 @@ export class ScarceCounters {
   #nextAtMs = Number.NEGATIVE_INFINITY;
   /** The log positions of all shards together, before the last complete search began. */
   #searched = -1;
-  /** The same, of the search that is under way. */
+  /** The same, of the search that is in progress. */
   #searching: number | undefined;
 
   constructor(options: ScarceCountersOptions) {

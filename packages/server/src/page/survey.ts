@@ -53,7 +53,7 @@ export class Survey {
     }
   }
 
-  /** The last complete search. Undefined: the first one is under way. */
+  /** The last complete search. Undefined: the first one is in progress. */
   #find<Search extends LeastLeftSearch | OldestHoldsSearch>(
     rounds: Rounds<Search>,
     kind: string,

@@ -88,7 +88,7 @@ export class PromotionWatch {
       if (present.cluster !== cluster || present.sinceMs === null) return { cluster, sinceMs: Date.now(), by };
       if (present.by === undefined || present.by === by) return present;
       const since = new Date(present.sinceMs).toISOString();
-      throw new QuipuError("CONFLICT", `another replica has taken over from it at ${since}`);
+      throw new QuipuError("CONFLICT", `another standby has taken over from it at ${since}`);
     };
     await entry.change(this.#runtime.handler, first, { cluster, sinceMs: null });
     await this.#until(() => this.#gate.replaced !== undefined, "this node has not applied the notice yet");

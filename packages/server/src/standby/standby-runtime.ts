@@ -144,7 +144,7 @@ class StandbyRuntime implements NodeRuntime {
     });
     this.#start = new RuntimeStart(`the state of ${endpoints[0]}`);
     options.closers.add("the data directory", () => this.#taken?.release());
-    options.closers.add("the replica", () => this.#close());
+    options.closers.add("the standby", () => this.#close());
   }
 
   /** Goes on in the background. */

@@ -100,7 +100,7 @@ export interface PlanningStatus {
   readonly isPaused: boolean;
   /** What the planner cannot do now, or not as well as asked for, and why. */
   readonly remarks: readonly string[];
-  /** Names of nodes that are emptied, because they are to be switched off. */
+  /** Names of nodes that are drained, because they are to be switched off. */
   readonly draining: readonly string[];
   /** Of nodes that have left the cluster: what the provider of `quipu cluster autoscale` has yet to take back. */
   readonly machines: readonly { readonly name: string; readonly node: number }[];

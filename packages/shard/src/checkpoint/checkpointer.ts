@@ -119,7 +119,7 @@ export class Checkpointer {
   readonly #trimLimit: () => number;
   readonly #logStart: CheckpointerOptions["logStart"];
   #storedLogStart: Uint8Array | undefined;
-  /** Resolves when the checkpoint under way is over, however it ended. */
+  /** Resolves when the checkpoint in progress is over, however it ended. */
   #running: Promise<void> | undefined;
   #lastMs: number;
   #cancelTimer: (() => void) | undefined;
@@ -189,7 +189,7 @@ export class Checkpointer {
     });
   }
 
-  /** A checkpoint of the state as of now (or the one under way, and then another). Durable when it resolves. */
+  /** A checkpoint of the state as of now (or the one in progress, and then another). Durable when it resolves. */
   async checkpoint(): Promise<void> {
     while (this.#running !== undefined) await this.#running;
     await this.#run();
@@ -247,7 +247,7 @@ export class Checkpointer {
     return this.#storedLogStart === undefined && this.#logStart?.at(this.#checkpointedUpTo) !== undefined;
   }
 
-  /** Waits for a checkpoint under way; begins none. */
+  /** Waits for a checkpoint in progress; begins none. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#cancelTimer?.();

@@ -2,7 +2,7 @@
  * One state store for all shards of a node. Each has the keys below its own prefix; shard 0 has those without one, so that a
  * node of one shard needs no prefix.
  *
- * What concerns the whole store is done once, not by each shard: it is opened anew after a full disk, and what was under way
+ * What concerns the whole store is done once, not by each shard: it is opened anew after a full disk, and what was in progress
  * then meets a DISK_FULL, which everybody tries again after. Where LevelDB cannot read its own files, the state of all
  * shards goes aside with them, and the others are told.
  */

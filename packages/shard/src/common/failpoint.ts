@@ -13,16 +13,16 @@ export type ReplicaFailpoint =
 /** Of a node that works for nodes without a replica of a shard. */
 export type ForwardingFailpoint =
   /** Replicas remember the outcomes of the last record of each guest, whatever its number. */
-  | "guest-outcomes-without-number"
+  | "forwarded-outcomes-without-number"
   /** A request that the network repeats is handled again. */
-  | "guest-request-handled-twice"
+  | "forwarded-request-handled-twice"
   /** Reads of guests see the replica's present state, which may be old. */
-  | "host-reads-without-tail";
+  | "service-reads-without-tail";
 
 /** Of a node without a replica of a shard. */
 export type RemoteShardFailpoint =
   /** A new host gets only the newest of the records in progress. */
-  | "new-host-gets-newest-record"
+  | "new-service-gets-newest-record"
   /** Forgotten outcomes are taken for a refusal. */
   | "forgotten-means-refused";
 

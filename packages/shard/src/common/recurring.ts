@@ -26,7 +26,7 @@ export class Recurring {
     return this.#isClosed;
   }
 
-  /** No run begins any more; resolves when the one under way is over. */
+  /** No run begins any more; resolves when the one in progress is over. */
   async close(): Promise<void> {
     this.#isClosed = true;
     this.#cancelTimer?.();

@@ -93,7 +93,7 @@ export class ForwardingService implements RememberedListener {
       return;
     }
     const admission = this.#forwarders.admit(forwarder, ticket, request);
-    if (admission === "repeated" && this.#options.forwardingFailpoint !== "guest-request-handled-twice") return;
+    if (admission === "repeated" && this.#options.forwardingFailpoint !== "forwarded-request-handled-twice") return;
     if (admission === "unknown") {
       // An earlier process of this node may have handled it.
       this.#refuse(asker, new QuipuError("LOG_APPEND_UNKNOWN", "the host was restarted"), true);
@@ -129,7 +129,8 @@ export class ForwardingService implements RememberedListener {
     const { machine, overloaded } = this.#handler;
     const id = readRecordId(record, machine.featureLevelMax);
     if (id === undefined || !id.isRemote || id.node !== asker.forwarder) {
-      const text = "a host appends records only for the guest that has written them, in a format that it knows";
+      const text =
+        "a forwarding service appends records only for the node that has written them, in a format that it knows";
       return this.#refuse(asker, new QuipuError("INVALID_ARGUMENT", text));
     }
     const known = remembered.of(id);
@@ -205,7 +206,7 @@ export class ForwardingService implements RememberedListener {
     const failpoint = this.#options.forwardingFailpoint;
     const ifReserved = waits ? undefined : "refuse";
     for (const [tag, operation] of operations.entries()) {
-      if (failpoint === "host-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
+      if (failpoint === "service-reads-without-tail") caller.deliver(tag, handler.machine.read(operation));
       else if (after === undefined) handler.submit(caller, tag, { type: "read", operation, ifReserved });
       else handler.submit(caller, tag, { type: "readAfter", position: after, operation });
     }

@@ -93,10 +93,12 @@ export class RemoteCommands implements AppliedCommands {
   }
 
   read(): never {
-    throw new InvariantViolation("a guest has no state to read: its reads are commands of a record, or go to its host");
+    throw new InvariantViolation(
+      "a remote shard has no state to read: its reads are commands of a record, or are forwarded",
+    );
   }
 
   lineBefore(): never {
-    throw new InvariantViolation("a guest does not know which commands wait");
+    throw new InvariantViolation("a remote shard does not know which commands wait");
   }
 }

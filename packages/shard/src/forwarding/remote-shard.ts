@@ -106,7 +106,7 @@ export class RemoteShard implements ShardHandler {
     const limits: ReplicaLimits = { ...forwarderReplicaLimits, ...options.limits };
     invariant(
       limits.recordsInFlightMax <= forwarderRecordsMax,
-      `replicas remember only ${forwarderRecordsMax} records of a guest`,
+      `replicas remember only ${forwarderRecordsMax} records of a forwarding node`,
     );
     const remoteShardLimits = { ...defaultRemoteShardLimits, ...options.remoteShardLimits };
     const host = new RemoteState(clock);
@@ -259,7 +259,7 @@ export class RemoteShard implements ShardHandler {
   }
 
   /**
-   * The shard was split. Calls `finish` when no record of the old epoch is under way any more, with all commands that were not done. The
+   * The shard was split. Calls `finish` when no record of the old epoch is in progress any more, with all commands that were not done. The
    * clients of this node have another map when that returns.
    */
   changeOver(finish: (takenBack: readonly TakenBack[]) => void): void {
@@ -325,10 +325,10 @@ export class RemoteShard implements ShardHandler {
   /** What the proposer takes for the log. Resolves when the outcomes are there; those of a record are delivered in the order of numbers. */
   async #append([record]: readonly Uint8Array[]): Promise<Appended> {
     const id = record === undefined ? undefined : readRecordId(record);
-    invariant(record !== undefined && id !== undefined, "a guest appends one record at a time");
+    invariant(record !== undefined && id !== undefined, "a remote shard appends one record at a time");
     const { number } = id;
     const isNewest = this.#batcher.proposer.unresolved.at(-1)?.number === number;
-    if (this.#options.failpoint === "new-host-gets-newest-record" && !isNewest) return appended(number);
+    if (this.#options.failpoint === "new-service-gets-newest-record" && !isNewest) return appended(number);
     // It came while an earlier one was repeated.
     if (!this.#results.has(number)) {
       const { answer, host } = await this.#link.ask({ type: "record", record });

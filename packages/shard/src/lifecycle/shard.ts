@@ -188,7 +188,7 @@ export class Shard {
     });
   }
 
-  /** Answers what is under way, as far as that can be had, writes a last checkpoint, stops. */
+  /** Answers what is in progress, as far as that can be had, writes a last checkpoint, stops. */
   async stop(): Promise<void> {
     if (this.isServing && this.#replica !== undefined) {
       const { isAlone, isStoreMissing } = this.#options;

@@ -47,7 +47,7 @@ export class BatchQueue {
     return this.#open;
   }
 
-  /** Nothing waits here; batches that were taken may be under way. */
+  /** Nothing waits here; batches that were taken may be in progress. */
   get isEmpty(): boolean {
     return this.#open.isEmpty && this.#full.length === 0;
   }
@@ -57,7 +57,7 @@ export class BatchQueue {
     return this.#queuedBytes;
   }
 
-  /** Items pushed and not yet finished, those of batches under way included. */
+  /** Items pushed and not yet finished, those of batches in progress included. */
   get queuedItems(): number {
     return this.#queuedItems;
   }
@@ -153,7 +153,7 @@ export class BatchQueue {
     this.#finishedItems += batch.itemCount;
   }
 
-  /** Its callers were answered, but its record is still under way. */
+  /** Its callers were answered, but its record is still in progress. */
   giveUp(batch: Batch): void {
     this.finished(batch);
     batch.giveUp();

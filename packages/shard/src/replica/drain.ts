@@ -1,4 +1,4 @@
-/** The end of a replica's service: it answers what is under way before it is closed. */
+/** The end of a replica's service: it answers what is in progress before it is closed. */
 import type { Clock } from "@quipu/core";
 import type { Replica } from "./replica.ts";
 

@@ -17,7 +17,7 @@ interface WaitingRead {
 }
 
 interface ReadGroup {
-  /** Answered once every position below this is applied; Infinity while the tail is under way. */
+  /** Answered once every position below this is applied; Infinity while the tail is in progress. */
   readUpTo: number;
   readonly reads: readonly WaitingRead[];
   /** Until when it is waited for. */
@@ -59,8 +59,8 @@ export class ReadQueue {
   #groups: ReadGroup[] = [];
   #count = 0;
   #answered = 0;
-  /** The reads that the tail under way is for. */
-  #tailUnderWay: ReadGroup | undefined;
+  /** The reads that the tail in progress is for. */
+  #tailInProgress: ReadGroup | undefined;
   /** First position not yet delivered to us. */
   #nextPosition: number;
   #milestones: { readonly tail: Lsn; readonly callback: () => void }[] = [];
@@ -170,7 +170,7 @@ export class ReadQueue {
     const reads = [...this.#groups.flatMap((group) => group.reads), ...this.#waiting];
     this.#groups = [];
     this.#waiting = [];
-    this.#tailUnderWay = undefined;
+    this.#tailInProgress = undefined;
     this.#count -= reads.length;
     return reads.map(({ caller, tag, request, after }) => ({
       caller,
@@ -182,7 +182,7 @@ export class ReadQueue {
   /** Whoever waits is told `error`, and so is whoever comes later. */
   close(error: QuipuError): void {
     this.#closedBecause = error;
-    this.#tailUnderWay = undefined;
+    this.#tailInProgress = undefined;
     this.#cancelDeadline?.();
     this.#fail([...this.#groups.flatMap((group) => group.reads), ...this.#waiting], error);
     this.#groups = [];
@@ -208,7 +208,7 @@ export class ReadQueue {
     for (const group of late) {
       this.#fail(group.reads, this.#late(group.lateText));
       // A tail that does not come must not hold up the reads that came after it began.
-      if (group === this.#tailUnderWay) this.#tailUnderWay = undefined;
+      if (group === this.#tailInProgress) this.#tailInProgress = undefined;
     }
     this.#startTail();
   }
@@ -231,7 +231,7 @@ export class ReadQueue {
   }
 
   #startTail(): void {
-    if (this.#tailUnderWay !== undefined || this.#waiting.length === 0 || this.#closedBecause !== undefined) return;
+    if (this.#tailInProgress !== undefined || this.#waiting.length === 0 || this.#closedBecause !== undefined) return;
     // Only the reads that wait now are served by this tail: it began after they came.
     const group: ReadGroup = {
       readUpTo: Infinity,
@@ -240,20 +240,20 @@ export class ReadQueue {
       lateText: `the log did not get to its tail within ${this.#deadlineMs} ms`,
     };
     this.#waiting = [];
-    this.#tailUnderWay = group;
+    this.#tailInProgress = group;
     this.#groups.push(group);
     this.#watch(group.deadlineMs);
     this.#tail().then(
       ({ tail }) => {
-        if (group !== this.#tailUnderWay) return; // Too late: its reads were told so.
-        this.#tailUnderWay = undefined;
+        if (group !== this.#tailInProgress) return; // Too late: its reads were told so.
+        this.#tailInProgress = undefined;
         group.readUpTo = tail;
         this.advance(this.#nextPosition);
         this.#startTail();
       },
       (error: unknown) => {
-        if (group !== this.#tailUnderWay) return;
-        this.#tailUnderWay = undefined;
+        if (group !== this.#tailInProgress) return;
+        this.#tailInProgress = undefined;
         this.#groups = this.#groups.filter((other) => other !== group);
         this.#fail(group.reads, this.#tailFailure(error));
         this.#startTail();

@@ -39,7 +39,7 @@ export class RememberedRecords {
   /** Commands of guests that wait behind a transaction. */
   readonly #waiting = new Set<string>();
 
-  /** `isNumberIgnored`: the failpoint "guest-outcomes-without-number". */
+  /** `isNumberIgnored`: the failpoint "forwarded-outcomes-without-number". */
   constructor(machine: CounterMachine, limits: ForwardingLimits, isNumberIgnored: boolean = false) {
     this.#machine = machine;
     this.#limits = limits;

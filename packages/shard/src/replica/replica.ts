@@ -99,7 +99,7 @@ export class Replica implements ReplicaHandler {
     this.remembered = new RememberedRecords(
       options.machine,
       forwardingLimits,
-      options.forwardingFailpoint === "guest-outcomes-without-number",
+      options.forwardingFailpoint === "forwarded-outcomes-without-number",
     );
     const heldReads = new HeldReads(options.machine, clock, () => this.#batcher.checkDrained());
     const nowMs = (): number => clock.monotonicMs();
@@ -154,7 +154,7 @@ export class Replica implements ReplicaHandler {
 
   /**
    * Replays the log above the machine's position, then announces this incarnation with a first, empty record,
-   * which voids whatever an older incarnation may still have under way. Resolves once that record is applied, or
+   * which voids whatever an older incarnation may still have in progress. Resolves once that record is applied, or
    * refused: on a full disk reads go on. A log without a quorum is waited for. Rejects where log and machine do
    * not belong together, and with what {@link Replica.close} was given if that comes first.
    */
@@ -233,7 +233,7 @@ export class Replica implements ReplicaHandler {
     return this.#logClock;
   }
 
-  /** Every member understands `level`: the next record raises it; where none is under way, an empty one. */
+  /** Every member understands `level`: the next record raises it; where none is in progress, an empty one. */
   raiseFeatureLevel(level: number): void {
     if (!this.#isStarted || this.#stoppedBecause !== undefined) return;
     this.#knownLevel.raise(level);

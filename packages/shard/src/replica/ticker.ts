@@ -12,7 +12,7 @@ const turns = 5;
 /** A node that has just started leaves ticks to others for so long: until one of them has told it what time it is. */
 const hearMs = 500;
 
-/** Wait where other records are under way, or ticks are left to others; what is delivered meanwhile may make it needless. */
+/** Wait where other records are in progress, or ticks are left to others; what is delivered meanwhile may make it needless. */
 const notNowMs = 50;
 
 /** A full disk is not asked again at once. */
@@ -34,7 +34,7 @@ export interface TickerOptions {
   /** Log time as a record would be stamped now. */
   readonly nowMs: () => number;
   /**
-   * Appends an empty record; false where other records are under way, which carry the time as well. `claims`: log time goes on with it; else
+   * Appends an empty record; false where other records are in progress, which carry the time as well. `claims`: log time goes on with it; else
    * it only tells what this node's clock shows.
    */
   readonly tick: (claims: boolean) => boolean;

@@ -27,7 +27,7 @@ export function placedSlot(mark: number): number | undefined {
 }
 
 /** `commuting`: a crossing that may overtake others of this kind. */
-type Kind = "single" | "crossing" | "commuting";
+type Kind = "single" | "crossShard" | "commuting";
 
 interface Waiter {
   readonly begin: () => void;
@@ -38,7 +38,7 @@ interface Waiter {
 
 interface Line {
   /** Number of commands that their shard is executing. */
-  underWay: number;
+  inProgress: number;
   /** The kind of all these commands. */
   kind: Kind;
   readonly queue: Waiter[];
@@ -57,7 +57,7 @@ export class CrossShardOrder {
   /** Number of crossings that have begun or are in line. */
   #crossShard = 0;
   /** Number of commands on many slots that their shard is executing. */
-  #manyUnderWay = 0;
+  #manyInProgress = 0;
   readonly #parked: Parked[] = [];
   /**
    * Commands to begin, one after another. If one is refused at once, it lets the next one begin; a loop keeps the stack
@@ -72,9 +72,9 @@ export class CrossShardOrder {
   }
 
   /** Counts a command that its shard was already executing when the first crossing came. */
-  foundUnderWay(slot: number): void {
-    if (slot === slotMany) this.#manyUnderWay += 1;
-    else if (slot > slotNone) this.#line(slot).underWay += 1;
+  foundInProgress(slot: number): void {
+    if (slot === slotMany) this.#manyInProgress += 1;
+    else if (slot > slotNone) this.#line(slot).inProgress += 1;
   }
 
   /** True: the command may go to its shard at once, and counts as in progress. */
@@ -83,12 +83,12 @@ export class CrossShardOrder {
     if (this.#parked.length > 0 || this.#ready.length > 0) return false;
     if (slot === slotMany) {
       if (this.#crossShard > 0) return false;
-      this.#manyUnderWay += 1;
+      this.#manyInProgress += 1;
       return true;
     }
     const line = this.#line(slot);
     if (line.queue.length > 0 || !mayJoin(line, "single")) return false;
-    line.underWay += 1;
+    line.inProgress += 1;
     line.kind = "single";
     return true;
   }
@@ -103,14 +103,14 @@ export class CrossShardOrder {
 
   /** `slots`: each once. `commutes`: its order among others of this kind does not matter. */
   cross(slots: readonly number[], begin: () => void, commutes = false): void {
-    this.#parked.push({ slots, begin, kind: commutes ? "commuting" : "crossing" });
+    this.#parked.push({ slots, begin, kind: commutes ? "commuting" : "crossShard" });
     this.#release();
     this.#beginReady();
   }
 
   /** Keeps the place of a crossing whose slots are not known yet. Later commands wait until the returned function is called. */
   crossLater(): (slots: readonly number[], begin: () => void) => void {
-    const parked: Parked = { slots: undefined, begin: () => undefined, kind: "crossing" };
+    const parked: Parked = { slots: undefined, begin: () => undefined, kind: "crossShard" };
     this.#parked.push(parked);
     return (slots, begin) => {
       parked.slots = slots;
@@ -124,11 +124,11 @@ export class CrossShardOrder {
   left(slot: number): void {
     if (slot <= slotNone) return;
     if (slot === slotMany) {
-      this.#manyUnderWay -= 1;
+      this.#manyInProgress -= 1;
       this.#release();
     } else {
       const line = this.#line(slot);
-      line.underWay -= 1;
+      line.inProgress -= 1;
       this.#advance(slot, line);
     }
     this.#beginReady();
@@ -138,7 +138,7 @@ export class CrossShardOrder {
     this.#crossShard -= 1;
     for (const slot of slots) {
       const line = this.#line(slot);
-      line.underWay -= 1;
+      line.inProgress -= 1;
       this.#advance(slot, line);
     }
     this.#release();
@@ -148,7 +148,7 @@ export class CrossShardOrder {
   #line(slot: number): Line {
     const known = this.#lines.get(slot);
     if (known !== undefined) return known;
-    const line: Line = { underWay: 0, kind: "single", queue: [] };
+    const line: Line = { inProgress: 0, kind: "single", queue: [] };
     this.#lines.set(slot, line);
     return line;
   }
@@ -170,12 +170,12 @@ export class CrossShardOrder {
     for (;;) {
       const first = line.queue[0];
       if (first === undefined) {
-        if (line.underWay === 0) this.#lines.delete(slot);
+        if (line.inProgress === 0) this.#lines.delete(slot);
         return;
       }
       if (!mayJoin(line, first.kind)) return;
       line.queue.shift();
-      line.underWay += 1;
+      line.inProgress += 1;
       line.kind = first.kind;
       first.linesLeft -= 1;
       if (first.linesLeft === 0) this.#ready.push(first.begin);
@@ -187,12 +187,12 @@ export class CrossShardOrder {
     for (let first = this.#parked[0]; first !== undefined; first = this.#parked[0]) {
       const { slots, begin, kind } = first;
       if (slots === undefined) return;
-      if (slots === slotMany ? this.#crossShard > 0 : typeof slots !== "number" && this.#manyUnderWay > 0) return;
+      if (slots === slotMany ? this.#crossShard > 0 : typeof slots !== "number" && this.#manyInProgress > 0) return;
       this.#parked.shift();
       if (typeof slots !== "number") {
         this.#enter(slots, begin, kind);
       } else if (slots === slotMany) {
-        this.#manyUnderWay += 1;
+        this.#manyInProgress += 1;
         this.#ready.push(begin);
       } else {
         const line = this.#line(slots);
@@ -211,6 +211,6 @@ export class CrossShardOrder {
 }
 
 /** True if a command may run together with those in progress on this slot. */
-function mayJoin({ underWay, kind }: Line, joining: Kind): boolean {
-  return underWay === 0 || (kind === joining && kind !== "crossing");
+function mayJoin({ inProgress, kind }: Line, joining: Kind): boolean {
+  return inProgress === 0 || (kind === joining && kind !== "crossShard");
 }

@@ -334,7 +334,7 @@ export class ReplyQueue implements Caller {
     const crossShard = new CrossShardOrder();
     for (let place = this.#head; place !== this.#next; place = (place + 1) & placeMask) {
       const at = place & this.#mask;
-      if (this.#answers[at] === undefined) crossShard.foundUnderWay(this.#slots[at] as number);
+      if (this.#answers[at] === undefined) crossShard.foundInProgress(this.#slots[at] as number);
     }
     this.#crossShard = crossShard;
     return crossShard;

@@ -20,7 +20,7 @@ export class RecordingCaller implements Caller {
   }
 
   localReply(tag: number): void {
-    this.replies.push(`${tag}:ride`);
+    this.replies.push(`${tag}:localReply`);
   }
 
   flush(): void {

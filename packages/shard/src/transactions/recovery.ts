@@ -20,7 +20,7 @@ const graceMs = 400;
 /** Each further node waits longer by this time. */
 const staggerMs = 400;
 /** Transactions that one node completes at a time. After a node has died, its transactions need several rounds. */
-const underWayMax = 512;
+const inProgressMax = 512;
 /** How long the node repeats steps to a shard that does not answer. */
 const timeoutMs = 2_000;
 /**
@@ -48,7 +48,7 @@ export class Recovery {
   readonly #options: RecoveryOptions;
   readonly #looks: Recurring;
   /** By shard: `shard:transaction` of those that are being completed. */
-  readonly #underWay = new Map<number, Set<string>>();
+  readonly #inProgress = new Map<number, Set<string>>();
   /** By the same text. Deleted if the transaction is not tried again. */
   readonly #resting = new Map<string, Resting>();
 
@@ -70,7 +70,7 @@ export class Recovery {
     for (const [name, { untilMs }] of this.#resting) if (nowMs > untilMs + restMsMax) this.#resting.delete(name);
     const { shards } = steps.map;
     // Each shard has its share, so that no shard uses up all places.
-    const share = Math.max(1, Math.floor(underWayMax / shards.length));
+    const share = Math.max(1, Math.floor(inProgressMax / shards.length));
     for (const shard of shards) this.#lookAt(shard, share, nowMs);
   }
 
@@ -81,7 +81,7 @@ export class Recovery {
     // A node may have hundreds of shards without transactions. Shards without a replica here are looked after by other nodes.
     if (machine?.hasTransactions !== true) return;
     const overdueMs = handler.stampNowMs() - graceMs - rankOf(shard) * staggerMs;
-    let left = share - (this.#underWay.get(shard)?.size ?? 0);
+    let left = share - (this.#inProgress.get(shard)?.size ?? 0);
     // First those that were not tried yet.
     for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {
       for (const entry of machine.transactions) {
@@ -90,9 +90,9 @@ export class Recovery {
         const name = `${shard}:${transactionText(entry.transaction)}`;
         const resting = this.#resting.get(name);
         if ((resting !== undefined) !== isRetry || nowMs < (resting?.untilMs ?? 0)) continue;
-        const underWay = this.#underWay.get(shard) ?? new Set();
-        if (underWay.has(name)) continue;
-        this.#underWay.set(shard, underWay.add(name));
+        const inProgress = this.#inProgress.get(shard) ?? new Set();
+        if (inProgress.has(name)) continue;
+        this.#inProgress.set(shard, inProgress.add(name));
         left -= 1;
         void this.#carryOn(shard, entry).finally(() => this.#tried(shard, name));
       }
@@ -101,7 +101,7 @@ export class Recovery {
 
   /** Notes a pause if the transaction is not complete. */
   #tried(shard: number, name: string): void {
-    this.#underWay.get(shard)?.delete(name);
+    this.#inProgress.get(shard)?.delete(name);
     const restedMs = Math.min(restMsMax, 2 * (this.#resting.get(name)?.restedMs ?? restMs / 2));
     this.#resting.set(name, { untilMs: this.#options.clock.monotonicMs() + restedMs, restedMs });
   }

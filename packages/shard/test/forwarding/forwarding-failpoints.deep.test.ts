@@ -14,14 +14,14 @@ const failpoints: readonly (readonly [string, RunOptions, RunOptions])[] = [
   [
     "replicas remember outcomes without the number of their record",
     {},
-    { forwardingFailpoint: "guest-outcomes-without-number" },
+    { forwardingFailpoint: "forwarded-outcomes-without-number" },
   ],
   [
     "a host reads without asking for the tail of the log",
     { cuts: 10 },
-    { forwardingFailpoint: "host-reads-without-tail" },
+    { forwardingFailpoint: "service-reads-without-tail" },
   ],
-  ["a new host gets only the newest record", {}, { remoteShardFailpoint: "new-host-gets-newest-record" }],
+  ["a new host gets only the newest record", {}, { remoteShardFailpoint: "new-service-gets-newest-record" }],
   [
     "forgotten outcomes are taken for a refusal",
     { forwardingLimits: { rememberedMax: 0 } },
@@ -31,7 +31,7 @@ const failpoints: readonly (readonly [string, RunOptions, RunOptions])[] = [
   [
     "a host handles a repeated request again",
     { forwardingLimits: { appendingBytesMax: 60 }, repeated: 60 },
-    { forwardingFailpoint: "guest-request-handled-twice" },
+    { forwardingFailpoint: "forwarded-request-handled-twice" },
   ],
 ];
 

@@ -37,7 +37,7 @@ test("commands, reads and replies of the caller's own keep their order", async (
   add(remoteShard, caller, 5, "a", 5);
   remoteShard.submit(caller, 6, { type: "write", command: { type: "delete", database: 0, keys: [text("a")] } });
   await world.pass(100, () => caller.replies.length === 6);
-  expect(caller.replies).toEqual(["1:1", "2:2", "3:2", "4:ride", "5:7", "6:1"]);
+  expect(caller.replies).toEqual(["1:1", "2:2", "3:2", "4:localReply", "5:7", "6:1"]);
   remoteShard.submit(caller, 7, { type: "read", operation: get("a") });
   await world.pass(100, () => caller.replies.length === 7);
   expect(caller.replies.at(-1)).toBe("7:nil");

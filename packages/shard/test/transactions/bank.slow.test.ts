@@ -14,7 +14,7 @@ const expectedWitnesses: Readonly<Record<Transfer["fate"], readonly string[]>> =
   done: ["1"],
   "not done": ["nil"],
   unknown: ["nil", "1"],
-  "under way": [],
+  "in progress": [],
 };
 
 function expectWhole(bank: Bank, shards: TestShards): void {

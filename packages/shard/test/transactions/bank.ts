@@ -18,7 +18,7 @@ export interface Transfer {
   readonly from: string;
   readonly to: string;
   /** The outcome that its client knows at the end. */
-  fate: "done" | "not done" | "unknown" | "under way";
+  fate: "done" | "not done" | "unknown" | "in progress";
 }
 
 export interface BankOptions {
@@ -174,7 +174,7 @@ export class Bank {
     const from = this.accounts[random.below(this.accounts.length)] as string;
     const to = this.accounts[random.below(this.accounts.length)] as string;
     if (from === to) return this.#pause();
-    const transfer: Transfer = { number: this.transfers.length, from, to, fate: "under way" };
+    const transfer: Transfer = { number: this.transfers.length, from, to, fate: "in progress" };
     this.transfers.push(transfer);
     const command = this.commandOf(transfer, 1 + random.below(30));
     const isOnce = random.chance(1, 2);

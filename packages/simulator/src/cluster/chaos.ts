@@ -1,7 +1,7 @@
 /**
  * What is done to a cluster from outside while it works: partitions, slow links, pauses, kills, lost disks, clocks that
  * jump; and what its operators do: members replaced, leadership transferred, checkpoints, orderly stops. All of it at
- * random, and more often at the worst moments: during elections, in joint configurations, while a snapshot is under way.
+ * random, and more often at the worst moments: during elections, in joint configurations, while a snapshot is in progress.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { Random } from "@quipu/core";

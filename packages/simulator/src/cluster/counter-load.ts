@@ -76,7 +76,7 @@ export class CounterLoad implements Load {
     return !this.#seats.some(({ client }) => client.unresolvedCount + client.pendingCount > 0);
   }
 
-  /** Per client where it is, how many requests are under way and how many have an unknown outcome. */
+  /** Per client where it is, how many requests are in progress and how many have an unknown outcome. */
   get waiting(): string {
     return this.#seats
       .map(({ client, host }) => `node ${host.node}: ${client.pendingCount}+${client.unresolvedCount}`)
@@ -169,7 +169,7 @@ export class CounterLoad implements Load {
     seat.handler = undefined;
   }
 
-  /** To another node, if it has nothing under way at this one. */
+  /** To another node, if it has nothing in progress at this one. */
   #move(seat: Seat): void {
     const { hosts, random } = this.#options;
     if (hosts.length === 1 || seat.client.pendingCount > 0) return;

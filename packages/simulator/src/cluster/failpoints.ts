@@ -74,7 +74,7 @@ const core: Readonly<Record<RaftFailpoint, Trap>> = {
   "joint-quorum-of-new-only": ["committed-without-quorum", onlyChanges],
   "learner-counted": ["committed-without-quorum", { ...changes, wipes: 800 }],
   "configuration-kept-after-truncation": ["configuration", changes],
-  // Writes that are still under way when another leader replaces what they hold.
+  // Writes that are still in progress when another leader replaces what they hold.
   "stale-acknowledgement": [
     "promise-not-durable",
     { ...disorder, tickMs: 10, electionTicks: 5, ioLatencyUsMax: 30_000, slowIo: 300 },
@@ -145,7 +145,7 @@ const inChunks: Favours = {
   minorityStaysDead: false,
 };
 
-/** Many slots under way at once, of which the network loses some, and leaders that die meanwhile. */
+/** Many slots in progress at once, of which the network loses some, and leaders that die meanwhile. */
 const holes: Favours = {
   ...paxosDisorder,
   nodes: 3,
@@ -358,7 +358,7 @@ const killedCoordinators: Favours = { ...crowd, kills: 3_000, chaosEveryUs: 100_
 
 /**
  * Three are left to the tests of the state machine: nothing expires here ("reserved-key-expires"), no client has two requests
- * under way whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see "reservation-refuses-addition".
+ * in progress whose order it could see ("line-overtaken"), and the quotas need about fifty slow runs to see "reservation-refuses-addition".
  */
 const transactions: Readonly<
   Record<

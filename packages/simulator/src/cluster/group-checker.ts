@@ -117,7 +117,7 @@ export class GroupChecker implements ConsensusChecker {
       );
   }
 
-  /** At most one change of the configuration is under way (Raft §6). */
+  /** At most one change of the configuration is in progress (Raft §6). */
   #checkOneChange(group: ObservedGroup, checker: MemberChecker, view: CoreView): void {
     if (view.configurationIndex <= this.registry.committedUpTo) return;
     for (let index = this.registry.committedUpTo + 1; index < view.configurationIndex; index++) {

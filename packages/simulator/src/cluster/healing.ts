@@ -173,7 +173,7 @@ export class Healing {
     }
   }
 
-  /** All nodes serve and have applied everything, each is a voter again, and nothing is under way. */
+  /** All nodes serve and have applied everything, each is a voter again, and nothing is in progress. */
   #isConverged(): boolean {
     const { histories, load, standing, chains, growth } = this.#options;
     const isUpToDate = (host: ClusterHost): boolean => {
@@ -196,7 +196,7 @@ export class Healing {
     return !hosts.some(({ node, hasLeft }) => hasLeft && named.includes(node));
   }
 
-  /** No switch is under way, all go by the same chains, and what those do not name any more is gone from their disks. */
+  /** No switch is in progress, all go by the same chains, and what those do not name any more is gone from their disks. */
   #areChainsWhole(): boolean {
     const { chains, histories, checkerOf } = this.#options;
     if (!chains.areBootstrapped) return true;

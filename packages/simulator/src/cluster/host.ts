@@ -26,7 +26,7 @@ import type { ServiceHandle } from "./service.ts";
 import { durablePosition } from "./stored-position.ts";
 import { WholeNode } from "./whole-node.ts";
 
-/** A snapshot counts as under way for this long after its last chunk. */
+/** A snapshot counts as in progress for this long after its last chunk. */
 const snapshotQuietUs = 300_000;
 
 export type HostPhase = "down" | "starting" | "serving" | "stopping";

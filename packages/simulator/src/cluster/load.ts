@@ -24,9 +24,9 @@ export interface Load {
   disconnected(incarnation: ProcessIncarnation): void;
   /** A node has its state of that shard, and serves next. */
   checkRecovered(host: ClusterHost, shard: number): void;
-  /** Nothing that clients began is under way in these states, one of each shard. */
+  /** Nothing that clients began is in progress in these states, one of each shard. */
   isQuiet(machines: readonly CounterMachine[]): boolean;
-  /** Nothing is under way: these states, one of each shard, have what clients know. */
+  /** Nothing is in progress: these states, one of each shard, have what clients know. */
   checkStates(machines: readonly (CounterMachine | undefined)[]): void;
   /** At the end of the run: there is an order of the requests that explains what clients saw. */
   checkOrder(): void;

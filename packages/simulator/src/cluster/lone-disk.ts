@@ -18,7 +18,7 @@ export class LoneDisk {
     this.#disks = disks;
   }
 
-  /** A start is under way that may refuse the damage. */
+  /** A start is in progress that may refuse the damage. */
   get isOnTrial(): boolean {
     return this.#repair !== undefined;
   }

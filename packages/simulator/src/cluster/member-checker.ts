@@ -17,7 +17,7 @@ export class MemberChecker implements BookedMember {
   /** While the process is dead, or its disk gone: the syncs that were over by then. */
   #doneAtDeath: number | undefined;
   #isNewIncarnation = true;
-  /** The log from #first on: terms, and the sync that was under way when each entry was first seen. */
+  /** The log from #first on: terms, and the sync that was in progress when each entry was first seen. */
   #first = 1;
   #terms: number[] = [];
   #seenAt: number[] = [];

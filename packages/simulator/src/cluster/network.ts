@@ -1,7 +1,7 @@
 /**
  * The network of a cluster. Frames are lost, late, repeated, overtaken, damaged, and come once more seconds after; links
  * are cut one way or both, slow, and hold only so many bytes. Where bits change in the streams that carry the frames, a
- * connection ends on the first that is found, with all that is under way on it, and the next one takes a while. A frame is addressed to a member: who listens under that
+ * connection ends on the first that is found, with all that is in progress on it, and the next one takes a while. A frame is addressed to a member: who listens under that
  * name when it arrives gets it, whatever has happened to the process meanwhile.
  */
 import type { Network, Random } from "@quipu/core";
@@ -40,7 +40,7 @@ interface Link {
   brokenUntilUs: number;
   isCut: boolean;
   slowUs: number;
-  bytesUnderWay: number;
+  bytesInProgress: number;
   /** When the last frame in order arrives. */
   lastDueUs: number;
 }
@@ -79,9 +79,9 @@ export class SimulatedNetwork {
     return this.#frames;
   }
 
-  /** Bytes under way on the fullest link. */
-  get linkBytesUnderWayMax(): number {
-    return Math.max(0, ...[...this.#links.values()].map((link) => link.bytesUnderWay));
+  /** Bytes in progress on the fullest link. */
+  get linkBytesInProgressMax(): number {
+    return Math.max(0, ...[...this.#links.values()].map((link) => link.bytesInProgress));
   }
 
   /** What the process `incarnation` on `node` reaches the others through. `beforeSend` may end that life. */
@@ -183,12 +183,12 @@ export class SimulatedNetwork {
   #carry(link: Link, from: number, to: number, bytes: Uint8Array, delayUs: number): void {
     const { scheduler, rates } = this.#options;
     // However large, a frame fits into what is not full: else small ones that never cease would keep large ones out.
-    if (link.bytesUnderWay >= rates.linkBytesMax || scheduler.nowUs < link.brokenUntilUs) return;
-    link.bytesUnderWay += bytes.length;
+    if (link.bytesInProgress >= rates.linkBytesMax || scheduler.nowUs < link.brokenUntilUs) return;
+    link.bytesInProgress += bytes.length;
     const { stream } = link;
     const chunk = rates.streamDamaged === 0 ? undefined : this.#inStream(link, bytes);
     scheduler.schedule(delayUs, undefined, () => {
-      link.bytesUnderWay -= bytes.length;
+      link.bytesInProgress -= bytes.length;
       if (chunk === undefined) this.#arrive(from, to, bytes);
       // Not of a connection that has ended since.
       else if (stream === link.stream) this.#receive(link, from, to, chunk);
@@ -258,7 +258,7 @@ export class SimulatedNetwork {
       brokenUntilUs: 0,
       isCut: false,
       slowUs: 0,
-      bytesUnderWay: 0,
+      bytesInProgress: 0,
       lastDueUs: 0,
     };
     this.#links.set(key, link);

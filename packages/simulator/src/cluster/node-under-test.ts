@@ -45,7 +45,7 @@ export interface NodeUnderTest {
   readonly chainVersionsReached: number | undefined;
   /** It leads the cluster. */
   readonly isLeading: boolean;
-  /** Transactions over shards that this node has under way. */
+  /** Transactions over shards that this node has in progress. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
   /** What backups read of it; undefined before the logs are open. */

@@ -10,7 +10,7 @@ const sinceEver = -1;
 
 interface Slot {
   readonly entry: Entry;
-  /** The sync that was under way when it was first seen in this ballot. */
+  /** The sync that was in progress when it was first seen in this ballot. */
   readonly seenAt: number;
   /** The same for the value, in whatever ballot. */
   readonly valueSeenAt: number;

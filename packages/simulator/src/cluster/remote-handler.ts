@@ -18,7 +18,7 @@ export interface RemoteHandlerOptions {
 export class RemoteHandler implements ReplicaHandler {
   readonly #options: RemoteHandlerOptions;
   /** Requests of one connection arrive in order, also when a process goes on and finds them all at once. */
-  readonly #underWay: (() => void)[] = [];
+  readonly #inProgress: (() => void)[] = [];
 
   constructor(options: RemoteHandlerOptions) {
     this.#options = options;
@@ -31,8 +31,8 @@ export class RemoteHandler implements ReplicaHandler {
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
     const { scheduler, incarnation, random, latencyUs, handler } = this.#options;
     const copy = copyOf(request);
-    this.#underWay.push(() => handler.submit(caller, tag, copy));
-    scheduler.schedule(random.below(latencyUs + 1), incarnation, () => this.#underWay.shift()?.());
+    this.#inProgress.push(() => handler.submit(caller, tag, copy));
+    scheduler.schedule(random.below(latencyUs + 1), incarnation, () => this.#inProgress.shift()?.());
   }
 
   /** Nobody runs in a paused process. */

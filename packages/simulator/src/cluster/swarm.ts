@@ -23,7 +23,7 @@ export interface NetworkRates {
   readonly frameDamaged: number;
   /** Frames of which a bit changes in the stream between two nodes, in the header as well. What follows depends on the stream. */
   readonly streamDamaged: number;
-  /** Bytes under way on one link before further frames are dropped. */
+  /** Bytes in progress on one link before further frames are dropped. */
   readonly linkBytesMax: number;
 }
 
@@ -52,7 +52,7 @@ export interface ChaosRates {
   readonly switches: number;
   /** The service beside the cluster is away for a while. */
   readonly outages: number;
-  /** Per 10,000 moments that are bad ones (an election, a joint configuration, a snapshot under way). */
+  /** Per 10,000 moments that are bad ones (an election, a joint configuration, a snapshot in progress). */
   readonly opportunism: number;
 }
 

@@ -73,11 +73,11 @@ function pairUp(
   callOf: (invoked: Event, answer: Event | undefined) => HistoryCall,
 ): readonly HistoryOperation[] {
   const operations: (HistoryOperation | undefined)[] = [];
-  const underWay = new Map<number, { readonly slot: number; readonly time: number; readonly event: Event }>();
+  const inProgress = new Map<number, { readonly slot: number; readonly time: number; readonly event: Event }>();
   const finish = (process: number, answer: Event | undefined, time: number): void => {
-    const invoked = underWay.get(process);
+    const invoked = inProgress.get(process);
     if (invoked === undefined) return;
-    underWay.delete(process);
+    inProgress.delete(process);
     if (answer?.type === "fail") return;
     const returnedAt = answer?.type === "ok" ? time : undefined;
     const { key } = invoked.event;
@@ -89,11 +89,11 @@ function pairUp(
       finish(event.process, event, time);
       continue;
     }
-    if (underWay.has(event.process)) throw new EdnError(`process ${event.process} invokes twice at once`);
-    underWay.set(event.process, { slot: operations.length, time, event });
+    if (inProgress.has(event.process)) throw new EdnError(`process ${event.process} invokes twice at once`);
+    inProgress.set(event.process, { slot: operations.length, time, event });
     operations.push(undefined);
   }
-  for (const process of [...underWay.keys()]) finish(process, undefined, events.length);
+  for (const process of [...inProgress.keys()]) finish(process, undefined, events.length);
   return operations.filter((operation) => operation !== undefined);
 }
 

@@ -139,7 +139,7 @@ export class SimulatedClient {
     return this.#unflushed;
   }
 
-  /** The process died: whatever was under way has an unknown outcome. */
+  /** The process died: whatever was in progress has an unknown outcome. */
   disconnected(): void {
     for (const pending of this.#pending.values()) {
       if (pending.repeatable !== undefined) pending.repeatable.inFlight = false;

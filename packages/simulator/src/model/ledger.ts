@@ -60,7 +60,7 @@ export class Ledger {
     else if (tally !== undefined) this.#of(this.#plainTallies, tally).refused += 1;
   }
 
-  /** Nothing is under way: the log and the state have what clients know. */
+  /** Nothing is in progress: the log and the state have what clients know. */
   check(history: History, machine: CounterMachine): void {
     this.#checkAttempts(history);
     this.#checkTallies((name) => {

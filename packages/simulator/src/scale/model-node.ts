@@ -1,6 +1,6 @@
 /**
  * The way of a write through the nodes of a cluster, as packages/cluster and packages/log carry it out: commands gather while a record of their
- * node and shard is under way, and a busy node submits records together; the leader sends a record before it syncs; a majority has it on disk before anyone is answered.
+ * node and shard is in progress, and a busy node submits records together; the leader sends a record before it syncs; a majority has it on disk before anyone is answered.
  */
 import type { ScaleCosts } from "./costs.ts";
 import { type Machine, ModelProcess, type Turn } from "./machine.ts";
@@ -27,7 +27,7 @@ type PeerMessage = readonly [kind: "propose" | "append" | "stored" | "committed"
 interface WaitingShard {
   callers: ModelCaller[];
   /** Records without an outcome. */
-  underWay: number;
+  inProgress: number;
 }
 
 export interface ClusterSurroundings {
@@ -40,11 +40,11 @@ export interface ClusterSurroundings {
   readonly freeShare: number;
 }
 
-/** As in packages/cluster: of a node that is alone or has no replica, two records are under way, else one (limits.ts). */
-const underWayMax = { alone: 2, replica: 1, guest: 2 };
+/** As in packages/cluster: of a node that is alone or has no replica, two records are in progress, else one (limits.ts). */
+const inProgressMax = { alone: 2, replica: 1, guest: 2 };
 /** `votersMax` of packages/log: other replicas learn what is committed, and do not count. */
 const votersMax = 5;
-/** As in packages/cluster (group-commit.ts): with so many records under way, the next ones wait for one another for so many turns. */
+/** As in packages/cluster (group-commit.ts): with so many records in progress, the next ones wait for one another for so many turns. */
 const groupCommit = { siblingsMin: 4, delayTurns: 6 };
 
 export class ModelNode extends ModelProcess {
@@ -62,7 +62,7 @@ export class ModelNode extends ModelProcess {
   readonly #gathered: Set<number> = new Set();
   #turnsLeft = 0;
   /** Records without an outcome, of all shards that have a replica here: guests take no part in the group commit. */
-  #underWay = 0;
+  #inProgress = 0;
   /** Processor time of the present turn. */
   #spentUs = 0;
   /** Leaves with the present turn. */
@@ -115,7 +115,7 @@ export class ModelNode extends ModelProcess {
   #schedule(shard: number): void {
     if (this.#due.has(shard) || this.#gathered.has(shard)) return;
     const isRemote = !this.#around.replicasOf(shard).includes(this.#node);
-    if (isRemote || this.#underWay < groupCommit.siblingsMin) return void this.#due.add(shard);
+    if (isRemote || this.#inProgress < groupCommit.siblingsMin) return void this.#due.add(shard);
     if (this.#gathered.size === 0) this.#turnsLeft = groupCommit.delayTurns;
     this.#gathered.add(shard);
   }
@@ -157,11 +157,11 @@ export class ModelNode extends ModelProcess {
     const waiting = this.#waitingFor(shard);
     const replicas = this.#around.replicasOf(shard);
     const kind = replicas.length === 1 ? "alone" : replicas.includes(this.#node) ? "replica" : "guest";
-    if (waiting.callers.length === 0 || waiting.underWay >= underWayMax[kind]) return;
+    if (waiting.callers.length === 0 || waiting.inProgress >= inProgressMax[kind]) return;
     const record = { shard, replicas, origin: this.#node, callers: waiting.callers, stored: 0 };
     waiting.callers = [];
-    waiting.underWay += 1;
-    if (kind !== "guest") this.#underWay += 1;
+    waiting.inProgress += 1;
+    if (kind !== "guest") this.#inProgress += 1;
     this.records += 1;
     this.#spentUs += this.#around.costs.recordUs;
     const leader = replicas[0] as number;
@@ -193,8 +193,8 @@ export class ModelNode extends ModelProcess {
   }
 
   #finish({ shard, callers, replicas }: ModelRecord): void {
-    this.#waitingFor(shard).underWay -= 1;
-    if (replicas.includes(this.#node)) this.#underWay -= 1;
+    this.#waitingFor(shard).inProgress -= 1;
+    if (replicas.includes(this.#node)) this.#inProgress -= 1;
     if (replicas.length === 1) this.#due.add(shard);
     else this.#schedule(shard);
     this.#answered.push(...callers);
@@ -202,7 +202,7 @@ export class ModelNode extends ModelProcess {
 
   #waitingFor(shard: number): WaitingShard {
     let waiting = this.#waiting.get(shard);
-    if (waiting === undefined) this.#waiting.set(shard, (waiting = { callers: [], underWay: 0 }));
+    if (waiting === undefined) this.#waiting.set(shard, (waiting = { callers: [], inProgress: 0 }));
     return waiting;
   }
 

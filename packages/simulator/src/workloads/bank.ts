@@ -114,7 +114,7 @@ export class BankWorkload implements MixedWorkload {
     };
   }
 
-  /** When nothing is under way: each account holds what its transfers and sure deposits add up to. */
+  /** When nothing is in progress: each account holds what its transfers and sure deposits add up to. */
   checkState(read: ReadState): void {
     let surplus = 0;
     for (const [number, expected] of this.#ledger.entries()) {

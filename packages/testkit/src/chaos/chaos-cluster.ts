@@ -26,7 +26,7 @@ export class ChaosCluster {
   readonly #directory: string;
   readonly #proxies: ReadonlyMap<string, PeerProxy>;
   /** Additional nodes that are not initial members. */
-  readonly #guests = new Map<string, LocalNode>();
+  readonly #addedNodes = new Map<string, LocalNode>();
   /** Nodes that the test stops or kills itself. */
   readonly #doomed = new Set<string>();
   /** Unexpected events: processes that ended by themselves. */
@@ -81,7 +81,7 @@ export class ChaosCluster {
 
   /** A node that is not in the cluster until an operator adds it. */
   get guest(): LocalNode {
-    return [...this.#guests.values()][0] as LocalNode;
+    return [...this.#addedNodes.values()][0] as LocalNode;
   }
 
   proxyOf(node: LocalNode): PeerProxy {
@@ -195,7 +195,7 @@ export class ChaosCluster {
   }
 
   async dispose(): Promise<void> {
-    for (const node of [...this.nodes, ...this.#guests.values()]) {
+    for (const node of [...this.nodes, ...this.#addedNodes.values()]) {
       this.#doomed.add(node.name);
       node.server.killNow();
     }
@@ -236,7 +236,7 @@ export class ChaosCluster {
         ...settings,
       ],
     });
-    this.#guests.set(name, { name, peerPort, dataDirectory, server });
+    this.#addedNodes.set(name, { name, peerPort, dataDirectory, server });
   }
 }
 

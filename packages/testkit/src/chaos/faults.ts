@@ -45,7 +45,7 @@ export const faults: readonly Fault[] = [
   { name: "rolling restart", weight: 1, run: rollingRestart },
   { name: "planned transfer", weight: 2, run: transfer },
   { name: "wipe a node", weight: 2, run: wipe },
-  { name: "add and remove a node", weight: 1, run: guest },
+  { name: "add and remove a node", weight: 1, run: addAndRemove },
   { name: "full disk", weight: 2, run: fullDisk },
   { name: "failing disk", weight: 2, run: failingDisk },
   { name: "shifted clock", weight: 2, run: shiftClock },
@@ -263,8 +263,8 @@ async function wipe(context: FaultContext): Promise<void> {
   note(`${node.name} votes again`);
 }
 
-async function guest({ cluster, note }: FaultContext): Promise<void> {
-  const { guest: node, forwarderAddress: address } = cluster;
+async function addAndRemove({ cluster, note }: FaultContext): Promise<void> {
+  const { addAndRemove: node, forwarderAddress: address } = cluster;
   note(await cluster.ask({ type: "add", name: node.name, address }));
   await cluster.restart(node);
   await cluster.until(`${node.name} to follow the cluster`, async () => {

@@ -28,7 +28,7 @@ export class Preparations {
   readonly #options: GroupEnginesOptions;
   readonly #settings: GroupSettings;
   readonly #groups: NodeGroups;
-  readonly #underWay: Map<number, Preparation> = new Map();
+  readonly #inProgress: Map<number, Preparation> = new Map();
   /** Groups prepared here, with their bootstrap voters; they may not be in a chain yet. */
   readonly #prepared: Map<number, readonly MemberId[]> = new Map();
   /** Dropped groups, each with the tick in which this node last told another one. */
@@ -62,7 +62,7 @@ export class Preparations {
     const text = encodeGroupParameters(parameters);
     const { hub, wal } = this.#options;
     const isFree = wal.hardState(group) === undefined && !this.#groups.isGone(group);
-    invariant(isFree && !this.#underWay.has(group), `group ${group} is planned, but its number was already used`);
+    invariant(isFree && !this.#inProgress.has(group), `group ${group} is planned, but its number was already used`);
     try {
       if (members.includes(hub.member)) await this.#groups.make(engine, parameters);
       await this.#untilReady(engine, parameters);
@@ -86,9 +86,9 @@ export class Preparations {
 
   tick(): void {
     this.#nowTicks++;
-    for (const [group, preparation] of this.#underWay) {
+    for (const [group, preparation] of this.#inProgress) {
       if (preparation.deadlineTicks <= this.#nowTicks) {
-        this.#underWay.delete(group);
+        this.#inProgress.delete(group);
         preparation.reject(new QuipuError("NOQUORUM", `group ${group} elected no leader in time and was dropped`));
       } else if ((preparation.deadlineTicks - this.#nowTicks) % this.#settings.announceTicks === 0) {
         this.#announce(preparation);
@@ -106,8 +106,8 @@ export class Preparations {
 
   close(): void {
     this.#isClosed = true;
-    for (const { reject } of this.#underWay.values()) reject(closed());
-    this.#underWay.clear();
+    for (const { reject } of this.#inProgress.values()) reject(closed());
+    this.#inProgress.clear();
   }
 
   #untilReady(engine: GroupEngine, parameters: GroupParameters): Promise<void> {
@@ -115,7 +115,7 @@ export class Preparations {
     return new Promise((resolve, reject) => {
       const deadlineTicks = this.#nowTicks + this.#settings.prepareDeadlineTicks;
       const preparation = { engine, parameters, deadlineTicks, resolve, reject };
-      this.#underWay.set(parameters.group, preparation);
+      this.#inProgress.set(parameters.group, preparation);
       this.#announce(preparation);
     });
   }
@@ -143,8 +143,8 @@ export class Preparations {
   }
 
   #ready(group: number): void {
-    const preparation = this.#underWay.get(group);
-    this.#underWay.delete(group);
+    const preparation = this.#inProgress.get(group);
+    this.#inProgress.delete(group);
     preparation?.resolve();
   }
 
@@ -195,7 +195,7 @@ export class Preparations {
    * initial member.
    */
   #onMadeReply({ group, ready }: GroupMadeReply): void {
-    const members = this.#underWay.get(group)?.parameters.members;
+    const members = this.#inProgress.get(group)?.parameters.members;
     if (ready && members !== undefined && !members.includes(this.#options.hub.member)) this.#ready(group);
   }
 

@@ -38,7 +38,7 @@ type State =
   | Asleep;
 
 interface Asleep {
-  readonly type: "asleep";
+  readonly type: "quiesced";
   readonly leader: MemberId;
   /** On a follower: identifies the process of its leader. */
   readonly incarnation: number | undefined;
@@ -144,7 +144,7 @@ export class Quiescence {
 
   /** All members have agreed to sleep: this one needs a tick only occasionally. */
   get isAgreed(): boolean {
-    return this.#state.type === "asleep";
+    return this.#state.type === "quiesced";
   }
 
   /** A tick of a member that is not awake. Returns true if it must wake. */
@@ -161,7 +161,7 @@ export class Quiescence {
     const state = this.#state;
     this.#state = awake;
     this.#quietTicks = 0;
-    if (state.type !== "asleep" || state.leader === this.#host.member) return 0;
+    if (state.type !== "quiesced" || state.leader === this.#host.member) return 0;
     if (this.#isGone(state)) return this.#electionTicks;
     if (by !== state.leader) this.#host.hub.send(state.leader, { type: "wake", group: this.#host.group });
     return 0;
@@ -169,7 +169,7 @@ export class Quiescence {
 
   /** The core of a sleeping leader does not notice that a member has failed; the node heartbeats do. */
   corrected(view: CoreView): CoreView {
-    if (this.#state.type !== "asleep" || view.role !== "leader") return view;
+    if (this.#state.type !== "quiesced" || view.role !== "leader") return view;
     const progress = view.progress.map((each) => (this.#isAbsent(each.member) ? { ...each, active: false } : each));
     return { ...view, progress };
   }
@@ -177,7 +177,7 @@ export class Quiescence {
   /** A node has failed: returns true if this member must wake. */
   needs(gone: MemberId): boolean {
     const state = this.#state;
-    if (state.type !== "asleep") return false;
+    if (state.type !== "quiesced") return false;
     if (state.leader !== this.#host.member) return state.leader === gone;
     // A leader without a quorum must find out that it has lost it.
     return !isQuorum(this.#host.configuration, (member) => !this.#isAbsent(member));
@@ -185,7 +185,7 @@ export class Quiescence {
 
   /** A node is back: returns true if it may lack entries of this group. */
   missed(back: MemberId): boolean {
-    return this.#state.type === "asleep" && this.#state.absent.includes(back);
+    return this.#state.type === "quiesced" && this.#state.absent.includes(back);
   }
 
   /** The leader proposes sleep. */
@@ -196,7 +196,7 @@ export class Quiescence {
     const isFollower = view.role === "follower" && view.leader === from && view.term === term;
     const hasAll = view.last === last && isSettled(view);
     if (!isFollower || !hasAll || incarnation === undefined || !this.#isIdle()) return;
-    this.#state = { type: "asleep", leader: from, incarnation, absent: [] };
+    this.#state = { type: "quiesced", leader: from, incarnation, absent: [] };
     hub.send(from, { type: "quiesceReply", group, term, attempt });
   }
 
@@ -227,7 +227,7 @@ export class Quiescence {
   }
 
   #quiesce(absent: readonly MemberId[]): void {
-    this.#state = { type: "asleep", leader: this.#host.member, incarnation: undefined, absent };
+    this.#state = { type: "quiesced", leader: this.#host.member, incarnation: undefined, absent };
   }
 
   /**
@@ -243,7 +243,7 @@ export class Quiescence {
   }
 
   get #isLeaderQuiesced(): boolean {
-    return this.#state.type === "asleep" && this.#state.leader === this.#host.member;
+    return this.#state.type === "quiesced" && this.#state.leader === this.#host.member;
   }
 
   #isAbsent(member: MemberId): boolean {

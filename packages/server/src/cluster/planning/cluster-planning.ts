@@ -90,7 +90,7 @@ export class ClusterPlanning {
     return this.#meter.report(this.#options.node, this.#driver?.remarks ?? [], this.#autoscaler.wish);
   }
 
-  /** A step under way is not waited for: it fails when the node stops. */
+  /** A step in progress is not waited for: it fails when the node stops. */
   close(): void {
     void this.#driver?.close();
     void this.#autoscaler.close();

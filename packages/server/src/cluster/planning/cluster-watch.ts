@@ -11,7 +11,7 @@ export interface ClusterSight {
   readonly registry: readonly RegisteredNode[];
   /** Of this node, and of those that can be reached; by name. */
   readonly reports: ReadonlyMap<string, NodeReport>;
-  /** Numbers of nodes that are to be emptied. */
+  /** Numbers of nodes that are to be drained. */
   readonly draining: readonly number[];
   readonly shards: readonly number[];
   /** Grows with each split of the shard. */

@@ -52,7 +52,9 @@ async function setReplicas({ placements, machine }: ClusterNode, count: number):
   }
   await placements.setReplicas(count);
   const what = `each shard gets ${count} ${count === 1 ? "replica" : "replicas"}, or as many as there are nodes`;
-  return { text: `${what}; ${isPaused ? "first: quipu cluster planner on" : "quipu shards shows what is under way"}` };
+  return {
+    text: `${what}; ${isPaused ? "first: quipu cluster planner on" : "quipu shards shows what is in progress"}`,
+  };
 }
 
 function withLimits(present: Planning, order: Omit<NonNullable<Planning["autoscale"]>, "wish">): Planning {
