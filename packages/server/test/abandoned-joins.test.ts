@@ -7,7 +7,7 @@ import type { NodeRegistry } from "../src/api/node-registry.ts";
 import { AbandonedJoins, abandonedMs } from "../src/cluster/abandoned-joins.ts";
 
 const address = { host: "10.0.0.1", port: 7381 };
-const registry: NodeRegistry = {
+const nodeRegistry: NodeRegistry = {
   nodes: [
     { name: "n1", node: 1, address },
     { name: "n2", node: 2, address, isNew: true },
@@ -30,7 +30,7 @@ class Leader {
     },
   });
 
-  async run(ms: number, present: NodeRegistry | null = registry): Promise<void> {
+  async run(ms: number, present: NodeRegistry | null = nodeRegistry): Promise<void> {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.nowMs += 500) {
       this.joins.look(present ?? undefined, (name) => this.reachable.has(name));
       await new Promise(setImmediate);

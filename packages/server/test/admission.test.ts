@@ -15,7 +15,7 @@ const request = (name: string | null, host: string, port?: number): AdmitRequest
   featureLevelMax: 1,
   shards: null,
 });
-const registry: NodeRegistry = {
+const nodeRegistry: NodeRegistry = {
   nodes: [
     { name: "n1", node: 1, address: at("10.0.0.1") },
     { name: "n4", node: 3, address: at("10.0.0.3") },
@@ -37,24 +37,24 @@ test("a node that was meant for another cluster is refused, but not because shar
 
 describe("a new node", () => {
   test("is named by its number, unless that name is taken or it has one", () => {
-    expect(admit(registry, request(null, "10.0.0.9"), all).node).toEqual({
+    expect(admit(nodeRegistry, request(null, "10.0.0.9"), all).node).toEqual({
       name: "n4-2",
       node: 4,
       address: at("10.0.0.9"),
       labels: ["zone=a"],
       isNew: true,
     });
-    expect(admit({ ...registry, nextNode: 7 }, request(null, "10.0.0.9"), all).node.name).toBe("n7");
-    expect(admit(registry, request("web9", "10.0.0.9"), all).node).toMatchObject({ name: "web9", node: 4 });
+    expect(admit({ ...nodeRegistry, nextNode: 7 }, request(null, "10.0.0.9"), all).node.name).toBe("n7");
+    expect(admit(nodeRegistry, request("web9", "10.0.0.9"), all).node).toMatchObject({ name: "web9", node: 4 });
   });
 
   test("takes its former place if it has the same address, or the name of a node that does not run", () => {
-    expect(admit(registry, request(null, "10.0.0.3"), all)).toMatchObject({
+    expect(admit(nodeRegistry, request(null, "10.0.0.3"), all)).toMatchObject({
       node: { name: "n4", node: 3 },
-      registry: { nextNode: 4, nodes: [{ node: 1 }, { node: 3 }] },
+      nodeRegistry: { nextNode: 4, nodes: [{ node: 1 }, { node: 3 }] },
     });
-    const moved = admit(registry, request("n4", "10.0.0.8"), none);
-    expect(moved.registry.nodes.map(({ address }) => address.host)).toEqual(["10.0.0.1", "10.0.0.8"]);
+    const moved = admit(nodeRegistry, request("n4", "10.0.0.8"), none);
+    expect(moved.nodeRegistry.nodes.map(({ address }) => address.host)).toEqual(["10.0.0.1", "10.0.0.8"]);
   });
 
   test.each([
@@ -62,7 +62,7 @@ describe("a new node", () => {
     [request("n7", "10.0.0.3"), "10.0.0.3:7381 is the address of n4, not of a node named n7"],
     [request(null, "127.0.0.1"), "this node is known as 127.0.0.1:7381, which only its own machine reaches"],
   ])("is refused: %j", (refused, text) => {
-    expect(() => admit(registry, refused, all)).toThrow(text);
+    expect(() => admit(nodeRegistry, refused, all)).toThrow(text);
   });
 
   test("on another machine is told which node has an address that only works on its own machine", () => {
@@ -86,7 +86,7 @@ test("whatever nodes ask, and however often, names, numbers and addresses stay u
       const given = new Map<number, string>([[1, "n1"]]);
       for (const { name, host, runs } of asked) {
         try {
-          const { registry: next, node } = admit(present, request(name, `10.0.0.${host}`), () => runs);
+          const { nodeRegistry: next, node } = admit(present, request(name, `10.0.0.${host}`), () => runs);
           expect(given.get(node.node) ?? node.name).toBe(node.name);
           given.set(node.node, node.name);
           expect(admit(next, request(name, `10.0.0.${host}`), all).node).toEqual(node);

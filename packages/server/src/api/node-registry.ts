@@ -41,7 +41,7 @@ const registrySchema: z.ZodType<NodeRegistry> = z.object({
   nextNode: z.number().int().min(1),
 });
 
-const entry = new SystemEntry("registry", registrySchema);
+const entry = new SystemEntry("nodeRegistry", registrySchema);
 
 /** Where the state has it. */
 export const registryName: KeyName = entry.name;
@@ -51,8 +51,8 @@ export function registryOf(machine: CounterMachine): NodeRegistry | undefined {
   return entry.knownTo(machine);
 }
 
-export function nodeNamed(registry: NodeRegistry | undefined, name: string): RegisteredNode | undefined {
-  return registry?.nodes.find((node) => node.name === name);
+export function nodeNamed(nodeRegistry: NodeRegistry | undefined, name: string): RegisteredNode | undefined {
+  return nodeRegistry?.nodes.find((node) => node.name === name);
 }
 
 /** Writes the first node registry, where there is none. */
@@ -64,7 +64,7 @@ export function createRegistry(handler: ReplicaHandler, nodes: readonly Register
 /** `change` may be called several times; what it throws leaves everything as it was. */
 export function changeRegistry(
   handler: ReplicaHandler,
-  change: (registry: NodeRegistry) => NodeRegistry,
+  change: (nodeRegistry: NodeRegistry) => NodeRegistry,
 ): Promise<NodeRegistry> {
   return entry.change(handler, change);
 }

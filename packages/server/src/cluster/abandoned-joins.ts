@@ -27,10 +27,10 @@ export class AbandonedJoins {
     this.#options = options;
   }
 
-  /** To be called some times a second. `registry` is undefined on nodes that do not lead the cluster. */
-  look(registry: NodeRegistry | undefined, isReachable: (name: string) => boolean): void {
+  /** To be called some times a second. `nodeRegistry` is undefined on nodes that do not lead the cluster. */
+  look(nodeRegistry: NodeRegistry | undefined, isReachable: (name: string) => boolean): void {
     const nowMs = this.#options.clock.monotonicMs();
-    const away = (registry?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
+    const away = (nodeRegistry?.nodes ?? []).filter(({ name, isNew }) => isNew === true && !isReachable(name));
     for (const name of this.#awayMs.keys()) if (!away.some((node) => node.name === name)) this.#awayMs.delete(name);
     for (const { name } of away) {
       const sinceMs = this.#awayMs.get(name);

@@ -16,7 +16,7 @@ function refuse(message: string): QuipuError {
 }
 
 export interface Admission {
-  readonly registry: NodeRegistry;
+  readonly nodeRegistry: NodeRegistry;
   readonly node: RegisteredNode;
 }
 
@@ -25,15 +25,15 @@ export interface Admission {
  * @throws {QuipuError} INVALID_ARGUMENT: the cluster does not accept the node; the node registry stays as it is.
  */
 export function admit(
-  registry: NodeRegistry,
+  nodeRegistry: NodeRegistry,
   request: AdmitRequest,
   isRunning: (node: RegisteredNode) => boolean,
 ): Admission {
   const { name, address } = request;
   const shown = formatAddress(address);
   const labels = request.labels.length === 0 ? {} : { labels: request.labels };
-  const there = registry.nodes.find((node) => isSameAddress(node.address, address));
-  const former = name === null ? there : nodeNamed(registry, name);
+  const there = nodeRegistry.nodes.find((node) => isSameAddress(node.address, address));
+  const former = name === null ? there : nodeNamed(nodeRegistry, name);
   if (there !== undefined && former !== there) {
     const removal = `If ${there.name} is gone for good, run: quipu cluster remove ${there.name}`;
     throw refuse(`${shown} is the address of ${there.name}, not of a node named ${name}. ${removal}`);
@@ -42,17 +42,20 @@ export function admit(
     const advice = "Start the new node with another --name, or without --name";
     throw refuse(`a node named ${former.name} is running at ${formatAddress(former.address)}. ${advice}`);
   }
-  requireSameReach(registry, address);
+  requireSameReach(nodeRegistry, address);
   if (former !== undefined) {
     const node = { name: former.name, node: former.node, address, ...labels, ...(former.isNew && { isNew: true }) };
-    return { registry: { ...registry, nodes: registry.nodes.map((each) => (each === former ? node : each)) }, node };
+    return {
+      nodeRegistry: { ...nodeRegistry, nodes: nodeRegistry.nodes.map((each) => (each === former ? node : each)) },
+      node,
+    };
   }
-  if (registry.nodes.length >= clusterNodesMax)
+  if (nodeRegistry.nodes.length >= clusterNodesMax)
     throw refuse(`the cluster has ${clusterNodesMax} nodes, which is the maximum`);
-  const number = registry.nextNode;
+  const number = nodeRegistry.nextNode;
   if (number > nodeNumberMax) throw refuse(`the cluster has given out all ${nodeNumberMax} node numbers`);
-  const node = { name: name ?? freeName(registry, number), node: number, address, ...labels, isNew: true };
-  return { registry: { nodes: [...registry.nodes, node], nextNode: number + 1 }, node };
+  const node = { name: name ?? freeName(nodeRegistry, number), node: number, address, ...labels, isNew: true };
+  return { nodeRegistry: { nodes: [...nodeRegistry.nodes, node], nextNode: number + 1 }, node };
 }
 
 /**
@@ -66,16 +69,16 @@ export function requireSameShards({ shards }: AdmitRequest, { shards: present, e
 }
 
 /** n4 for node 4, unless somebody has chosen that name for another one. */
-function freeName(registry: NodeRegistry, number: number): string {
+function freeName(nodeRegistry: NodeRegistry, number: number): string {
   const base = `n${number}`;
   let name = base;
-  for (let suffix = 2; nodeNamed(registry, name) !== undefined; suffix++) name = `${base}-${suffix}`;
+  for (let suffix = 2; nodeNamed(nodeRegistry, name) !== undefined; suffix++) name = `${base}-${suffix}`;
   return name;
 }
 
 /** An address such as 127.0.0.1 works only if all nodes are on one machine. */
-function requireSameReach(registry: NodeRegistry, address: RegisteredNode["address"]): void {
-  const different = registry.nodes.find((node) => isLoopback(node.address.host) !== isLoopback(address.host));
+function requireSameReach(nodeRegistry: NodeRegistry, address: RegisteredNode["address"]): void {
+  const different = nodeRegistry.nodes.find((node) => isLoopback(node.address.host) !== isLoopback(address.host));
   if (different === undefined) return;
   const isOwn = isLoopback(address.host);
   const [wrong, who] = isOwn ? [address, "this node"] : [different.address, different.name];

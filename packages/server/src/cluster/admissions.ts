@@ -13,7 +13,7 @@ import type { NodeRegistryController } from "./node-registry-controller.ts";
 
 export interface AdmissionsOptions {
   readonly cluster: number;
-  readonly registry: NodeRegistryController;
+  readonly nodeRegistry: NodeRegistryController;
   readonly transport: PeerTransport;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly settings: RuntimeSettings | undefined;
@@ -36,10 +36,10 @@ export class Admissions {
 
   /** `from`: the name under which the node has connected. Never rejects. */
   async join(from: string, request: JoinRequest): Promise<JoinReply> {
-    const { cluster, ask, registry, settings } = this.#options;
+    const { cluster, ask, nodeRegistry, settings } = this.#options;
     try {
       if (request.settings !== undefined) settings?.requireFitting(request.settings);
-      registry.wasReachedAt(request.dialled);
+      nodeRegistry.wasReachedAt(request.dialled);
       const address = this.#addressOf(from, request);
       const problem = await this.#unreachable(from, address);
       if (problem !== undefined) {
@@ -47,7 +47,7 @@ export class Admissions {
           "Open that port, or start the node with --advertise HOST:PORT, the address at which others reach it";
         const isFinal = isWrong.test(problem);
         const verb = isFinal ? "cannot" : "to";
-        const text = `${registry.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
+        const text = `${nodeRegistry.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
         return { type: "notJoined", text, isFinal };
       }
       const { name, labels, featureLevelMax, shards } = request;
@@ -63,17 +63,17 @@ export class Admissions {
 
   /** A node on this machine connects from 127.0.0.1, but others reach it as they reach this one. */
   #addressOf(from: string, { host, port }: JoinRequest): PeerAddress {
-    const { registry, transport } = this.#options;
+    const { nodeRegistry, transport } = this.#options;
     const seen = host ?? transport.hostOf(from);
     if (seen === undefined) throw new QuipuError("OVERLOADED", "the connection to the new node is gone");
-    return { host: host === null && isLoopback(seen) ? registry.address.host : seen, port };
+    return { host: host === null && isLoopback(seen) ? nodeRegistry.address.host : seen, port };
   }
 
   /** Undefined: it is reached. */
   async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
-    const { registry, transport, clock } = this.#options;
+    const { nodeRegistry, transport, clock } = this.#options;
     const endMs = clock.monotonicMs() + reachMsMax;
-    registry.tryOut(name, address, transport);
+    nodeRegistry.tryOut(name, address, transport);
     try {
       for (;;) {
         const peer = transport.peers().find((each) => each.name === name);
@@ -82,7 +82,7 @@ export class Admissions {
         await new Promise<void>((resolve) => void clock.setTimer(pollMs, resolve));
       }
     } finally {
-      registry.tryOut(name, undefined, transport);
+      nodeRegistry.tryOut(name, undefined, transport);
     }
   }
 }

@@ -10,8 +10,8 @@ export function admittedNodes(node: () => ClusterNode | undefined): AdmittedNode
     group: () => node()?.metadataGroup,
     isListed: (number) => {
       const machine = node()?.openShard?.machine;
-      const registry = machine === undefined ? undefined : registryOf(machine);
-      return registry?.nodes.some((each) => each.node === number) ?? false;
+      const nodeRegistry = machine === undefined ? undefined : registryOf(machine);
+      return nodeRegistry?.nodes.some((each) => each.node === number) ?? false;
     },
     readList: async () => {
       const handler = node()?.openShard?.handler;

@@ -170,7 +170,7 @@ export class ClusterOperations {
 
   async #add(name: string, address: PeerAddress): Promise<ClusterAnswer> {
     this.#members.leading();
-    const registry = await changeRegistry(this.#node.handler, (present) => {
+    const nodeRegistry = await changeRegistry(this.#node.handler, (present) => {
       const known = nodeNamed(present, name);
       if (known !== undefined && !isSameAddress(known.address, address)) {
         throw refuse(
@@ -188,7 +188,7 @@ export class ClusterOperations {
       }
       return { nodes: [...present.nodes, { name, node, address }], nextNode: node + 1 };
     });
-    const { node } = nodeNamed(registry, name) as { readonly node: number };
+    const { node } = nodeNamed(nodeRegistry, name) as { readonly node: number };
     return {
       text: `${name} may join as node ${node}: start it with an empty data directory; it becomes a voter by itself`,
     };
@@ -210,13 +210,13 @@ export class ClusterOperations {
     const isRunning = ({ node }: RegisteredNode): boolean =>
       isActive(node) || nowMs - (this.#admittedMs.get(node) ?? Number.NEGATIVE_INFINITY) < startMsMax;
     let admission: Admission | undefined;
-    const registry = await changeRegistry(this.#node.handler, (present) => {
+    const nodeRegistry = await changeRegistry(this.#node.handler, (present) => {
       admission = admit(present, request, isRunning);
-      return admission.registry;
+      return admission.nodeRegistry;
     });
     const { name, node } = (admission as Admission).node;
     this.#admittedMs.set(node, nowMs);
-    const nodes = registry.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
+    const nodes = nodeRegistry.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
     // The new node itself, this one, which leads, and some others.
     const isFirst = (each: { readonly node: number }): boolean =>
       each.node === node || each.node === nodeOf(view.member);
@@ -316,8 +316,8 @@ export class ClusterOperations {
     const isAlive = view.progress.some(({ member, active }) => active && nodeOf(member) === node);
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or say --force`);
     this.#departures.requireOthers(node);
-    const registry = registryOf(this.#node.machine);
-    if (address !== undefined && registry !== undefined) requireFree(registry, name, address);
+    const nodeRegistry = registryOf(this.#node.machine);
+    if (address !== undefined && nodeRegistry !== undefined) requireFree(nodeRegistry, name, address);
     await this.#members.takeOut(node, untilMs);
     // Only now, as in `remove`.
     if (address !== undefined) await changeRegistry(this.#node.handler, (present) => moved(present, name, address));
@@ -367,12 +367,12 @@ export class ClusterOperations {
   }
 
   #known(name: string): { readonly node: number } {
-    const registry = registryOf(this.#node.machine);
-    const found = nodeNamed(registry, name);
+    const nodeRegistry = registryOf(this.#node.machine);
+    const found = nodeNamed(nodeRegistry, name);
     if (found !== undefined) return found;
-    if (registry === undefined)
+    if (nodeRegistry === undefined)
       throw new QuipuError("OVERLOADED", "the cluster is new, and has not listed its nodes; retry");
-    throw refuse(`${unknownNodeText(name)}; there are: ${registry.nodes.map((each) => each.name).join(", ")}`);
+    throw refuse(`${unknownNodeText(name)}; there are: ${nodeRegistry.nodes.map((each) => each.name).join(", ")}`);
   }
 }
 
@@ -383,13 +383,16 @@ function reachedBy(report: NodeReport | undefined): number | undefined {
   return report.chainVersionsReached ?? (servesAll ? Number.POSITIVE_INFINITY : 0);
 }
 
-function moved(registry: NodeRegistry, name: string, address: PeerAddress): NodeRegistry {
-  requireFree(registry, name, address);
-  return { ...registry, nodes: registry.nodes.map((each) => (each.name === name ? { ...each, address } : each)) };
+function moved(nodeRegistry: NodeRegistry, name: string, address: PeerAddress): NodeRegistry {
+  requireFree(nodeRegistry, name, address);
+  return {
+    ...nodeRegistry,
+    nodes: nodeRegistry.nodes.map((each) => (each.name === name ? { ...each, address } : each)),
+  };
 }
 
-function requireFree(registry: NodeRegistry, name: string, address: PeerAddress): void {
-  const owner = registry.nodes.find((node) => node.name !== name && isSameAddress(node.address, address));
+function requireFree(nodeRegistry: NodeRegistry, name: string, address: PeerAddress): void {
+  const owner = nodeRegistry.nodes.find((node) => node.name !== name && isSameAddress(node.address, address));
   if (owner !== undefined) throw refuse(`${formatAddress(address)} is the address of ${owner.name}`);
 }
 

@@ -49,7 +49,7 @@ export class ClusterPeers {
   readonly reports: Map<string, NodeReport> = new Map();
   readonly #options: ClusterPeersOptions;
   readonly #control: ControlChannel;
-  readonly #registry: NodeRegistryController;
+  readonly #nodeRegistry: NodeRegistryController;
   readonly #joins: AbandonedJoins;
   #transport: PeerTransport | undefined;
   #turn = 0;
@@ -60,7 +60,7 @@ export class ClusterPeers {
     this.#options = options;
     const { cluster, clock, log, onWaiting } = options;
     this.#control = new ControlChannel(cluster.name, { clock, random: new CryptoRandom() });
-    this.#registry = new NodeRegistryController({ cluster, clock, log, onWaiting });
+    this.#nodeRegistry = new NodeRegistryController({ cluster, clock, log, onWaiting });
     this.#joins = new AbandonedJoins({ clock, log, operate: options.operate });
   }
 
@@ -78,13 +78,13 @@ export class ClusterPeers {
       log,
       onControl: (from, message) => this.#control.receive(from, message),
       onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
-      admit: (hello) => this.#registry.refusalOf(hello),
+      admit: (hello) => this.#nodeRegistry.refusalOf(hello),
     });
     this.#transport = transport;
     this.#control.attach(transport);
     this.#control.onReport = (from, report) => {
       this.reports.set(from, report);
-      this.#registry.introduced(from, report);
+      this.#nodeRegistry.introduced(from, report);
     };
     this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
   }
@@ -105,7 +105,7 @@ export class ClusterPeers {
 
   /** Where other nodes reach this one. */
   get address(): PeerAddress {
-    return this.#registry.address;
+    return this.#nodeRegistry.address;
   }
 
   get peers(): readonly ReachedPeer[] {
@@ -150,12 +150,12 @@ export class ClusterPeers {
    * this very word.
    */
   belongTo({ cluster, node, bootstrappedWith }: ClusterMembership): void {
-    this.#registry.bootstrappedWith = bootstrappedWith;
-    this.#registry.cluster = cluster;
+    this.#nodeRegistry.bootstrappedWith = bootstrappedWith;
+    this.#nodeRegistry.cluster = cluster;
     const { clock, settings, askLeader: ask } = this.#options;
     const admissions = new Admissions({
       cluster,
-      registry: this.#registry,
+      nodeRegistry: this.#nodeRegistry,
       transport: this.#opened,
       clock,
       settings,
@@ -165,7 +165,7 @@ export class ClusterPeers {
     void new BootstrapResponder({
       link: this.bootstrapLink,
       cluster,
-      numberOf: (name) => this.#registry.numberOf(name),
+      numberOf: (name) => this.#nodeRegistry.numberOf(name),
       join: (from, request) => admissions.join(from, request),
     });
     this.#opened.setSelf({ name: this.#options.cluster.name, cluster, node });
@@ -185,19 +185,19 @@ export class ClusterPeers {
   nameOf(member: number): string | undefined {
     const number = nodeOf(member as MemberId);
     const isIt = ({ node }: { readonly node: number | undefined }): boolean => node === number;
-    return (this.#registry.registry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
+    return (this.#nodeRegistry.nodeRegistry?.nodes.find(isIt) ?? this.peers.find(isIt))?.name;
   }
 
   /** Takes over what the node registry says. `node` once its log is open. */
   follow(node: ClusterNode | undefined): void {
-    if (this.#transport !== undefined) this.#registry.follow(node, this.#transport);
+    if (this.#transport !== undefined) this.#nodeRegistry.follow(node, this.#transport);
     const { clock, log, onFatal } = this.#options;
     const reports = (): ReadonlyMap<string, NodeReport> => this.reportsNow;
     if (node?.isServing === true) this.#planning ??= new ClusterPlanning({ node, clock, log, reports, onFatal });
     this.#planning?.measure();
     const isLeading = node?.isServing === true && node.metadataGroup?.leadership.role === "leader";
     const present = isLeading ? this.reportsNow : undefined;
-    this.#joins.look(isLeading ? this.#registry.registry : undefined, (name) => present?.has(name) === true);
+    this.#joins.look(isLeading ? this.#nodeRegistry.nodeRegistry : undefined, (name) => present?.has(name) === true);
   }
 
   /** Has another node carry out a request. */

@@ -59,10 +59,10 @@ function reportsNow({ own, reports, peers }: ClusterStatusParts): readonly NodeR
 /** By the node registry, where there is one; before, by what this node was started with. */
 function nodesOf(parts: ClusterStatusParts): readonly ClusterNodeStatus[] {
   const { node, listed, peers } = parts;
-  const registry = node === undefined ? undefined : registryOf(node.machine);
+  const nodeRegistry = node === undefined ? undefined : registryOf(node.machine);
   const links = new Map(peers.map((peer) => [peer.name, peer]));
   const known =
-    registry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
+    nodeRegistry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
   return known
     .map((each) => nodeStatus(parts, each, links.get(each.name)))
     .toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));

@@ -39,7 +39,7 @@ export class NodeRegistryController {
   bootstrappedWith: readonly string[] | undefined;
   /** The cluster that this node belongs to; undefined: none yet. */
   cluster: number | undefined;
-  #registry: NodeRegistry | undefined;
+  #nodeRegistry: NodeRegistry | undefined;
   /** By name: nodes that the node registry here does not know yet. */
   readonly #newer: Map<string, RegisteredNode> = new Map();
   /** Nodes that want to join, to see whether they can be reached. */
@@ -88,18 +88,18 @@ export class NodeRegistryController {
   }
 
   /** As this node saw it last; undefined before there is one. */
-  get registry(): NodeRegistry | undefined {
-    return this.#registry;
+  get nodeRegistry(): NodeRegistry | undefined {
+    return this.#nodeRegistry;
   }
 
   /** Some times a second; `node` once its log is open. */
   follow(node: ClusterNode | undefined, transport: PeerTransport): void {
-    this.#registry = (node === undefined ? undefined : registryOf(node.machine)) ?? this.#registry;
-    if (this.#registry === undefined && node !== undefined) this.#found(node);
+    this.#nodeRegistry = (node === undefined ? undefined : registryOf(node.machine)) ?? this.#nodeRegistry;
+    if (this.#nodeRegistry === undefined && node !== undefined) this.#found(node);
     const peers = this.#connect(transport);
-    if (this.#registry === undefined || node === undefined) return;
-    this.#writeChanges(node, this.#registry, peers);
-    this.#remember(node, this.#registry);
+    if (this.#nodeRegistry === undefined || node === undefined) return;
+    this.#writeChanges(node, this.#nodeRegistry, peers);
+    this.#remember(node, this.#nodeRegistry);
   }
 
   #connect(transport: PeerTransport): readonly PeerStatus[] {
@@ -127,14 +127,14 @@ export class NodeRegistryController {
 
   /** The number of a name, for nodes that ask to belong; undefined: it is not in the node registry. */
   numberOf(name: string): number | "unknown" | undefined {
-    return this.#registry === undefined ? "unknown" : nodeNamed(this.#registry, name)?.node;
+    return this.#nodeRegistry === undefined ? "unknown" : nodeNamed(this.#nodeRegistry, name)?.node;
   }
 
   /** Another node says how it is, and with that where it is. */
   introduced(name: string, { member, peer, ready, labels = [] }: NodeReport): void {
     if (ready) this.#served.add(name);
     const node = nodeOf(member as MemberId);
-    if (peer !== undefined && nodeNamed(this.#registry, name) !== undefined) {
+    if (peer !== undefined && nodeNamed(this.#nodeRegistry, name) !== undefined) {
       this.#addresses.tell(name, peer);
       this.#labels.set(name, labels);
     }
@@ -145,23 +145,23 @@ export class NodeRegistryController {
   /** Whom to dial. */
   #known(): readonly Whereabouts[] {
     for (const [name, { node }] of this.#newer) if (!this.#isNewer(node)) this.#newer.delete(name);
-    const known = this.#registry?.nodes ?? this.#addresses.listed;
+    const known = this.#nodeRegistry?.nodes ?? this.#addresses.listed;
     return [...known, ...[...this.#newer.values()].filter(({ name }) => known.every((each) => each.name !== name))];
   }
 
   /** Than the node registry here. */
   #isNewer(node: number): boolean {
-    return node >= (this.#registry?.nextNode ?? 1);
+    return node >= (this.#nodeRegistry?.nextNode ?? 1);
   }
 
   /** Why another node is not let in; undefined: it is. */
   refusalOf({ name, cluster, node }: PeerSelf): string | undefined {
     if (cluster === 0 && node === 0 && isJoiningName(name)) return undefined;
     if (cluster !== 0 && cluster === this.cluster && this.#isNewer(node)) return undefined;
-    if (this.#registry === undefined) {
+    if (this.#nodeRegistry === undefined) {
       return this.#options.cluster.peers.has(name) ? undefined : `${name} is not among --cluster-peers`;
     }
-    const known = nodeNamed(this.#registry, name);
+    const known = nodeNamed(this.#nodeRegistry, name);
     if (known === undefined) return notInCluster(name);
     return node === 0 || node === known.node ? undefined : `${name} is node ${known.node}, not ${node}`;
   }
@@ -183,10 +183,10 @@ export class NodeRegistryController {
   }
 
   /** The leader writes down other addresses at which it has found nodes, and other labels that they have. */
-  #writeChanges(node: ClusterNode, registry: NodeRegistry, peers: readonly PeerStatus[]): void {
+  #writeChanges(node: ClusterNode, nodeRegistry: NodeRegistry, peers: readonly PeerStatus[]): void {
     if (!this.#mayWrite(node)) return;
     const { cluster, log } = this.#options;
-    for (const known of registry.nodes) {
+    for (const known of nodeRegistry.nodes) {
       const peer = peers.find(({ name, reachable }) => name === known.name && reachable);
       const found = peer?.node === known.node ? peer.address : undefined;
       const address = (known.name === cluster.name ? this.#address : found) ?? known.address;

@@ -80,12 +80,13 @@ function requireDataDirectory(directory: string): void {
 function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
   const { outcome, node, shards } = report;
   const [first] = shards;
-  const registry = (first === undefined ? undefined : registryOf(first.machine))?.nodes ?? [];
-  const nameOf = (number: number): string => registry.find((each) => each.node === number)?.name ?? `node ${number}`;
+  const nodeRegistry = (first === undefined ? undefined : registryOf(first.machine))?.nodes ?? [];
+  const nameOf = (number: number): string =>
+    nodeRegistry.find((each) => each.node === number)?.name ?? `node ${number}`;
   const answer = {
     outcome,
     node,
-    name: registry.find((each) => each.node === node)?.name ?? null,
+    name: nodeRegistry.find((each) => each.node === node)?.name ?? null,
     fromCluster: report.fromCluster.toString(16),
     toCluster: report.toCluster?.toString(16) ?? null,
     shards: shards.map(({ shard, storedPosition, keptRecords, position, missing, isOwn }) => {
@@ -93,7 +94,7 @@ function answerOf(report: RecoveryReport, directory: string): RecoveryAnswer {
       return { shard, storedPosition, keptRecords, position, missingOn, isFromOther: !isOwn };
     }),
     lacking: report.elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
-    others: registry.filter((each) => each.node !== node).map(({ name }) => name),
+    others: nodeRegistry.filter((each) => each.node !== node).map(({ name }) => name),
   };
   const lines = [
     ...headline(

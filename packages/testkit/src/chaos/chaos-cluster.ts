@@ -38,13 +38,13 @@ export class ChaosCluster {
     this.#proxies = proxies;
   }
 
-  /** Address of the guest's proxy, for the other nodes. */
-  forwarderAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
+  /** Address of the added node's proxy, for the other nodes. */
+  addedNodeAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
 
   /** `settings`: additional flags for every node. */
   static async start(directory: string, nodes: number, settings: readonly string[] = []): Promise<ChaosCluster> {
     const ports = new Map<string, number>();
-    // One more than the initial members, for the guest.
+    // One more than the initial members, for the added node.
     for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
     const peerPorts = new Map<string, number>();
     const cluster = await LocalCluster.prepare({
@@ -80,7 +80,7 @@ export class ChaosCluster {
   }
 
   /** A node that is not in the cluster until an operator adds it. */
-  get guest(): LocalNode {
+  get addedNode(): LocalNode {
     return [...this.#addedNodes.values()][0] as LocalNode;
   }
 
@@ -218,7 +218,7 @@ export class ChaosCluster {
     settings: readonly string[],
   ): Promise<void> {
     const dataDirectory = path.join(this.#directory, name);
-    this.forwarderAddress = { host: "127.0.0.1", port: ports.get(name) as number };
+    this.addedNodeAddress = { host: "127.0.0.1", port: ports.get(name) as number };
     const peerPort = peerPorts.get(name) as number;
     const server = await ChildServer.prepare({
       dataDirectory,

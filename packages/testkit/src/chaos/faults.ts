@@ -264,7 +264,7 @@ async function wipe(context: FaultContext): Promise<void> {
 }
 
 async function addAndRemove({ cluster, note }: FaultContext): Promise<void> {
-  const { addAndRemove: node, forwarderAddress: address } = cluster;
+  const { addedNode: node, addedNodeAddress: address } = cluster;
   note(await cluster.ask({ type: "add", name: node.name, address }));
   await cluster.restart(node);
   await cluster.until(`${node.name} to follow the cluster`, async () => {

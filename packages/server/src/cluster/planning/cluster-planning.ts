@@ -99,7 +99,7 @@ export class ClusterPlanning {
   get #sight(): ClusterSight {
     const { node, reports } = this.#options;
     return {
-      registry: registryOf(node.machine)?.nodes ?? [],
+      nodeRegistry: registryOf(node.machine)?.nodes ?? [],
       reports: reports(),
       draining: node.placements?.draining ?? [],
       shards: node.shards.map.shards,

@@ -8,7 +8,7 @@ import type { NodeReport } from "../../api/node-report.ts";
 import type { RegisteredNode } from "../../api/node-registry.ts";
 
 export interface ClusterSight {
-  readonly registry: readonly RegisteredNode[];
+  readonly nodeRegistry: readonly RegisteredNode[];
   /** Of this node, and of those that can be reached; by name. */
   readonly reports: ReadonlyMap<string, NodeReport>;
   /** Numbers of nodes that are to be drained. */
@@ -56,14 +56,15 @@ export class ClusterWatch {
   #lastMs: number | undefined;
 
   /** To be called some times a second. */
-  look(nowMs: number, { registry, reports, shards, epochOf }: ClusterSight): void {
-    for (const { name } of registry) {
+  look(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterSight): void {
+    for (const { name } of nodeRegistry) {
       const isAlive = reports.has(name);
       const watched = this.#nodes.get(name);
       // Before the first look nothing is known: an absence begins now.
       if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });
     }
-    for (const name of this.#nodes.keys()) if (!registry.some((node) => node.name === name)) this.#nodes.delete(name);
+    for (const name of this.#nodes.keys())
+      if (!nodeRegistry.some((node) => node.name === name)) this.#nodes.delete(name);
     const kept = this.#lastMs === undefined ? 0 : 0.5 ** ((nowMs - this.#lastMs) / halfLifeMs);
     const now = new Map<number, number>();
     for (const { loads = [] } of reports.values()) {
@@ -84,10 +85,10 @@ export class ClusterWatch {
 
   /** Undefined: a node that can be reached has not told about its work yet, or the node registry is not known. */
   see(nowMs: number, sight: ClusterSight): SeenCluster | undefined {
-    const { registry, reports, draining } = sight;
-    if (registry.length === 0) return undefined;
+    const { nodeRegistry, reports, draining } = sight;
+    if (nodeRegistry.length === 0) return undefined;
     if ([...reports.values()].some(({ work }) => work === undefined)) return undefined;
-    const nodes = registry.map(({ name, node, labels = [] }) => {
+    const nodes = nodeRegistry.map(({ name, node, labels = [] }) => {
       const { isAlive, sinceMs } = this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
       const work = reports.get(name)?.work;
       return {

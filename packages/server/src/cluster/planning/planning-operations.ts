@@ -24,8 +24,8 @@ export async function operatePlanning(
     return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
   }
   if (request.type === "order") {
-    const registry = registryOf(node.machine) ?? { nodes: [], nextNode: 0 };
-    await changePlanning(node.handler, (present) => withOrder(present, request, registry, clock.wallMs()));
+    const nodeRegistry = registryOf(node.machine) ?? { nodes: [], nextNode: 0 };
+    await changePlanning(node.handler, (present) => withOrder(present, request, nodeRegistry, clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
   }
   const { limits } = request;
