@@ -21,14 +21,21 @@ import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 /** The part of vitest's JSON report that we count. */
 interface Report {
   readonly testResults: readonly {
+    readonly name: string;
     readonly status: "passed" | "failed";
-    readonly assertionResults: readonly { readonly status: string; readonly fullName: string }[];
+    readonly message: string;
+    readonly assertionResults: readonly {
+      readonly status: string;
+      readonly fullName: string;
+      readonly failureMessages: readonly string[] | null;
+    }[];
   }[];
 }
 
 interface Totals {
   readonly passed: number;
-  readonly failed: number;
+  /** One line for each failure. */
+  readonly failed: readonly string[];
   /** The names of the tests that did not run. */
   readonly skipped: readonly string[];
 }
@@ -42,20 +49,28 @@ interface Run {
   readonly effort?: string;
 }
 
-const nothing: Totals = { passed: 0, failed: 0, skipped: [] };
+const nothing: Totals = { passed: 0, failed: [], skipped: [] };
 const root = path.resolve(import.meta.dirname, "..");
 const tool = (name: string): string => path.join(root, "node_modules", ".bin", name);
 
 /** Counts tests. A file that failed without a failed test (because it did not load, or a hook threw) counts as one failure. */
 function count(report: Report): Totals {
   const tests = report.testResults.flatMap((file) => file.assertionResults);
-  const brokenFiles = report.testResults.filter(
-    (file) => file.status === "failed" && !file.assertionResults.some((test) => test.status === "failed"),
-  ).length;
   const passed = tests.filter(({ status }) => status === "passed").length;
-  const failed = tests.filter(({ status }) => status === "failed").length;
+  const failed = report.testResults.flatMap(({ name, status, message, assertionResults }) => {
+    const file = path.relative(root, name);
+    const lines = assertionResults
+      .filter((test) => test.status === "failed")
+      .map(({ fullName, failureMessages }) => `${file} > ${fullName}: ${inOneLine(failureMessages?.[0] ?? "")}`);
+    return status === "failed" && lines.length === 0 ? [`${file}: ${inOneLine(message)}`] : lines;
+  });
   const skipped = tests.filter(({ status }) => status !== "passed" && status !== "failed");
-  return { passed, failed: failed + brokenFiles, skipped: skipped.map(({ fullName }) => fullName) };
+  return { passed, failed, skipped: skipped.map(({ fullName }) => fullName) };
+}
+
+/** Shortens an error to its message and the first places of its stack. */
+function inOneLine(error: string): string {
+  return error.replaceAll(root, "").replaceAll(/\s+/g, " ").slice(0, 600);
 }
 
 /** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
@@ -74,7 +89,9 @@ async function runTests({ args, isInBackground, effort }: Run, reportFile: strin
   if (isInBackground && run.pid !== undefined) setPriority(run.pid, constants.priority.PRIORITY_BELOW_NORMAL);
   const [exitCode] = (await once(run, "close")) as [number | null];
   const totals = readTotals(reportFile) ?? nothing;
-  return exitCode !== 0 && totals.failed === 0 ? { ...totals, failed: 1 } : totals;
+  return exitCode !== 0 && totals.failed.length === 0
+    ? { ...totals, failed: [`vitest ${args[0]} ended with code ${exitCode}, but no test failed; see its output above`] }
+    : totals;
 }
 
 function readTotals(reportFile: string): Totals | undefined {
@@ -126,7 +143,7 @@ async function main(depth: string, args: readonly string[], directory: string): 
   console.log(repeat);
 
   const build = spawnSync("npm", ["run", "--silent", "build"], { cwd: root, stdio: "inherit" });
-  if (build.status !== 0) return { ...nothing, failed: 1 };
+  if (build.status !== 0) return { ...nothing, failed: ["the build"] };
   const runs: Totals[] = [];
   for (const step of chooseRuns(depth, args)) {
     const reportFile = (at: number): string => path.join(directory, `report-${runs.length + at}.json`);
@@ -137,16 +154,20 @@ async function main(depth: string, args: readonly string[], directory: string): 
   const skipped = runs.flatMap((run) => run.skipped);
   // With arguments, these would be the tests that the arguments leave out.
   if (args.length === 0) for (const name of skipped) console.log(`skipped: ${name}`);
-  console.log([timeTable(times, isBudgeted ? 10 : times.length), ...problems, repeat].join("\n"));
-  const sum = (name: "passed" | "failed"): number => runs.reduce((total, run) => total + run[name], 0);
-  return { passed: sum("passed"), failed: sum("failed") + problems.length, skipped };
+  console.log([timeTable(times, isBudgeted ? 10 : times.length), repeat].join("\n"));
+  const passed = runs.reduce((total, run) => total + run.passed, 0);
+  return { passed, failed: [...runs.flatMap((run) => run.failed), ...problems], skipped };
 }
 
 const directory = mkdtempSync(path.join(tmpdir(), "quipu-test-"));
 try {
   const { passed, failed, skipped } = await main(process.argv[2] ?? "--quick", process.argv.slice(3), directory);
-  console.log(`\n${passed} passed, ${failed} failed${skipped.length === 0 ? "" : `, ${skipped.length} skipped`}`);
-  process.exitCode = failed === 0 ? 0 : 1;
+  // They come last, because the page of a CI run may show only the end of the output.
+  for (const failure of failed) console.log(`FAILED ${failure}`);
+  console.log(
+    `\n${passed} passed, ${failed.length} failed${skipped.length === 0 ? "" : `, ${skipped.length} skipped`}`,
+  );
+  process.exitCode = failed.length === 0 ? 0 : 1;
 } finally {
   rmSync(directory, { recursive: true, force: true });
 }
