@@ -52,7 +52,13 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   expect(await reading.counter("stock").get()).toBe(-3n);
   const writing = await connect(replica.url, { requestTimeoutMs: 1_000 });
   stops.push(() => writing.close().catch(() => undefined));
-  await expect(writing.counter("stock").add(1n)).rejects.toMatchObject({ code: "READ_ONLY", outcome: "definite" });
+  // The SDK sends the call again until its timeout. If an attempt has no reply yet at that moment, the outcome is unknown.
+  const refusal = (): Promise<unknown> =>
+    writing
+      .counter("stock")
+      .add(1n)
+      .catch((error: unknown) => error);
+  await expect.poll(refusal, { timeout: startTimeoutMs }).toMatchObject({ code: "READ_ONLY", outcome: "definite" });
 
   await replica.stop("SIGKILL");
   await client.counter("stock").add(-4n);
