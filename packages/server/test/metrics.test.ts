@@ -81,7 +81,7 @@ test("documents, alerts and dashboard name only metrics that exist", async () =>
   const exists = (name: string): boolean =>
     types.has(name) || types.get(name.replace(/_(bucket|sum|count)$/, "")) === "histogram";
   // Tables in PostgreSQL have such names, too.
-  const isTable = (name: string): boolean => /^quipu_(commands|changes)/.test(name);
+  const isTable = (name: string): boolean => /^quipu_(outbox|changes)/.test(name);
   const files = ["README.md", "docs", "deploy"].flatMap((place) => filesIn(path.join(repository, place)));
   let found = 0;
   for (const file of files) {

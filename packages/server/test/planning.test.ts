@@ -15,9 +15,14 @@ function report(node: number, change: Partial<NodeReport>): readonly [string, No
 
 function sightOf(...reports: readonly (readonly [string, NodeReport])[]): ClusterSight {
   const address = { host: "127.0.0.1", port: 1 };
-  const registry = [1, 2, 3].map((node) => ({ name: `n${node}`, node, address, labels: [`zone=z${node}`, "size=2"] }));
+  const nodeRegistry = [1, 2, 3].map((node) => ({
+    name: `n${node}`,
+    node,
+    address,
+    labels: [`zone=z${node}`, "size=2"],
+  }));
   return {
-    registry,
+    nodeRegistry,
     reports: new Map(reports),
     draining: [3],
     shards: [0, 1],

@@ -182,7 +182,7 @@ describe("Q.SESSION and Q.BATCH", () => {
     expect(await caller.ask(`Q.BATCH ${id} 3 3 ADD a 1 MUL b 2`)).toMatch(/^-ERR operation 1 of the batch/);
     expect(await caller.ask(`Q.BATCH ${id} 3 3 ADD a x`)).toBe("-ERR value is not an integer or out of range\r\n");
     expect(await caller.ask(`Q.BATCH ${id} 3 3`)).toBe("-ERR wrong number of arguments for 'q.batch' command\r\n");
-    expect(await caller.ask("Q.SESSION 0")).toMatch(/^-ERR a session incarnations/);
+    expect(await caller.ask("Q.SESSION 0")).toMatch(/^-ERR a session lives/);
     expect(await caller.ask("GET a")).toBe("$1\r\n2\r\n");
   });
 
