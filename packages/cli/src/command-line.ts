@@ -30,31 +30,38 @@ const commandLoaders: ReadonlyMap<string, () => Promise<Command>> = new Map([
   ["recount", async () => (await import("./commands/recount.ts")).recountCommand()],
   ["outbox", async () => (await import("./commands/outbox.ts")).outboxCommand()],
   ["changes", async () => (await import("./commands/changes.ts")).changesCommand()],
-  ["replay", async () => (await import("./commands/replay.ts")).replayCommand()],
-  ["bench", async () => (await import("./commands/bench.ts")).benchCommand()],
 ]);
 
-/** `named`: the first word of the command line. If it is not a command, the program knows all of them, for help and suggestions. */
-async function createProgram(terminal: Terminal, named: string | undefined): Promise<Command> {
-  const program = new Command("quipu")
-    .description("A store for counters that must be right: durable, exactly once, within bounds.")
+/** A command line program with subcommands. */
+export interface Program {
+  readonly name: string;
+  readonly description: string;
+  /** Command lines that the help shows. */
+  readonly examples: readonly string[];
+  readonly commands: ReadonlyMap<string, () => Promise<Command>>;
+}
+
+const quipu: Program = {
+  name: "quipu",
+  description: "A store for counters that must be right: durable, exactly once, within bounds.",
+  examples: ["quipu start --data ./data", "quipu dev --nodes 3", "redis-cli -p 7379 INCR visits"],
+  commands: commandLoaders,
+};
+
+/** Loads only the command `named`, the first word of the command line. If there is none of that name, loads all, for help and suggestions. */
+async function createProgram(
+  { name, description, examples, commands: loaders }: Program,
+  terminal: Terminal,
+  named: string | undefined,
+): Promise<Command> {
+  const exitCodes = "Exit codes: 0 success, 1 failure, 2 wrong usage or configuration.";
+  const program = new Command(name)
+    .description(description)
     .version(version, "--version", "print the version")
     .helpOption("--help", "show this help")
-    .addHelpText(
-      "after",
-      `
-Exit codes: 0 success, 1 failure, 2 wrong usage or configuration.
-
-Examples:
-  quipu start --data ./data
-  quipu dev --nodes 3
-  redis-cli -p 7379 INCR visits
-  quipu replay access.log --field path`,
-    );
-  const load = commandLoaders.get(named ?? "");
-  const commands = await Promise.all(
-    (load === undefined ? [...commandLoaders.values()] : [load]).map((each) => each()),
-  );
+    .addHelpText("after", `\n${exitCodes}\n\nExamples:\n  ${examples.join("\n  ")}`);
+  const load = loaders.get(named ?? "");
+  const commands = await Promise.all((load === undefined ? [...loaders.values()] : [load]).map((each) => each()));
   for (const command of commands) program.addCommand(command);
   const all = [program, ...commands, ...commands.flatMap((command) => command.commands)];
   for (const command of all.slice(1)) command.helpOption("--help", "show this help");
@@ -76,9 +83,13 @@ export interface Terminal {
 }
 
 /** Runs one command line (without the program's name) and resolves to its exit code. */
-export async function runCommandLine(words: readonly string[], terminal: Terminal): Promise<number> {
+export async function runCommandLine(
+  words: readonly string[],
+  terminal: Terminal,
+  of: Program = quipu,
+): Promise<number> {
   try {
-    const program = await createProgram(terminal, words[0]);
+    const program = await createProgram(of, terminal, words[0]);
     await program.parseAsync(words, { from: "user" });
     return 0;
   } catch (error) {

@@ -16,17 +16,14 @@ async function run(words: readonly string[]): Promise<{ code: number; stdout: st
 }
 
 describe("usage", () => {
-  test.each([[[]], [["start"]], [["status"]], [["replay"]], [["bench"]], [["history"]]])(
-    "quipu %j --help has examples",
-    async (words) => {
-      const help = await run([...words, "--help"]);
-      expect(help.code).toBe(0);
-      expect(help.stdout).toContain("Examples:");
-      // A time in ms says nothing to people.
-      expect(help.stdout).not.toMatch(/default: \d{10}/);
-      expect(help.stdout).toContain(`Usage: quipu${words.length > 0 ? ` ${words[0]}` : ""}`);
-    },
-  );
+  test.each([[[]], [["start"]], [["status"]], [["history"]]])("quipu %j --help has examples", async (words) => {
+    const help = await run([...words, "--help"]);
+    expect(help.code).toBe(0);
+    expect(help.stdout).toContain("Examples:");
+    // A time in ms says nothing to people.
+    expect(help.stdout).not.toMatch(/default: \d{10}/);
+    expect(help.stdout).toContain(`Usage: quipu${words.length > 0 ? ` ${words[0]}` : ""}`);
+  });
 
   test("--version", async () => {
     expect(await run(["--version"])).toMatchObject({ code: 0, stdout: expect.stringMatching(/^\d+\.\d+\.\d+\n$/) });
@@ -39,12 +36,12 @@ describe("usage", () => {
       /unknown option '--dta'[\s\S]*Did you mean --data\?[\s\S]*start --help/,
     ],
     ["an unknown command", ["stat"], /unknown command 'stat'[\s\S]*Did you mean/],
-    ["an invalid choice", ["replay", "x", "--field", "agent"], /path, status, client/],
-    ["an invalid number", ["bench", "--callers", "many"], /from 1 to 16384/],
+    ["an invalid choice", ["status", "--output", "xml"], /table, json/],
+    ["an invalid number", ["dev", "--nodes", "many"], /--nodes.*many.* is invalid/],
     ["no data directory", ["start"], /--data is required/],
     ["a port out of range", ["start", "--data", "x", "--resp-port", "70000"], /--resp-port: "70000"/],
     ["a public bind", ["start", "--data", "x", "--bind", "0.0.0.0"], /QUIPU_ADMIN_SECRET[\s\S]*PUBLIC_BIND_REFUSED/],
-    ["a missing file", ["replay", "no-such-file"], /cannot read no-such-file/],
+    ["a missing file", ["rules", "apply", "no-such-file"], /no-such-file cannot be read/],
     ["an invalid endpoint", ["status", "--endpoint", "nonsense"], /not a valid address/],
   ])("%s: a hint and exit code 2", async (_name, args, message) => {
     const result = await run(args);

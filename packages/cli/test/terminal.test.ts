@@ -3,7 +3,6 @@ import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { suggestion } from "quipudb/config/suggest";
 import { expect, test } from "vitest";
-import { LatencyHistogram } from "../src/commands/latency-histogram.ts";
 
 test("a table aligns columns, shortens long clusters in the middle, and removes control characters", () => {
   const table = formatTable(
@@ -66,19 +65,6 @@ test("without a terminal, it prints an occasional line", () => {
   bar.note("killed");
   bar.finish(1000);
   expect(written).toEqual(["counting: 500 of 1,000, 250/s\n", "killed\n", "counting: 1,000 of 1,000, 500/s\n"]);
-});
-
-test("quantiles are accurate to the width of a bucket", () => {
-  const latencies = new LatencyHistogram();
-  expect(latencies.quantile(0.5)).toBe(0);
-  for (let count = 1; count <= 1000; count++) latencies.record(count / 10);
-  expect(latencies.count).toBe(1000);
-  expect(latencies.maximum).toBe(100);
-  expect(latencies.quantile(0.5) / 50).toBeCloseTo(1, 1);
-  expect(latencies.quantile(0.99) / 99).toBeCloseTo(1, 1);
-  expect(latencies.quantile(1)).toBeLessThanOrEqual(100);
-  latencies.record(0);
-  expect(latencies.quantile(0.0001)).toBeLessThan(0.0011);
 });
 
 test("a typing error gets a suggestion, a different word does not", () => {

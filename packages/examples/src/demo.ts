@@ -3,11 +3,11 @@
  * Then every counter is compared with an independent count. `npm run demo` runs it; a test runs a short version.
  */
 import type { ChildProcess } from "node:child_process";
-import { countHits } from "@quipu/cli/access-log/count-hits";
-import { FileProgress, readHits } from "@quipu/cli/access-log/file";
-import { formatAccessLogLine, generateHits } from "@quipu/cli/access-log/generator";
-import { type Hit, hitFields, parseAccessLogLine } from "@quipu/cli/access-log/parser";
-import { type Difference, Tally } from "@quipu/cli/access-log/tally";
+import { countHits } from "./access-log/count-hits.ts";
+import { FileProgress, readHits } from "./access-log/file.ts";
+import { formatAccessLogLine, generateHits } from "./access-log/generator.ts";
+import { type Hit, hitFields, parseAccessLogLine } from "./access-log/parser.ts";
+import { type Difference, Tally } from "./access-log/tally.ts";
 import { SeededRandom } from "@quipu/core";
 import { Progress, type ProgressOutput } from "@quipu/platform/terminal/progress";
 import { TemporaryDirectory } from "@quipu/processes";

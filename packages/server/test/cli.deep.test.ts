@@ -1,7 +1,6 @@
 /** The built command line, end to end: real processes, real signals, real files. */
 import path from "node:path";
 import { once } from "node:events";
-import { writeFileSync } from "node:fs";
 import { connect as connectSocket, type Socket } from "node:net";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -187,42 +186,8 @@ describe("client commands", () => {
     expect(result).toMatchObject({ code: 1, stderr: expect.stringContaining("QUIPU_TOKEN") });
   });
 
-  test("replay counts a log, reports invalid lines, and prints no control characters", async () => {
-    const hit = (target: string): string => `1.2.3.4 - - [17/May/2015:10:05:03 +0000] "GET ${target} HTTP/1.1" 200 5`;
-    const lines = [hit("/a"), hit("/b"), "no access log", hit("/a"), "", hit("/\u001b[31mred"), hit("/a")];
-    const file = path.join(root, "access.log");
-    writeFileSync(file, `${lines.join("\n")}\n`);
-    const table = await withToken(["replay", file, "--field", "path", "--prefix", "t:"]);
-    expect(table.code).toBe(0);
-    expect(table.stdout).toMatch(/^ +3 {2}\/a$/m);
-    expect(table.stdout).toMatch(/5 hits of/);
-    expect(table.stdout).toMatch(/2 lines were skipped.*line 3: no access log/);
-    expect(table.stdout).not.toContain("\u001b");
-    const again = await withToken(["replay", file, "--prefix", "t:", "--top", "1", "--output", "json"]);
-    expect(JSON.parse(again.stdout)).toMatchObject({
-      hits: 5,
-      linesRefused: 2,
-      firstRefused: { line: 3 },
-      top: [{ value: "/a", key: "t:path:/a", count: "6" }],
-    });
-  });
-
-  test("bench prints rate and latencies, and deletes its counters", async () => {
-    const keysOf = async (): Promise<unknown> =>
-      (JSON.parse((await withToken(["status", "--output", "json"])).stdout) as { shards: { keys: number }[] }).shards[0]
-        ?.keys;
-    const before = await keysOf();
-    const result = await withToken(["bench", "--callers", "8", "--keys", "5", "--seconds", "1", "--output", "json"]);
-    expect(result.code).toBe(0);
-    const figures = JSON.parse(result.stdout) as Record<string, number>;
-    expect(figures["adds"]).toBeGreaterThan(100);
-    expect(figures["p99Ms"]).toBeGreaterThanOrEqual(figures["p50Ms"] as number);
-    expect(await keysOf()).toBe(before);
-  });
-
   test("a quipu:// endpoint is used directly", async () => {
     const endpoint = `quipu://:${token}@127.0.0.1:${server.respPort}`;
-    const result = await runCli(["bench", "--seconds", "1", "--callers", "2", "--endpoint", endpoint]);
-    expect(result).toMatchObject({ code: 0, stdout: expect.stringMatching(/^p99/m) });
+    expect(await runCli(["lock", "job", "--endpoint", endpoint, "--", "true"])).toMatchObject({ code: 0, stderr: "" });
   });
 });

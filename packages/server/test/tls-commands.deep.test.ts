@@ -40,8 +40,8 @@ test("certificates are created and renewed; commands and a gateway can connect t
   const status = ["status", "--endpoint", endpoint, "--output", "json"];
   expect(JSON.parse((await runCli(status, trusting)).stdout)).toMatchObject({ ready: true });
   expect((await runCli(status)).stderr).toMatch(/not trusted: set QUIPU_CA_FILE/);
-  const bench = ["bench", "--endpoint", endpoint, "--seconds", "1", "--callers", "2", "--output", "json"];
-  expect(await runCli(bench, trusting)).toMatchObject({ code: 0 });
+  // This command connects with the SDK.
+  expect(await runCli(["lock", "job", "--endpoint", endpoint, "--", "true"], trusting)).toMatchObject({ code: 0 });
   const plain = await runCli(["status", "--endpoint", server.httpUrl]);
   expect(plain).toMatchObject({ code: 1, stderr: expect.stringMatching(/requires TLS: use https/) });
 

@@ -45,7 +45,7 @@ Ctrl-C stops all nodes. FLUSHALL is allowed.
 Examples:
   quipu dev --nodes 3
   quipu dev --nodes 3 --shards 12
-  quipu dev --autoscale --shards 12      # then: quipu bench
+  quipu dev --autoscale --shards 12      # then put load on it
   quipu dev --nodes 3 --engine multi-paxos
   redis-cli -p 7389 INCR visits          # through the second node
   redis-cli -c -p 7382 CLUSTER NODES     # as a Redis Cluster client

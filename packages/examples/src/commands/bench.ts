@@ -1,10 +1,10 @@
-/** `quipu bench`: a quick load test through the SDK. `npm run bench` measures more carefully. */
+/** `npm run example -- bench`: a quick load test through the SDK. `npm run bench` measures more carefully. */
 import { formatCount, formatPairs } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
 import type { Client } from "quipudb-client";
 import { connectTo } from "quipudb/api/endpoint";
 import { LatencyHistogram } from "./latency-histogram.ts";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, outputOption, type OutputForm, printResult } from "@quipu/cli/commands/output";
 
 interface BenchOptions {
   readonly endpoint: string;
@@ -44,8 +44,8 @@ export function benchCommand(): Command {
 The command creates counters named bench:... and deletes them at the end.
 
 Examples:
-  quipu bench
-  quipu bench --callers 1 --keys 1 --seconds 3 --output json`,
+  npm run example -- bench
+  npm run example -- bench --callers 1 --keys 1 --seconds 3 --output json`,
     )
     .action(async (options: BenchOptions) => {
       const client = await connectTo(options.endpoint, process.env);

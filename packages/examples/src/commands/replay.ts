@@ -1,4 +1,4 @@
-/** `quipu replay FILE`: counts the requests in a web server's access log. */
+/** `npm run example -- replay FILE`: counts the requests in a web server's access log. */
 import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
@@ -9,7 +9,7 @@ import { countHits } from "../access-log/count-hits.ts";
 import { FileProgress, readHits } from "../access-log/file.ts";
 import { type HitField, hitFields } from "../access-log/parser.ts";
 import { counterKey, Tally } from "../access-log/tally.ts";
-import { endpointOption, outputOption, type OutputForm, printResult } from "./output.ts";
+import { endpointOption, outputOption, type OutputForm, printResult } from "@quipu/cli/commands/output";
 
 interface ReplayOptions {
   readonly endpoint: string;
@@ -44,8 +44,8 @@ Each line is counted exactly once, even if the connection breaks. If you replay 
 The table shows the values on the server.
 
 Examples:
-  quipu replay access.log --field path
-  quipu replay access.log --field status --output json
+  npm run example -- replay access.log --field path
+  npm run example -- replay access.log --field status --output json
   redis-cli -p 7379 GET hits:path:/index.html`,
     )
     .action(runReplay);
