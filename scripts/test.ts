@@ -4,7 +4,8 @@
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests and one turn of the others at
  *   full effort (test/plan.ts).
- * - `npm run test:all` runs every test at full effort, with all new seeds.
+ * - `npm run test:all` runs every test at full effort, with all new seeds. Then it runs them on the current long-term release of
+ *   Node.js at a tenth, without the long simulations. `TEST_NODE=24` runs any of the three on that version.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`.
  * The build comes first, because the tests run on it.
@@ -15,6 +16,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 import { freshSeed, runSeed } from "../packages/processes/src/testing/seeds.ts";
+import { longTermNode, nodeDirectory } from "./test/node-versions.ts";
 import { deepFiles, filesOfTurn, turnCount } from "./test/plan.ts";
 import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
@@ -47,6 +49,8 @@ interface Run {
   readonly isInBackground?: boolean;
   /** It replaces `TEST_EFFORT`. */
   readonly effort?: string;
+  /** The `PATH` with which vitest and the servers find `node`. */
+  readonly searchPath?: string;
 }
 
 const nothing: Totals = { passed: 0, failed: [], skipped: [] };
@@ -74,7 +78,7 @@ function inOneLine(error: string): string {
 }
 
 /** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
-async function runTests({ args, isInBackground, effort }: Run, reportFile: string): Promise<Totals> {
+async function runTests({ args, isInBackground, effort, searchPath }: Run, reportFile: string): Promise<Totals> {
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
   // The default leaves one core to others: on two cores everything would run one after another.
   const workers = args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : ["--maxWorkers=100%"];
@@ -82,7 +86,11 @@ async function runTests({ args, isInBackground, effort }: Run, reportFile: strin
   const stdout = isInBackground ? "pipe" : "inherit";
   const run = spawn(tool("vitest"), ["run", ...workers, ...reporters, ...args], {
     cwd: root,
-    env: { ...process.env, ...(effort === undefined ? {} : { TEST_EFFORT: effort }) },
+    env: {
+      ...process.env,
+      ...(effort === undefined ? {} : { TEST_EFFORT: effort }),
+      PATH: searchPath ?? process.env["PATH"],
+    },
     stdio: ["inherit", stdout, "inherit"],
   });
   run.stdout?.pipe(process.stdout, { end: false });
@@ -107,6 +115,11 @@ function readTimes(file: string): FileTime[] {
   return lines.map((line) => JSON.parse(line) as FileTime);
 }
 
+/** Returns a `PATH` in which `node` has this major version. */
+function searchPathFor(major: number): string {
+  return [nodeDirectory(root, major), process.env["PATH"]].join(path.delimiter);
+}
+
 /** Returns `TEST_TURN`, or the turn of this commit. */
 function chooseTurn(): number {
   const turn = Number(process.env["TEST_TURN"] || (freshSeed("turn") % turnCount) + 1);
@@ -120,7 +133,11 @@ function chooseTurn(): number {
  */
 function chooseRuns(depth: string, args: readonly string[]): readonly (readonly Run[])[] {
   const quick = ["--project=quick", "--project=isolated"];
-  if (args.length > 0 || depth === "--all") return [[{ args }]];
+  if (args.length > 0) return [[{ args }]];
+  if (depth === "--all") {
+    const projects = [...quick, "--project=slow", "--project=processes"];
+    return [[{ args }], [{ args: projects, effort: "0.1", searchPath: searchPathFor(longTermNode) }]];
+  }
   if (depth === "--quick") return [[{ args: quick }]];
   const files = filesOfTurn(deepFiles(root), chooseTurn());
   return [
@@ -135,6 +152,7 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
 async function main(depth: string, args: readonly string[], directory: string): Promise<Totals> {
   const timesFile = path.join(directory, "times");
   Object.assign(process.env, { TEST_SEED: runSeed(), TEST_BUILT: "1", TEST_TIMES: timesFile });
+  if (process.env["TEST_NODE"]) process.env["PATH"] = searchPathFor(Number(process.env["TEST_NODE"]));
   const isBudgeted = depth === "--quick" && args.length === 0 && process.env["TEST_EFFORT"] === undefined;
   if (depth !== "--quick") process.env["TEST_EFFORT"] ??= "1";
   if (depth === "--all") process.env["TEST_ALL"] = "1"; // The tests with new seeds read it.

@@ -1,0 +1,25 @@
+/** Installs another version of Node.js for a test run, from conda-forge, into a cache inside node_modules. */
+import { spawnSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import path from "node:path";
+
+/** The major version of the current long-term release. `npm run test:all` also runs on it. Raise it each October. */
+export const longTermNode = 26;
+
+/**
+ * Returns the directory of the program `node` with this major version. Installs it with micromamba if it is not there yet.
+ * Throws if that fails.
+ */
+export function nodeDirectory(root: string, major: number): string {
+  if (process.versions.node.startsWith(`${major}.`)) return path.dirname(process.execPath);
+  const prefix = path.join(root, "node_modules", ".cache", `node-${major}`);
+  const directory = path.join(prefix, "bin");
+  if (existsSync(path.join(directory, "node"))) return directory;
+  const words = ["create", "--yes", "--quiet", "--prefix", prefix, "--override-channels", "--channel", "conda-forge"];
+  const { status, error } = spawnSync("micromamba", [...words, `nodejs=${major}`], { stdio: "inherit" });
+  if (status === 0) return directory;
+  const why = error?.message ?? `exit code ${status}`;
+  throw new Error(
+    `micromamba could not install Node.js ${major} (${why}). Install micromamba, or unpack Node.js into ${prefix}.`,
+  );
+}
